@@ -1,5 +1,7 @@
-//! The effects of the newest entries, in memory until they are known to be stored. The only part that runs on the thread
-//! that applies: one look at the clock for an entry, copies of its records, and one short lock for a batch.
+//! Buffers the effects of recent entries until they are known to be stored.
+//!
+//! This is the only backup code on the apply thread. It costs one clock read per entry, a copy of its records, and one
+//! short lock per batch.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,81 +9,86 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::{Observed, Reader, Store, View};
 
-use crate::effects::{Effect, Entry, Source, beside_records};
-use crate::{Mark, Time};
+use crate::effects::{Effect, Entry, Source, non_record_effects};
+use crate::point::{Point, Time};
 
-/// No tap keeps more.
-pub const MOST_BUFFER_BYTES: usize = 1 << 30;
-/// Batches are gathered into chunks of about this size, and let go by the chunk.
+/// The upper limit for a buffer's size.
+pub const MAX_BUFFER_BYTES: usize = 1 << 30;
+/// Batches are collected in chunks of about this size, and released by the chunk.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// Listens to a store. Never makes it wait: what does not fit pushes out the oldest.
+/// Observes a store without ever blocking it. When it is full, the oldest entries are evicted.
 #[derive(Clone)]
-pub struct Tap {
+pub struct ChangeBuffer {
     pub(crate) reader: Reader,
-    pub(crate) most_bytes: usize,
-    recent: Arc<Mutex<Recent>>,
+    pub(crate) max_bytes: usize,
+    recent: Arc<Mutex<BufferedEntries>>,
     is_live: Arc<AtomicBool>,
 }
 
-/// Entries without a gap. A clone shares their bytes.
+/// Consecutive entries. Clones share their bytes.
 #[derive(Clone, Default)]
-pub(crate) struct Recent {
-    /// The state before the first of them.
-    pub(crate) base: Mark,
-    /// What that state has beside its records, if the tap began with it.
+pub(crate) struct BufferedEntries {
+    /// The state before the first entry.
+    pub(crate) base: Point,
+    /// The non-record effects of `base`, if the buffer started at that state.
     pub(crate) base_effects: Option<Arc<Vec<u8>>>,
     pub(crate) bytes: usize,
-    /// Each with the mark of its last entry.
-    chunks: VecDeque<(Mark, Arc<Vec<u8>>)>,
+    /// Each chunk with the point of its last entry.
+    chunks: VecDeque<(Point, Arc<Vec<u8>>)>,
 }
 
-/// The writer's end.
+/// The store's observer.
 struct Recorder {
-    tap: Tap,
-    mark: Mark,
-    /// Whether the entry at `mark` is still being applied, and what it has done so far.
+    buffer: ChangeBuffer,
+    point: Point,
+    /// Whether the entry at `point` is still being applied. `effects` holds its effects so far.
     is_open: bool,
     effects: Vec<u8>,
     batch: Vec<u8>,
 }
 
-impl Tap {
-    /// Before the log is replayed, so that what a crash has kept out of the backup passes by again.
-    pub fn attach(store: &mut Store, most_bytes: usize) -> Tap {
-        let most_bytes = most_bytes.min(MOST_BUFFER_BYTES);
-        let tap = Tap { reader: store.reader(), most_bytes, recent: Arc::default(), is_live: Arc::default() };
+impl ChangeBuffer {
+    /// Call it before the log is replayed, to capture entries that a crash kept out of the backup.
+    pub fn attach(store: &mut Store, max_bytes: usize) -> ChangeBuffer {
+        let max_bytes = max_bytes.min(MAX_BUFFER_BYTES);
+        let buffer = ChangeBuffer {
+            reader: store.reader(),
+            max_bytes,
+            recent: Arc::default(),
+            is_live: Arc::default(),
+        };
         let mut recorder = Recorder {
-            tap: tap.clone(),
-            mark: Mark::default(),
+            buffer: buffer.clone(),
+            point: Point::default(),
             is_open: false,
             effects: Vec::new(),
             batch: Vec::new(),
         };
-        store.observe(Box::new(move |observed| recorder.note(observed)));
-        tap
+        store.observe(Box::new(move |observed| recorder.observe(observed)));
+        buffer
     }
 
-    /// From here on entries are applied when they happen.
+    /// Marks the end of replay.
     pub(crate) fn go_live(&self) {
         self.is_live.store(true, Ordering::Relaxed);
     }
 
-    /// The writer waits while this is held.
-    pub(crate) fn recent(&self) -> MutexGuard<'_, Recent> {
+    /// The apply thread blocks while this lock is held.
+    pub(crate) fn recent(&self) -> MutexGuard<'_, BufferedEntries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets go of entries up to `index`.
+    /// Releases entries up to `index`.
     pub(crate) fn release(&self, index: u64) {
-        // One at a time, and freed outside the lock.
+        // Pop one chunk at a time, and free it outside the lock.
         let next = || self.recent().pop_until(index);
         while next().is_some() {}
     }
 }
 
-impl Recent {
-    pub(crate) fn end(&self) -> Mark {
+impl BufferedEntries {
+    pub(crate) fn end(&self) -> Point {
         self.chunks.back().map_or(self.base, |(end, _)| *end)
     }
 
@@ -89,18 +96,21 @@ impl Recent {
         let chunks = self.chunks.iter().filter(move |(end, _)| end.index > index);
         let entries = chunks.flat_map(|(_, bytes)| {
             let mut rest = bytes.as_slice();
-            std::iter::from_fn(move || Entry::take(&mut rest))
+            std::iter::from_fn(move || Entry::decode(&mut rest))
         });
-        entries.filter(move |entry| entry.mark.index > index)
+        entries.filter(move |entry| entry.point.index > index)
     }
 
-    /// Whether the store has been in this state since the base.
-    pub(crate) fn has(&self, mark: Mark) -> bool {
-        self.base.is_same(mark)
-            || self.after(mark.index.saturating_sub(1)).next().is_some_and(|entry| entry.mark.is_same(mark))
+    /// Whether the store has had this state since `base`.
+    pub(crate) fn has(&self, point: Point) -> bool {
+        self.base.is_same(point)
+            || self
+                .after(point.index.saturating_sub(1))
+                .next()
+                .is_some_and(|entry| entry.point.is_same(point))
     }
 
-    fn push(&mut self, end: Mark, entries: &[u8]) {
+    fn push(&mut self, end: Point, entries: &[u8]) {
         self.bytes += entries.len();
         if let Some((last, bytes)) = self.chunks.back_mut()
             && let Some(bytes) = Arc::get_mut(bytes)
@@ -123,18 +133,18 @@ impl Recent {
 }
 
 impl Recorder {
-    fn note(&mut self, observed: Observed<'_>) {
+    fn observe(&mut self, observed: Observed<'_>) {
         match observed {
             Observed::State(view) => self.begin(view),
-            // In logs of the first format an entry has many proposals.
-            Observed::Entry(at) if at.index == self.mark.index => {}
+            // In log format 1 an entry has many proposals.
+            Observed::Entry(at) if at.index == self.point.index => {}
             Observed::Entry(at) => {
                 self.close_entry();
-                self.mark = Mark { index: at.index, term: at.term, time: Time::now(), ..self.mark };
+                self.point = Point { index: at.index, term: at.term, time: Time::now(), ..self.point };
                 self.is_open = true;
             }
             Observed::Change(change) => {
-                self.mark.revision = change.revision.main;
+                self.point.revision = change.revision.main;
                 self.add(Effect::change(change.revision, change.kind, &change.record));
             }
             Observed::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
@@ -146,21 +156,23 @@ impl Recorder {
 
     fn begin(&mut self, view: &View) {
         let mut effects = Vec::new();
-        let read = beside_records::<engine::Error>(view, |effect| {
-            if effects.len() <= self.tap.most_bytes {
+        let read = non_record_effects::<engine::Error>(view, |effect| {
+            if effects.len() <= self.buffer.max_bytes {
                 effect.encode(&mut effects);
             }
             Ok(())
         });
-        let base_effects = (read.is_ok() && effects.len() <= self.tap.most_bytes).then(|| Arc::new(effects));
-        self.mark = Mark::of(view);
-        *self.tap.recent() = Recent { base: self.mark, base_effects, ..Recent::default() };
-        self.empty();
+        let base_effects =
+            (read.is_ok() && effects.len() <= self.buffer.max_bytes).then(|| Arc::new(effects));
+        self.point = Point::from_view(view);
+        *self.buffer.recent() =
+            BufferedEntries { base: self.point, base_effects, ..BufferedEntries::default() };
+        self.reset();
     }
 
-    /// Stays so until the batch ends.
+    /// Once true, it stays true until the batch ends.
     fn overflows(&self) -> bool {
-        self.batch.len() + self.effects.len() > self.tap.most_bytes
+        self.batch.len() + self.effects.len() > self.buffer.max_bytes
     }
 
     fn add(&mut self, effect: Effect<'_>) {
@@ -172,32 +184,32 @@ impl Recorder {
     fn close_entry(&mut self) {
         if self.is_open && !self.overflows() {
             let source =
-                if self.tap.is_live.load(Ordering::Relaxed) { Source::Live } else { Source::Replayed };
-            Entry { mark: self.mark, source, effects: &self.effects }.encode(&mut self.batch);
+                if self.buffer.is_live.load(Ordering::Relaxed) { Source::Live } else { Source::Replayed };
+            Entry { point: self.point, source, effects: &self.effects }.encode(&mut self.batch);
             self.effects.clear();
         }
     }
 
     fn close_batch(&mut self) {
         self.close_entry();
-        let mut recent = self.tap.recent();
+        let mut recent = self.buffer.recent();
         if self.overflows() {
-            *recent = Recent { base: self.mark, ..Recent::default() };
+            *recent = BufferedEntries { base: self.point, ..BufferedEntries::default() };
         } else {
-            while recent.bytes + self.batch.len() > self.tap.most_bytes {
+            while recent.bytes + self.batch.len() > self.buffer.max_bytes {
                 recent.pop_until(u64::MAX);
             }
-            recent.push(self.mark, &self.batch);
+            recent.push(self.point, &self.batch);
         }
         drop(recent);
-        self.empty();
+        self.reset();
     }
 
-    fn empty(&mut self) {
+    fn reset(&mut self) {
         self.is_open = false;
-        for buffer in [&mut self.effects, &mut self.batch] {
-            buffer.clear();
-            buffer.shrink_to(32 * CHUNK_BYTES);
+        for scratch in [&mut self.effects, &mut self.batch] {
+            scratch.clear();
+            scratch.shrink_to(32 * CHUNK_BYTES);
         }
     }
 }

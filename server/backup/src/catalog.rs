@@ -1,37 +1,39 @@
-//! What a history has, by the names of its pieces alone. Other names are left alone.
+//! The contents of a history, derived from object names only. Unknown names are ignored.
 
 use std::time::Duration;
 
+use crate::error::Error;
+use crate::object;
+use crate::point::{Point, Time};
 use crate::remote::Remote;
-use crate::{Error, Mark, Time, piece};
 
-/// What a name below a history says.
+/// A parsed object name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    /// One of the parts of a checkpoint, counted from 0.
-    Part { at: Mark, number: usize, is_last: bool },
-    /// The entries after one state up to another.
-    Log { from: Mark, to: Mark },
+    /// A part of a checkpoint, numbered from 0.
+    Part { at: Point, number: usize, is_last: bool },
+    /// The entries after `from`, up to and including `to`.
+    Log { from: Point, to: Point },
 }
 
-/// A name and the bytes that are stored under it.
+/// An object's name and stored size.
 pub(crate) type Listed = (Name, u64);
 
 pub(crate) struct Catalog {
     pub(crate) history: String,
-    /// Oldest first, also those that lack parts.
+    /// Oldest first, including incomplete ones.
     pub(crate) checkpoints: Vec<Checkpoint>,
     log: Vec<Listed>,
 }
 
 pub(crate) struct Checkpoint {
-    pub(crate) at: Mark,
+    pub(crate) at: Point,
     pub(crate) parts: Vec<Listed>,
 }
 
-/// A name that no other history has: `20260131T140500Z-1f2e3d4c`.
+/// A unique history name, such as `20260131T140500Z-1f2e3d4c`.
 pub(crate) fn new_history() -> Result<String, Error> {
-    let [a, b, c, d, ..] = piece::random()?;
+    let [a, b, c, d, ..] = object::random()?;
     Ok(format!("{}-{:08x}", Time::now().date().format("%Y%m%dT%H%M%SZ"), u32::from_be_bytes([a, b, c, d])))
 }
 
@@ -41,14 +43,14 @@ pub(crate) fn is_history(name: &str) -> bool {
 
 /// Oldest first.
 pub(crate) fn histories(remote: &Remote) -> Result<Vec<String>, Error> {
-    let mut names = remote.folders()?;
+    let mut names = remote.directories()?;
     names.retain(|name| is_history(name));
     names.sort_unstable();
     Ok(names)
 }
 
 impl Name {
-    pub(crate) fn below(self, history: &str) -> String {
+    pub(crate) fn object_name(self, history: &str) -> String {
         match self {
             Name::Part { at, number, is_last } => {
                 format!(
@@ -65,36 +67,37 @@ impl Name {
         let (history, rest) = text.split_once('/')?;
         let (kind, rest) = rest.split_once('/')?;
         let (first, second) = rest.split_once('_')?;
-        let at = Mark::from_name(first)?;
+        let at = Point::from_name(first)?;
         let name = match kind {
-            "log" => Name::Log { from: at, to: Mark::from_name(second)? },
+            "log" => Name::Log { from: at, to: Point::from_name(second)? },
             _ => Name::Part {
                 at,
                 number: second.split('-').next()?.parse().ok()?,
                 is_last: second.contains('-'),
             },
         };
-        (name.below(history) == text).then_some(name)
+        (name.object_name(history) == text).then_some(name)
     }
 
-    /// The state that it leads to.
-    pub(crate) fn end(self) -> Mark {
+    /// The state after this object is applied.
+    pub(crate) fn end(self) -> Point {
         let (Name::Part { at: end, .. } | Name::Log { to: end, .. }) = self;
         end
     }
 }
 
 impl Checkpoint {
-    /// The first part that is not there.
+    /// The first missing part.
     pub(crate) fn missing(&self) -> Option<Name> {
         let part = |number, is_last| Name::Part { at: self.at, number, is_last };
-        let sound = self
+        let contiguous = self
             .parts
             .iter()
             .enumerate()
             .take_while(|(number, (name, _))| *name == part(*number, false))
             .count();
-        (!matches!(self.parts[sound..], [(name, _)] if name == part(sound, true))).then(|| part(sound, false))
+        (!matches!(self.parts[contiguous..], [(name, _)] if name == part(contiguous, true)))
+            .then(|| part(contiguous, false))
     }
 
     fn was_finished(&self) -> bool {
@@ -113,54 +116,58 @@ impl Catalog {
         Ok(Catalog { history: history.to_owned(), checkpoints, log })
     }
 
-    /// The checkpoints that have all of their parts.
-    pub(crate) fn whole(&self) -> impl DoubleEndedIterator<Item = &Checkpoint> {
+    /// The checkpoints that have all their parts.
+    pub(crate) fn complete(&self) -> impl DoubleEndedIterator<Item = &Checkpoint> {
         self.checkpoints.iter().filter(|checkpoint| checkpoint.missing().is_none())
     }
 
-    /// The pieces that go on from a state, as far as there is no gap. They may overlap.
-    pub(crate) fn chain(&self, start: Mark) -> impl Iterator<Item = Listed> {
+    /// The log objects that continue from `start` up to the first gap. They may overlap.
+    pub(crate) fn chain(&self, start: Point) -> impl Iterator<Item = Listed> {
         let mut at = start.index;
         self.log.iter().copied().filter(move |(name, _)| {
-            let goes_on = matches!(name, Name::Log { from, to } if (from.index..to.index).contains(&at));
-            if goes_on {
+            let continues = matches!(name, Name::Log { from, to } if (from.index..to.index).contains(&at));
+            if continues {
                 at = name.end().index;
             }
-            goes_on
+            continues
         })
     }
 
-    /// Where the log leads from a state.
-    pub(crate) fn reach(&self, start: Mark) -> Mark {
+    /// The last state reachable from `start`.
+    pub(crate) fn reachable_end(&self, start: Point) -> Point {
         self.chain(start).last().map_or(start, |(name, _)| name.end())
     }
 
-    /// The newest state that the log speaks of, whether it can be reached or not.
-    pub(crate) fn log_end(&self) -> Option<Mark> {
+    /// The newest state in the log, reachable or not.
+    pub(crate) fn log_end(&self) -> Option<Point> {
         self.log.iter().map(|(name, _)| name.end()).max()
     }
 
-    /// First and last state of each stretch that can be restored.
-    pub(crate) fn spans(&self) -> Vec<(Mark, Mark)> {
-        let mut spans: Vec<(Mark, Mark)> = Vec::new();
-        for &Checkpoint { at, .. } in self.whole() {
-            match spans.last_mut() {
+    /// The first and last state of each restorable range.
+    pub(crate) fn restorable_ranges(&self) -> Vec<(Point, Point)> {
+        let mut restorable_ranges: Vec<(Point, Point)> = Vec::new();
+        for &Checkpoint { at, .. } in self.complete() {
+            match restorable_ranges.last_mut() {
                 Some((_, end)) if at.index <= end.index => *end = at.max(*end),
-                _ => spans.push((at, self.reach(at))),
+                _ => restorable_ranges.push((at, self.reachable_end(at))),
             }
         }
-        spans
+        restorable_ranges
     }
 
-    /// What no moment within `retention` needs, and checkpoints that writers up to `term` have given up.
-    pub(crate) fn useless(&self, retention: Duration, term: u64) -> Vec<String> {
-        let oldest = self.whole().rfind(|checkpoint| checkpoint.at.time.age() >= retention);
-        let oldest = oldest.map_or_else(Mark::default, |checkpoint| checkpoint.at);
+    /// Objects that no state within `retention` needs, and checkpoints abandoned by writers up to `term`.
+    pub(crate) fn obsolete(&self, retention: Duration, term: u64) -> Vec<String> {
+        let oldest = self.complete().rfind(|checkpoint| checkpoint.at.time.age() >= retention);
+        let oldest = oldest.map_or_else(Point::default, |checkpoint| checkpoint.at);
         let checkpoints = self
             .checkpoints
             .iter()
             .filter(|one| one.at < oldest || !one.was_finished() && one.at.term <= term);
         let log = self.log.iter().filter(|(name, _)| name.end().index <= oldest.index);
-        checkpoints.flat_map(|one| &one.parts).chain(log).map(|(name, _)| name.below(&self.history)).collect()
+        checkpoints
+            .flat_map(|one| &one.parts)
+            .chain(log)
+            .map(|(name, _)| name.object_name(&self.history))
+            .collect()
     }
 }

@@ -1,5 +1,7 @@
-//! Rounds of the checkpoints. The writer lists its history now and then: where no checkpoint leads to the end of the log,
-//! for whatever reason, or the last is far back, it writes one; and it deletes what has expired.
+//! Writes checkpoints and deletes expired objects.
+//!
+//! The writer lists its history periodically. It writes a checkpoint if none reaches the end of the log, or if the last
+//! one is too old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,82 +9,84 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::catalog::{Catalog, Listed};
+use crate::checkpoint;
+use crate::error::Error;
 use crate::remote::Remote;
-use crate::service::{Shared, Task, Tenure};
-use crate::{Error, checkpoint};
+use crate::shared::{Shared, Task, WriterSession};
 
-/// Between two rounds at most.
-const AUDIT: Duration = Duration::from_secs(15 * 60);
-/// After a failure; doubled with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// A log that is longer than its checkpoint and than this asks for the next, so that a restore stays short.
-const LONG_LOG_BYTES: u64 = 256 << 20;
+/// Maximum time between two rounds.
+const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The backoff doubles with each consecutive failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A log larger than both its checkpoint and this size triggers a new checkpoint, to keep restores short.
+const MAX_LOG_BYTES: u64 = 256 << 20;
 
-pub(crate) struct Keeper {
+pub(crate) struct Checkpointer {
     shared: Arc<Shared>,
     remote: Remote,
-    /// Of the tenure that the last round was in.
-    begun: Option<Instant>,
+    /// The start of the session in which the last round ran.
+    session_started: Option<Instant>,
     due: Instant,
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Keeper {
-    pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Keeper {
-        Keeper { shared, remote, begun: None, due: Instant::now(), pause: FIRST_PAUSE }
+impl Checkpointer {
+    pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Checkpointer {
+        Checkpointer { shared, remote, session_started: None, due: Instant::now(), backoff: INITIAL_BACKOFF }
     }
 
-    /// A round, if it is time or a tenure has begun.
-    pub(crate) fn glance(&mut self) {
-        let Some(tenure) = self.shared.tenure() else { return self.shared.report(Task::Checkpoints, None) };
-        if self.begun.replace(tenure.begun) == Some(tenure.begun) && Instant::now() < self.due {
+    /// Runs a round if one is due or a new session has started.
+    pub(crate) fn poll(&mut self) {
+        let Some(session) = self.shared.session() else { return self.shared.report(Task::Checkpoints, None) };
+        if self.session_started.replace(session.started) == Some(session.started) && Instant::now() < self.due
+        {
             return;
         }
-        let outcome = self.round(&tenure);
-        self.shared.report(Task::Checkpoints, outcome.as_ref().err());
-        self.pause = if outcome.is_ok() { FIRST_PAUSE } else { LONGEST_PAUSE.min(2 * self.pause) };
-        self.due = Instant::now() + outcome.unwrap_or(self.pause);
+        let result = self.round(&session);
+        self.shared.report(Task::Checkpoints, result.as_ref().err());
+        self.backoff = if result.is_ok() { INITIAL_BACKOFF } else { MAX_BACKOFF.min(2 * self.backoff) };
+        self.due = Instant::now() + result.unwrap_or(self.backoff);
     }
 
-    /// Returns the time until the next.
-    pub(crate) fn round(&self, tenure: &Tenure) -> Result<Duration, Error> {
+    /// Returns the time until the next round.
+    pub(crate) fn round(&self, session: &WriterSession) -> Result<Duration, Error> {
         let options = &self.shared.options;
         let interval = options.checkpoint_interval.min(options.retention);
-        let catalog = Catalog::read(&self.remote, &tenure.history)?;
+        let catalog = Catalog::read(&self.remote, &session.history)?;
         let newest = catalog
-            .whole()
+            .complete()
             .next_back()
-            .filter(|newest| catalog.reach(newest.at).index >= tenure.stored.index);
-        self.shared.amend(tenure, |tenure| tenure.is_founded = newest.is_some());
-        // First, to make room; but a store that permits no deleting still gets its checkpoints.
-        let deleted = self.remote.delete(&catalog.useless(options.retention, tenure.term));
-        let near = newest.filter(|newest| {
-            bytes(catalog.chain(newest.at)) <= bytes(newest.parts.iter().copied()).max(LONG_LOG_BYTES)
+            .filter(|newest| catalog.reachable_end(newest.at).index >= session.stored.index);
+        self.shared.update_session(session, |session| session.has_checkpoint = newest.is_some());
+        // Delete first to free space, but still write checkpoints if the store forbids deletes.
+        let deleted = self.remote.delete(&catalog.obsolete(options.retention, session.term));
+        let recent = newest.filter(|newest| {
+            bytes(catalog.chain(newest.at)) <= bytes(newest.parts.iter().copied()).max(MAX_LOG_BYTES)
         });
-        let left = match near.and_then(|newest| interval.checked_sub(newest.at.time.age())) {
+        let left = match recent.and_then(|newest| interval.checked_sub(newest.at.time.age())) {
             Some(left) => left,
-            None => self.write_checkpoint(tenure).map(|()| interval)?,
+            None => self.write_checkpoint(session).map(|()| interval)?,
         };
-        deleted.map(|()| left.min(AUDIT))
+        deleted.map(|()| left.min(MAX_ROUND_INTERVAL))
     }
 
-    fn write_checkpoint(&self, tenure: &Tenure) -> Result<(), Error> {
-        let (begun, history) = (Instant::now(), &tenure.history);
-        let at = checkpoint::write(&self.shared.tap, |name, part| {
-            let name = name.below(history);
-            match self.shared.tenure() {
+    fn write_checkpoint(&self, session: &WriterSession) -> Result<(), Error> {
+        let (started, history) = (Instant::now(), &session.history);
+        let at = checkpoint::write(&self.shared.buffer, |name, part| {
+            let name = name.object_name(history);
+            match self.shared.session() {
                 Some(now) if now.history == *history => self.shared.put(&self.remote, &name, part),
-                _ => Err(Error::piece(&name, "was given up: this member no longer writes that history")),
+                _ => Err(Error::object(&name, "was abandoned: this member no longer writes that history")),
             }
         })?;
-        info!(history, revision = at.revision, took = ?begun.elapsed(), "wrote a checkpoint of the backup");
+        info!(history, revision = at.revision, took = ?started.elapsed(), "wrote a checkpoint of the backup");
         self.shared.state().health.checkpoints += 1;
-        self.shared.amend(tenure, |tenure| tenure.is_founded = true);
+        self.shared.update_session(session, |session| session.has_checkpoint = true);
         Ok(())
     }
 }
 
-fn bytes(pieces: impl Iterator<Item = Listed>) -> u64 {
-    pieces.map(|(_, bytes)| bytes).fold(0, u64::saturating_add)
+fn bytes(objects: impl Iterator<Item = Listed>) -> u64 {
+    objects.map(|(_, bytes)| bytes).fold(0, u64::saturating_add)
 }

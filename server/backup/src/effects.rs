@@ -1,5 +1,5 @@
-//! The contents of pieces. A part of a checkpoint is a sequence of effects, a piece of the log a sequence of entries.
-//! Numbers are big-endian, and `bytes` have their length before them as u32.
+//! The contents of objects. A checkpoint part is a sequence of effects, and a log object is a sequence of entries.
+//! Numbers are big-endian, and `bytes` have a u32 length prefix.
 //!
 //! ```text
 //! entry   index u64 | term u64 | revision i64 | time i64 | source u8 | effects bytes
@@ -11,9 +11,10 @@
 use bytes::{Buf as _, BufMut as _};
 use engine::{ChangeKind, EtcdRecord, Revision, SystemBucket, View};
 
-use crate::{Mark, Time};
+use crate::point::{Point, Time};
 
-/// What is backed up beside the keys, by its number in the format. Who belonged to the cluster stays behind.
+/// The buckets backed up besides the keys, in the order of their numbers in the format. The membership is not backed
+/// up.
 pub(crate) const BUCKETS: [SystemBucket; 5] = [
     SystemBucket::Lease,
     SystemBucket::Alarm,
@@ -22,7 +23,7 @@ pub(crate) const BUCKETS: [SystemBucket; 5] = [
     SystemBucket::AuthRoles,
 ];
 
-/// One change of a store.
+/// One change to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
     Record(EtcdRecord<'a>),
@@ -31,21 +32,21 @@ pub(crate) enum Effect<'a> {
     Compact(i64),
 }
 
-/// How an entry came into the backup.
+/// How an entry got into the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// As it happened.
+    /// Recorded when it was first applied.
     Live = 0,
-    /// A starting member applied it again: it happened at some time before its mark's.
+    /// Recorded during replay at startup, so it happened at some time before its recorded time.
     Replayed = 1,
-    /// Stands for all entries since the beginning of its piece: their records, and the buckets at the end.
-    Recalled = 2,
+    /// Summarizes all entries since the start of its object: their records, and the final buckets.
+    Reconstructed = 2,
 }
 
-/// An entry of the log by its effects.
+/// The effects of one log entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
-    pub(crate) mark: Mark,
+    pub(crate) point: Point,
     pub(crate) source: Source,
     pub(crate) effects: &'a [u8],
 }
@@ -55,7 +56,7 @@ impl<'a> Effect<'a> {
         Effect::Record(EtcdRecord { revision, tombstone: kind == ChangeKind::Delete, stored })
     }
 
-    /// Adds nothing for a bucket that is not backed up.
+    /// Writes nothing for a bucket that is not backed up.
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
             Effect::Record(EtcdRecord { revision, tombstone, stored }) => {
@@ -77,8 +78,8 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// The first of `rest`; none if that is empty or garbled.
-    pub(crate) fn take(rest: &mut &'a [u8]) -> Option<Self> {
+    /// Decodes and consumes the first effect. `None` if `rest` is empty or malformed.
+    pub(crate) fn decode(rest: &mut &'a [u8]) -> Option<Self> {
         Some(match rest.try_get_u8().ok()? {
             tag @ (0 | 1) => {
                 let revision = Revision::new(take_revision(rest)?, take_revision(rest)?);
@@ -97,26 +98,27 @@ impl<'a> Effect<'a> {
 
 impl<'a> Entry<'a> {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        out.put_u64(self.mark.index);
-        out.put_u64(self.mark.term);
-        out.put_i64(self.mark.revision);
-        out.put_i64(self.mark.time.0);
+        out.put_u64(self.point.index);
+        out.put_u64(self.point.term);
+        out.put_i64(self.point.revision);
+        out.put_i64(self.point.time.0);
         out.put_u8(self.source as u8);
         put_bytes(out, self.effects);
     }
 
-    /// The first of `rest`; none if that is empty or garbled.
-    pub(crate) fn take(rest: &mut &'a [u8]) -> Option<Self> {
+    /// Decodes and consumes the first entry. `None` if `rest` is empty or malformed.
+    pub(crate) fn decode(rest: &mut &'a [u8]) -> Option<Self> {
         let (index, term) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
-        let mark = Mark { index, term, revision: take_revision(rest)?, time: Time(rest.try_get_i64().ok()?) };
-        let source =
-            *[Source::Live, Source::Replayed, Source::Recalled].get(usize::from(rest.try_get_u8().ok()?))?;
-        Some(Entry { mark, source, effects: take_bytes(rest)? })
+        let point =
+            Point { index, term, revision: take_revision(rest)?, time: Time(rest.try_get_i64().ok()?) };
+        let source = *[Source::Live, Source::Replayed, Source::Reconstructed]
+            .get(usize::from(rest.try_get_u8().ok()?))?;
+        Some(Entry { point, source, effects: take_bytes(rest)? })
     }
 }
 
-/// The effects that give a store all that a view has but its records.
-pub(crate) fn beside_records<E: From<engine::Error>>(
+/// Emits the effects that recreate everything in a view except its records.
+pub(crate) fn non_record_effects<E: From<engine::Error>>(
     view: &View,
     mut each: impl FnMut(Effect<'_>) -> Result<(), E>,
 ) -> Result<(), E> {

@@ -1,45 +1,45 @@
-//! Why a backup can't be written or restored.
+//! Errors of writing and restoring a backup.
 
-/// A backup that can't be written or restored. No text contains a secret.
+/// Why a backup cannot be written or restored. No message contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A URL, a key file, a time or a variable of the environment can't be used.
+    /// A URL, key file, time or environment variable is invalid.
     #[error("{0}")]
     Setting(String),
-    /// The folder or object store has refused, or did not answer. Worth trying again.
+    /// A request to the directory or object store failed or timed out. It can be retried.
     #[error("cannot {action} {name}: {reason}")]
     Remote {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which piece or prefix.
+        /// The object or prefix.
         name: String,
-        /// What came of it.
+        /// The cause.
         reason: String,
     },
-    /// A piece is missing, damaged, in another's place or of another key.
-    #[error("piece {name} {fault}")]
+    /// An object is missing, corrupt, stored under the wrong name, or encrypted with another key.
+    #[error("object {name} {fault}")]
     Piece {
-        /// Its name below the URL.
+        /// Its name, relative to the backup URL.
         name: String,
-        /// What is wrong with it.
+        /// The problem.
         fault: String,
     },
-    /// The backup does not have the moment that was asked for.
+    /// The backup does not contain the requested target.
     #[error("{0}")]
     NotCovered(String),
-    /// The database that is backed up or restored.
+    /// An error of the database being backed up or restored.
     #[error(transparent)]
     Store(#[from] engine::Error),
-    /// The store that is being restored.
+    /// An error while building the restored store.
     #[error(transparent)]
     Restored(#[from] snapshot::Error),
-    /// No thread, or no descriptor.
+    /// The OS could not provide a thread or a file descriptor.
     #[error(transparent)]
     System(#[from] std::io::Error),
 }
 
 impl Error {
-    pub(crate) fn piece(name: &str, fault: impl Into<String>) -> Error {
+    pub(crate) fn object(name: &str, fault: impl Into<String>) -> Error {
         Error::Piece { name: name.to_owned(), fault: fault.into() }
     }
 }

@@ -1,4 +1,4 @@
-//! The key that pieces are encrypted with.
+//! The encryption key.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -8,25 +8,25 @@ use ring::aead::{AES_256_GCM, LessSafeKey};
 use ring::{hkdf, hmac};
 use text::Encoding;
 
-use crate::Error;
+use crate::error::Error;
 
 const KEY_BYTES: usize = 32;
-/// More than a key in any encoding.
-const MOST_FILE_BYTES: u64 = 1024;
+/// Larger than a key in any encoding.
+const MAX_FILE_BYTES: u64 = 1024;
 
-/// 256 secret bits. Can't be printed.
+/// A 256-bit secret key. It cannot be printed.
 #[derive(Clone)]
 pub struct Key([u8; KEY_BYTES]);
 
 impl Key {
-    /// From a file of 64 hexadecimal digits.
+    /// Reads a file of 64 hexadecimal digits.
     pub fn read(path: &Path) -> Result<Key, Error> {
-        let refused = |why: &dyn std::fmt::Display| Error::Setting(format!("{}: {why}", path.display()));
+        let invalid = |why: &dyn std::fmt::Display| Error::Setting(format!("{}: {why}", path.display()));
         let mut saved = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(MOST_FILE_BYTES).read_to_end(&mut saved));
-        read.map_err(|error| refused(&error))?;
+        let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut saved));
+        read.map_err(|error| invalid(&error))?;
         Key::parse(&saved)
-            .ok_or_else(|| refused(&"expected 64 hexadecimal digits, as `openssl rand -hex 32` prints them"))
+            .ok_or_else(|| invalid(&"expected 64 hexadecimal digits, as `openssl rand -hex 32` prints them"))
     }
 
     pub(crate) fn parse(saved: &[u8]) -> Option<Key> {
@@ -38,13 +38,13 @@ impl Key {
         bytes?.try_into().ok().map(Key)
     }
 
-    /// Tells keys apart and gives nothing away. Never 0, which stands for no key.
+    /// Identifies the key without revealing it. Never 0, which means no key.
     pub(crate) fn id(&self) -> u64 {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"graven backup key id");
         u64::from_be_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")).max(1)
     }
 
-    /// The key of the one piece that has this salt.
+    /// Derives the key of the object with this salt.
     pub(crate) fn derive(&self, salt: &[u8]) -> LessSafeKey {
         let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(&self.0);
         let derived = secret.expand(&[b"graven backup piece"], &AES_256_GCM);

@@ -1,76 +1,76 @@
-//! Which history is this member's. To mistake another for it would mix two clusters' entries; to miss it costs a checkpoint.
+//! Finds this member's history. Choosing a wrong one would mix two clusters' entries; missing the right one costs a
+//! checkpoint.
 //!
-//! A member remembers its history in its data directory, which a restored member does not inherit. It learns of one by
-//! seeing a peer write down, while both run, a state that it has passed through itself.
+//! A member stores its history's name in its data directory, which a restored member does not inherit. It adopts a
+//! history when it sees a running peer record a state that it has had itself.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
 use std::path::PathBuf;
 
 use engine::View;
 use ring::digest::{SHA256, digest};
 
+use crate::buffer::ChangeBuffer;
 use crate::catalog::{histories, is_history};
+use crate::error::Error;
 use crate::head::{Head, Writer};
 use crate::remote::Remote;
-use crate::{Error, Tap};
 
-/// So many of the newest histories are looked at for a peer's.
-const CANDIDATES: usize = 4;
+/// The number of newest histories checked for a peer's.
+const MAX_CANDIDATES: usize = 4;
 
 pub(crate) struct Lineage {
     file: PathBuf,
-    tap: Tap,
+    buffer: ChangeBuffer,
     known: Option<String>,
 }
 
-pub(crate) enum Found {
-    /// Its log ends in this member's past.
+pub(crate) enum Lookup {
+    /// The history's log ends at a state that this member has had.
     Own(String, Head),
-    /// A peer has written what this member does not have: it is behind, or has parted from the others.
-    Doubtful,
-    Nothing,
+    /// A peer has recorded a state that this member lacks: this member is behind, or has diverged.
+    BehindOrDiverged,
+    NotFound,
 }
 
 impl Lineage {
-    pub(crate) fn open(file: PathBuf, tap: Tap) -> Lineage {
+    pub(crate) fn open(file: PathBuf, buffer: ChangeBuffer) -> Lineage {
         let known = fs::read_to_string(&file).ok().map(|name| name.trim().to_owned());
-        Lineage { file, tap, known: known.filter(|name| is_history(name)) }
+        Lineage { file, buffer, known: known.filter(|name| is_history(name)) }
     }
 
     pub(crate) fn known(&self) -> Option<&str> {
         self.known.as_deref()
     }
 
-    pub(crate) fn find(&mut self, remote: &Remote, me: Writer) -> Result<Found, Error> {
-        let mut found = Found::Nothing;
+    pub(crate) fn find(&mut self, remote: &Remote, me: Writer) -> Result<Lookup, Error> {
+        let mut found = Lookup::NotFound;
         if let Some(history) = self.known.clone()
-            && let Some(head) = Head::read_if_sound(remote, &history)?
+            && let Some(head) = Head::read_if_valid(remote, &history)?
         {
             match self.is_past(&head, me)? {
-                true if head.writer.term == me.term => return Ok(Found::Own(history, head)),
-                true => found = Found::Own(history, head),
-                false if head.writer.member_id != me.member_id => found = Found::Doubtful,
+                true if head.writer.term == me.term => return Ok(Lookup::Own(history, head)),
+                true => found = Lookup::Own(history, head),
+                false if head.writer.member_id != me.member_id => found = Lookup::BehindOrDiverged,
                 false => {}
             }
         }
-        for history in histories(remote)?.into_iter().rev().take(CANDIDATES) {
+        for history in histories(remote)?.into_iter().rev().take(MAX_CANDIDATES) {
             if self.known() != Some(&history)
-                && let Some(head) = Head::read_if_sound(remote, &history)?
-                && !matches!(&found, Found::Own(_, best) if best.end >= head.end)
+                && let Some(head) = Head::read_if_valid(remote, &history)?
+                && !matches!(&found, Lookup::Own(_, best) if best.end >= head.end)
                 && self.has_witnessed(&head, me)?
             {
                 self.remember(&history);
-                found = Found::Own(history, head);
+                found = Lookup::Own(history, head);
             }
         }
         Ok(found)
     }
 
-    /// A folder that has lost all of its histories is most likely the mount point of a volume that is not mounted.
-    pub(crate) fn refuse_bare_folder(&self, remote: &Remote) -> Result<(), Error> {
-        if remote.location.folder().is_none() || !self.file.exists() || !histories(remote)?.is_empty() {
+    /// A directory that has lost all its histories is probably the mount point of an unmounted volume.
+    pub(crate) fn reject_empty_directory(&self, remote: &Remote) -> Result<(), Error> {
+        if remote.location.directory().is_none() || !self.file.exists() || !histories(remote)?.is_empty() {
             return Ok(());
         }
         Err(Error::Setting(format!(
@@ -80,43 +80,40 @@ impl Lineage {
         )))
     }
 
-    /// A file that is lost or torn costs a new history after the next start, no more.
+    /// Stores the history's name. If the file is lost or torn, the next start only begins a new history.
     pub(crate) fn remember(&mut self, history: &str) {
         self.known = Some(history.to_owned());
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.file);
-        if let Err(error) =
-            file.and_then(|mut file| writeln!(file, "{history}").and_then(|()| file.sync_all()))
-        {
-            tracing::warn!(path = %self.file.display(), %error, "cannot note the backup's history");
+        if let Err(error) = files::write_synced(&self.file, 0o600, format!("{history}\n").as_bytes()) {
+            tracing::warn!(path = %self.file.display(), %error, "cannot store the name of the backup's history");
         }
     }
 
     fn has_witnessed(&self, head: &Head, me: Writer) -> Result<bool, Error> {
         let is_peer_now = head.writer.member_id != me.member_id && head.end.time >= me.started;
-        let recent = self.tap.recent().clone();
+        let recent = self.buffer.recent().clone();
         Ok(is_peer_now && recent.has(head.end) && self.is_past(head, me)?)
     }
 
-    /// Not so for a copy of a data directory whose original has gone on.
+    /// Whether this member has had the head's state. False for a copied data directory whose original has moved on.
     fn is_past(&self, head: &Head, me: Writer) -> Result<bool, Error> {
-        let (recent, end) = (self.tap.recent().clone(), head.end);
+        let (recent, end) = (self.buffer.recent().clone(), head.end);
         let base = recent.base;
         let is_before = end.index < base.index && end.term <= base.term && end.revision <= base.revision;
-        let own = fingerprint(&self.tap.reader.view(), end.revision)?;
+        let own = fingerprint(&self.buffer.reader.view(), end.revision)?;
         Ok(head.writer.cluster_id == me.cluster_id
             && (is_before || recent.has(end))
             && own.zip(head.fingerprint).is_none_or(|(own, theirs)| own == theirs))
     }
 }
 
-/// A key that was forgotten must not put a readable copy beside an encrypted one.
-pub(crate) fn refuse_forgotten_key(remote: &Remote) -> Result<(), Error> {
+/// Keeps a missing key flag from writing a plaintext copy next to an encrypted backup.
+pub(crate) fn reject_missing_key(remote: &Remote) -> Result<(), Error> {
     if !remote.has_key()
         && let Some(newest) = histories(remote)?.last()
         && remote.is_of_other_key(&Head::name(newest))?
     {
         return Err(Error::Setting(format!(
-            "the backup at {} is encrypted: give --backup-key-file, or another --backup-url to do without",
+            "the backup at {} is encrypted: give --backup-key-file, or another --backup-url for an unencrypted backup",
             remote.location
         )));
     }

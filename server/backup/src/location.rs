@@ -1,4 +1,4 @@
-//! Where a backup lies.
+//! The location of a backup.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,18 +7,19 @@ use std::str::FromStr;
 use object_store::path::Path;
 use reqwest::Url;
 
-use crate::Error;
+use crate::error::Error;
 
-/// A folder, `file:///folder`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`. Holds no secret.
+/// A directory, `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`. Contains no
+/// secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
     text: String,
-    pub(crate) place: Place,
+    pub(crate) backend: Backend,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    Folder(PathBuf),
+pub(crate) enum Backend {
+    Directory(PathBuf),
     Bucket { cloud: Cloud, bucket: String, prefix: Path },
 }
 
@@ -30,11 +31,11 @@ pub(crate) enum Cloud {
 }
 
 impl Location {
-    /// The absolute path, if it is a folder.
-    pub fn folder(&self) -> Option<&std::path::Path> {
-        match &self.place {
-            Place::Folder(folder) => Some(folder),
-            Place::Bucket { .. } => None,
+    /// The absolute path, if the location is a directory.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        match &self.backend {
+            Backend::Directory(directory) => Some(directory),
+            Backend::Bucket { .. } => None,
         }
     }
 }
@@ -42,10 +43,10 @@ impl Location {
 impl FromStr for Location {
     type Err = Error;
 
-    /// What is refused is not repeated: there may be a password in it.
+    /// Errors do not quote the input, which may contain a password.
     fn from_str(text: &str) -> Result<Location, Error> {
-        let place = place(text).map_err(|why| Error::Setting(why.to_owned()))?;
-        Ok(Location { text: text.trim_end_matches('/').to_owned(), place })
+        let backend = parse_backend(text).map_err(|why| Error::Setting(why.to_owned()))?;
+        Ok(Location { text: text.trim_end_matches('/').to_owned(), backend })
     }
 }
 
@@ -55,7 +56,7 @@ impl fmt::Display for Location {
     }
 }
 
-fn place(text: &str) -> Result<Place, &'static str> {
+fn parse_backend(text: &str) -> Result<Backend, &'static str> {
     const FORMS: &str =
         "expected a folder, file:///folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
     if text.contains(char::is_control) || text.trim() != text {
@@ -63,8 +64,8 @@ fn place(text: &str) -> Result<Place, &'static str> {
     }
     let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) else {
         return absolute(text)
-            .map(Place::Folder)
-            .map_err(|_| "the path is empty, or leads through '..' of a folder that is not there");
+            .map(Backend::Directory)
+            .map_err(|_| "the path is empty, or leads through '..' of a directory that does not exist");
     };
     let rest = rest.strip_prefix("//").ok_or(FORMS)?;
     if rest.contains(['?', '#']) || scheme != "file" && rest.contains('@') {
@@ -75,23 +76,25 @@ fn place(text: &str) -> Result<Place, &'static str> {
         "gs" => Cloud::Google,
         "az" => Cloud::Azure,
         "file" => {
-            let folder =
+            let directory =
                 Url::parse(text).ok().filter(|_| rest.len() > 1).and_then(|url| url.to_file_path().ok());
-            return folder.map(Place::Folder).ok_or("a file URL needs an absolute path: file:///folder");
+            return directory
+                .map(Backend::Directory)
+                .ok_or("a file URL needs an absolute path: file:///folder");
         }
         _ => return Err(FORMS),
     };
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    if !is_plain(bucket) {
+    if !is_host_label(bucket) {
         return Err(
             "a bucket's name has letters, digits, '.', '-' and '_'; an endpoint is set in the environment",
         );
     }
     let prefix = Path::parse(prefix).map_err(|_| "the prefix has an empty part, '.' or '..'")?;
-    Ok(Place::Bucket { cloud, bucket: bucket.to_owned(), prefix })
+    Ok(Backend::Bucket { cloud, bucket: bucket.to_owned(), prefix })
 }
 
-/// Without `..`, which names of objects can't have. The folder itself need not be there.
+/// Resolves `..`, which object names cannot contain. The directory itself need not exist.
 fn absolute(text: &str) -> std::io::Result<PathBuf> {
     let mut path = PathBuf::new();
     for part in &std::path::absolute(text)? {
@@ -103,8 +106,8 @@ fn absolute(text: &str) -> std::io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Whether it can be part of a host's name.
-pub(crate) fn is_plain(name: &str) -> bool {
+/// Whether `name` can be part of a host name.
+pub(crate) fn is_host_label(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
 }

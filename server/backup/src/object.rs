@@ -1,11 +1,11 @@
-//! What every object of a backup is wrapped in. Numbers are big-endian.
+//! The envelope of every backup object. Numbers are big-endian.
 //!
 //! ```text
 //! "GRAVENBK" | format u8 = 1 | key id u64, 0 for none | salt [32] | length of name u16 | name | body | SHA-256 of all before
 //! ```
 //!
-//! The body is one zstd frame. With a key it is encrypted by AES-256-GCM, which also authenticates all before it. Each piece
-//! has a key of its own, derived from the salt, so that the nonce can be zero.
+//! The body is one zstd frame. With a key it is encrypted with AES-256-GCM, which also authenticates the header. Each
+//! object has its own key, derived from the salt, so the nonce can be zero.
 
 use std::io::{self, Read as _};
 
@@ -13,18 +13,20 @@ use bytes::{Buf as _, BufMut as _};
 use ring::aead::{Aad, Nonce};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
-use crate::{Error, Key, MOST_BUFFER_BYTES};
+use crate::buffer::MAX_BUFFER_BYTES;
+use crate::error::Error;
+use crate::key::Key;
 
 const MAGIC: &[u8] = b"GRAVENBK";
 const FORMAT: u8 = 1;
 const SALT_BYTES: usize = 32;
-/// The fastest of zstd's ordinary levels: members have other work.
+/// The fastest regular zstd level, to leave the CPU to requests.
 const LEVEL: i32 = 1;
 
-/// A piece is closed once it has so many bytes, before compression.
-pub(crate) const FULL_BYTES: usize = 4 << 20;
-/// An entry is never split, and may be as long as the buffer.
-pub(crate) const MOST_BYTES: u64 = 2 * MOST_BUFFER_BYTES as u64;
+/// An object is closed once it has this many uncompressed bytes.
+pub(crate) const TARGET_OBJECT_BYTES: usize = 4 << 20;
+/// An entry is never split, and may be as large as the buffer.
+pub(crate) const MAX_OBJECT_BYTES: u64 = 2 * MAX_BUFFER_BYTES as u64;
 
 struct Header<'a> {
     key_id: u64,
@@ -35,41 +37,43 @@ struct Header<'a> {
 pub(crate) fn seal(name: &str, contents: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
     let salt = random()?;
     let mut body = zstd::bulk::compress(contents, LEVEL)?;
-    let mut piece = MAGIC.to_vec();
-    piece.put_u8(FORMAT);
-    piece.put_u64(key.map_or(0, Key::id));
-    piece.put_slice(&salt);
-    piece.put_u16(u16::try_from(name.len()).expect("names are a few numbers"));
-    piece.put_slice(name.as_bytes());
+    let mut object = MAGIC.to_vec();
+    object.put_u8(FORMAT);
+    object.put_u64(key.map_or(0, Key::id));
+    object.put_slice(&salt);
+    object.put_u16(u16::try_from(name.len()).expect("names are a few numbers"));
+    object.put_slice(name.as_bytes());
     if let Some(key) = key {
-        let sealed = key.derive(&salt).seal_in_place_append_tag(nonce(), Aad::from(&piece), &mut body);
-        sealed.expect("a piece is shorter than GCM's 64 GiB");
+        let sealed = key.derive(&salt).seal_in_place_append_tag(nonce(), Aad::from(&object), &mut body);
+        sealed.expect("an object is smaller than GCM's 64 GiB");
     }
-    piece.reserve_exact(body.len() + SHA256_OUTPUT_LEN);
-    piece.put_slice(&body);
-    let checksum = digest(&SHA256, &piece);
-    piece.put_slice(checksum.as_ref());
-    Ok(piece)
+    object.reserve_exact(body.len() + SHA256_OUTPUT_LEN);
+    object.put_slice(&body);
+    let checksum = digest(&SHA256, &object);
+    object.put_slice(checksum.as_ref());
+    Ok(object)
 }
 
-/// The contents of what was found under `name`.
-pub(crate) fn open(name: &str, piece: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
-    let summed = piece.split_last_chunk::<SHA256_OUTPUT_LEN>();
-    let summed = summed.filter(|(summed, checksum)| digest(&SHA256, summed).as_ref() == *checksum);
-    let (summed, _) = summed.ok_or_else(|| Error::piece(name, "is damaged: its checksum does not match"))?;
-    unwrap(name, summed, key).map_err(|fault| Error::piece(name, fault))
+/// Verifies and decodes the object stored under `name`.
+pub(crate) fn open(name: &str, object: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
+    let checksummed = object.split_last_chunk::<SHA256_OUTPUT_LEN>();
+    let checksummed =
+        checksummed.filter(|(checksummed, checksum)| digest(&SHA256, checksummed).as_ref() == *checksum);
+    let (checksummed, _) =
+        checksummed.ok_or_else(|| Error::object(name, "is damaged: its checksum does not match"))?;
+    decode_unchecked(name, checksummed, key).map_err(|fault| Error::object(name, fault))
 }
 
-/// The same for a piece without its checksum.
-pub(crate) fn unwrap(name: &str, summed: &[u8], key: Option<&Key>) -> Result<Vec<u8>, String> {
-    let mut body = match summed.strip_prefix(MAGIC) {
+/// Like `open`, for an object without its checksum.
+pub(crate) fn decode_unchecked(name: &str, checksummed: &[u8], key: Option<&Key>) -> Result<Vec<u8>, String> {
+    let mut body = match checksummed.strip_prefix(MAGIC) {
         Some([FORMAT, rest @ ..]) => rest,
         Some([format, ..]) => return Err(format!("has format {format}; this version reads format {FORMAT}")),
-        _ => return Err("is not of a backup".into()),
+        _ => return Err("is not a backup object".into()),
     };
-    let header = take_header(&mut body).ok_or("is damaged: its header is cut short")?;
+    let header = take_header(&mut body).ok_or("is damaged: its header is truncated")?;
     if header.name != name.as_bytes() {
-        return Err(format!("is in the wrong place: it was written as {}", header.name.escape_ascii()));
+        return Err(format!("has the wrong name: it was written as {}", header.name.escape_ascii()));
     }
     match (header.key_id, key) {
         (0, None) => decompress(body),
@@ -80,22 +84,23 @@ pub(crate) fn unwrap(name: &str, summed: &[u8], key: Option<&Key>) -> Result<Vec
             key.id()
         )),
         (_, Some(key)) => {
-            let (before, mut body) = (&summed[..summed.len() - body.len()], body.to_vec());
+            let (before, mut body) = (&checksummed[..checksummed.len() - body.len()], body.to_vec());
             let opened = key.derive(header.salt).open_in_place(nonce(), Aad::from(before), &mut body);
             decompress(opened.map_err(|_| "was changed after it was encrypted")?)
         }
     }
 }
 
-/// What a piece says of its key, unverified.
-pub(crate) fn key_id(piece: &[u8]) -> Option<u64> {
-    let mut rest = piece.strip_prefix(MAGIC)?.strip_prefix(&[FORMAT])?;
+/// The key ID in an object's header, unverified.
+pub(crate) fn key_id(object: &[u8]) -> Option<u64> {
+    let mut rest = object.strip_prefix(MAGIC)?.strip_prefix(&[FORMAT])?;
     take_header(&mut rest).map(|header| header.key_id)
 }
 
 pub(crate) fn random() -> io::Result<[u8; SALT_BYTES]> {
     let made = ring::rand::generate(&ring::rand::SystemRandom::new());
-    made.map(ring::rand::Random::expose).map_err(|_| io::Error::other("the system gives no random bytes"))
+    made.map(ring::rand::Random::expose)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))
 }
 
 fn take_header<'a>(rest: &mut &'a [u8]) -> Option<Header<'a>> {
@@ -104,11 +109,11 @@ fn take_header<'a>(rest: &mut &'a [u8]) -> Option<Header<'a>> {
     Some(Header { key_id, salt, name: rest.split_off(..length)? })
 }
 
-/// Memory is taken as bytes come out, not as the frame announces them.
+/// Allocates as bytes are decompressed, not by the size that the frame declares.
 fn decompress(frame: &[u8]) -> Result<Vec<u8>, String> {
-    let announced = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+    let declared = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
     let length =
-        announced.filter(|length| *length <= MOST_BYTES).ok_or("is damaged: its length is absurd")?;
+        declared.filter(|length| *length <= MAX_OBJECT_BYTES).ok_or("is damaged: its length is invalid")?;
     let mut contents = Vec::new();
     let read =
         zstd::Decoder::with_buffer(frame).and_then(|decoder| decoder.take(length).read_to_end(&mut contents));

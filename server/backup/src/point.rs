@@ -1,4 +1,4 @@
-//! Places in a history, and how they are spelled in the names of pieces.
+//! Points in a history, and their encoding in object names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,21 +8,21 @@ use chrono::{DateTime, NaiveDateTime, SecondsFormat, Utc};
 use engine::View;
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::error::Error;
 
-const IN_NAMES: &str = "%Y%m%dT%H%M%S%.6fZ";
+const NAME_TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.6fZ";
 
-/// Microseconds since 1970, read and printed as in RFC 3339.
+/// Microseconds since the Unix epoch, parsed and printed as RFC 3339.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Time(pub i64);
 
 impl Time {
-    /// By this machine's clock.
+    /// The current time on this machine.
     pub fn now() -> Time {
         Time(std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64))
     }
 
-    /// How long ago it is; zero if it is yet to come.
+    /// The time elapsed since; zero for a future time.
     pub fn age(self) -> Duration {
         Duration::from_micros(Time::now().0.saturating_sub(self.0).max(0).cast_unsigned())
     }
@@ -52,49 +52,98 @@ impl FromStr for Time {
     }
 }
 
-/// The state after an entry of the log.
+/// The state after a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Mark {
-    /// Of the entry.
+pub struct Point {
+    /// The entry's index.
     pub index: u64,
-    /// Of the entry.
+    /// The entry's term.
     pub term: u64,
-    /// The newest revision.
+    /// The store's revision.
     pub revision: i64,
-    /// When the member that wrote it down had this state.
+    /// When the recording member had this state.
     pub time: Time,
 }
 
-impl Mark {
-    pub(crate) fn of(view: &View) -> Mark {
+impl Point {
+    pub(crate) fn from_view(view: &View) -> Point {
         let applied = view.applied();
-        Mark { index: applied.index, term: applied.term, revision: view.revision(), time: Time::now() }
+        Point { index: applied.index, term: applied.term, revision: view.revision(), time: Time::now() }
     }
 
-    /// Members agree on everything but the time.
-    pub(crate) fn is_same(self, other: Mark) -> bool {
-        Mark { time: other.time, ..self } == other
+    /// Compares all fields except the time, which differs between members.
+    pub(crate) fn is_same(self, other: Point) -> bool {
+        Point { time: other.time, ..self } == other
     }
 
     pub(crate) fn name(self) -> String {
-        format!("{:012}-t{}-r{}-{}", self.index, self.term, self.revision, self.time.date().format(IN_NAMES))
+        format!(
+            "{:012}-t{}-r{}-{}",
+            self.index,
+            self.term,
+            self.revision,
+            self.time.date().format(NAME_TIME_FORMAT)
+        )
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<Mark> {
+    pub(crate) fn from_name(name: &str) -> Option<Point> {
         let mut parts = name.splitn(4, '-');
-        let mark = Mark {
+        let point = Point {
             index: parts.next()?.parse().ok()?,
             term: parts.next()?.strip_prefix('t')?.parse().ok()?,
             revision: parts.next()?.strip_prefix('r')?.parse().ok()?,
             time: Time(
-                NaiveDateTime::parse_from_str(parts.next()?, IN_NAMES).ok()?.and_utc().timestamp_micros(),
+                NaiveDateTime::parse_from_str(parts.next()?, NAME_TIME_FORMAT)
+                    .ok()?
+                    .and_utc()
+                    .timestamp_micros(),
             ),
         };
-        (mark.name() == name).then_some(mark)
+        (point.name() == name).then_some(point)
     }
 }
 
-impl fmt::Display for Mark {
+/// The point to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The newest state in the backup.
+    Newest,
+    /// The last state at which this was the current revision.
+    Revision(i64),
+    /// The state at this time, by the clock of the member that wrote the backup.
+    Time(Time),
+}
+
+impl Target {
+    /// Whether `point` is later than this target.
+    pub(crate) fn precedes(self, point: Point) -> bool {
+        match self {
+            Target::Newest => false,
+            Target::Revision(revision) => revision < point.revision,
+            Target::Time(time) => time < point.time,
+        }
+    }
+
+    pub(crate) fn is_within(self, from: Point, to: Point) -> bool {
+        match self {
+            Target::Newest => true,
+            Target::Revision(revision) => (from.revision..=to.revision).contains(&revision),
+            Target::Time(time) => (from.time..=to.time).contains(&time),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Newest => f.write_str("the newest state"),
+            Target::Revision(revision) => write!(f, "revision {revision}"),
+            Target::Time(time) => time.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "revision {} ({})", self.revision, self.time)
     }

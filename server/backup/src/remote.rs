@@ -1,4 +1,4 @@
-//! The folder or object store, for a thread that may wait.
+//! Blocking access to the directory or object store.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
@@ -12,14 +12,16 @@ use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::location::Place;
+use crate::error::Error;
+use crate::key::Key;
+use crate::location::{Backend, Location};
+use crate::object;
 use crate::settings::Settings;
-use crate::{Error, Key, Location, piece};
 
-/// Before the second and the third attempt. Each ends after the library's 30 s.
-const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
+/// Backoff before the second and third attempt. Each attempt has the library's 30 s timeout.
+const RETRY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 
-/// Seals what it writes and verifies what it reads.
+/// Seals the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
     pub(crate) location: Location,
     key: Option<Key>,
@@ -29,16 +31,16 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Touches neither the folder nor the network.
+    /// Does no I/O on the location.
     pub(crate) fn new(location: Location, key: Option<Key>) -> Result<Remote, Error> {
-        let (settings, store, prefix) = match &location.place {
-            Place::Folder(folder) => {
+        let (settings, store, prefix) = match &location.backend {
+            Backend::Directory(directory) => {
                 let store: Box<dyn ObjectStore> = Box::new(LocalFileSystem::new().with_fsync(true));
                 let prefix =
-                    Path::from_absolute_path(folder).map_err(|error| Error::Setting(error.to_string()))?;
+                    Path::from_absolute_path(directory).map_err(|error| Error::Setting(error.to_string()))?;
                 (Settings::default(), store, prefix)
             }
-            Place::Bucket { cloud, bucket, prefix } => {
+            Backend::Bucket { cloud, bucket, prefix } => {
                 let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
                 let settings =
                     Settings::of(*cloud, std::env::vars_os().map(|(name, value)| (text(name), text(value))));
@@ -50,56 +52,59 @@ impl Remote {
         Ok(Remote { location, key, settings, store: Arc::new(PrefixStore::new(store, prefix)), runtime })
     }
 
-    /// Makes a folder, for its owner alone. Buckets are the operator's to make.
-    pub(crate) fn make_folder(&self) -> Result<(), Error> {
-        let make = |folder| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-        self.location.folder().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
+    /// Creates the directory with owner-only permissions. The operator must create buckets.
+    pub(crate) fn create_directory(&self) -> Result<(), Error> {
+        let make = |directory| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        self.location.directory().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
     }
 
-    /// Returns the bytes that it takes there.
+    /// Returns the stored size.
     pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64, Error> {
-        let sealed = Bytes::from(piece::seal(name, contents, self.key.as_ref())?);
-        self.ask("write", name, async || self.store.put(&name.into(), sealed.clone().into()).await)?;
+        let sealed = Bytes::from(object::seal(name, contents, self.key.as_ref())?);
+        self.request_blocking("write", name, async || {
+            self.store.put(&name.into(), sealed.clone().into()).await
+        })?;
         Ok(sealed.len() as u64)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let sealed = self.runtime.block_on(self.fetch(name))?;
-        sealed.map(|sealed| piece::open(name, &sealed, self.key.as_ref())).transpose()
+        sealed.map(|sealed| object::open(name, &sealed, self.key.as_ref())).transpose()
     }
 
     pub(crate) fn has_key(&self) -> bool {
         self.key.is_some()
     }
 
-    /// Whether a piece is there and was written with another key, where none counts as one.
+    /// Whether the object exists and was written with a different key. Having no key counts as a key.
     pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool, Error> {
-        let id = self.runtime.block_on(self.fetch(name))?.and_then(|sealed| piece::key_id(&sealed));
+        let id = self.runtime.block_on(self.fetch(name))?.and_then(|sealed| object::key_id(&sealed));
         Ok(id.is_some_and(|id| id != self.key.as_ref().map_or(0, Key::id)))
     }
 
-    /// Fetches all at once, and opens one after the other.
+    /// Fetches concurrently, and decodes one object at a time.
     pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>, Error>> {
         let fetched = self.runtime.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));
         names.iter().zip(fetched).map(|(name, sealed)| {
-            piece::open(name, &sealed?.ok_or_else(|| Error::piece(name, "is missing"))?, self.key.as_ref())
+            object::open(name, &sealed?.ok_or_else(|| Error::object(name, "is missing"))?, self.key.as_ref())
         })
     }
 
-    /// What is right below the location.
-    pub(crate) fn folders(&self) -> Result<Vec<String>, Error> {
-        let listed = self.ask("list", "", async || self.store.list_with_delimiter(None).await)?;
+    /// The directories directly under the location.
+    pub(crate) fn directories(&self) -> Result<Vec<String>, Error> {
+        let listed =
+            self.request_blocking("list", "", async || self.store.list_with_delimiter(None).await)?;
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    /// What `read` makes of the names and sizes of all that is below a folder.
+    /// Maps the name and size of every object under `directory` through `read`.
     pub(crate) fn list<T>(
         &self,
-        folder: &str,
+        directory: &str,
         read: impl Fn(&str, u64) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
-        self.ask("list", folder, async || {
-            let objects = self.store.list(Some(&folder.into()));
+        self.request_blocking("list", directory, async || {
+            let objects = self.store.list(Some(&directory.into()));
             objects
                 .try_filter_map(|object| future::ok(read(object.location.as_ref(), object.size)))
                 .try_collect()
@@ -109,7 +114,7 @@ impl Remote {
 
     pub(crate) fn delete(&self, names: &[String]) -> Result<(), Error> {
         let Some(first) = names.first() else { return Ok(()) };
-        self.ask("delete", first, async || {
+        self.request_blocking("delete", first, async || {
             let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(name.as_str()))).collect();
             let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
             while let Some(result) = deleted.next().await {
@@ -122,38 +127,38 @@ impl Remote {
     async fn fetch(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let request = async || match if_found(self.store.get(&name.into()).await)? {
             None => Ok(Ok(None)),
-            Some(found) if found.meta.size > piece::MOST_BYTES => {
-                Ok(Err(Error::piece(name, "is longer than any piece")))
+            Some(found) if found.meta.size > object::MAX_OBJECT_BYTES => {
+                Ok(Err(Error::object(name, "is larger than any backup object")))
             }
             Some(found) => Ok(Ok(Some(found.bytes().await?))),
         };
-        self.attempts("read", name, request).await?
+        self.with_retries("read", name, request).await?
     }
 
-    fn ask<T>(
+    fn request_blocking<T>(
         &self,
         action: &'static str,
         name: &str,
         request: impl AsyncFn() -> object_store::Result<T>,
     ) -> Result<T, Error> {
-        self.runtime.block_on(self.attempts(action, name, request))
+        self.runtime.block_on(self.with_retries(action, name, request))
     }
 
-    async fn attempts<T>(
+    async fn with_retries<T>(
         &self,
         action: &'static str,
         name: &str,
         request: impl AsyncFn() -> object_store::Result<T>,
     ) -> Result<T, Error> {
-        let mut pauses = PAUSES.into_iter();
+        let mut backoffs = RETRY_BACKOFFS.into_iter();
         loop {
-            // The library would make the folder of a volume that is no longer mounted, on the disk below it.
-            if let Some(Err(error)) = self.location.folder().map(std::fs::read_dir) {
+            // If the volume is unmounted, the library would recreate the directory on the underlying disk.
+            if let Some(Err(error)) = self.location.directory().map(std::fs::read_dir) {
                 return Err(self.failed("open", "", &error));
             }
-            match (request().await, pauses.next()) {
-                (Ok(answer), _) => return Ok(answer),
-                (Err(_), Some(pause)) => tokio::time::sleep(pause).await,
+            match (request().await, backoffs.next()) {
+                (Ok(response), _) => return Ok(response),
+                (Err(_), Some(backoff)) => tokio::time::sleep(backoff).await,
                 (Err(error), None) => return Err(self.failed(action, name, &error)),
             }
         }

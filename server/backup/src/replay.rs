@@ -1,4 +1,4 @@
-//! Pieces done to a store, up to a moment.
+//! Applies objects to a store, up to a target.
 
 use std::collections::BTreeSet;
 
@@ -9,53 +9,59 @@ use snapshot::Compacted;
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
-use crate::{Error, Mark, Target};
+use crate::error::Error;
+use crate::point::{Point, Target};
 
-/// Of a lease that came and went within a recalled stretch, so that nobody knows its own.
+/// For a lease granted and revoked within a reconstructed range, whose real TTL is unknown.
 const UNKNOWN_TTL_SECONDS: i64 = 60;
 
-/// What a restore has come to.
+/// The result of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The newest revision, before it was raised.
+    /// The restored revision, before any revision bump.
     pub revision: i64,
-    /// Set if the moment lies in a stretch of which only the keys were recorded. Users, roles and alarms are then those of
-    /// this earlier revision, and leases those from both ends of the stretch.
+    /// Set if the target is in a range for which only keys were recorded. Users, roles and alarms are then as of this
+    /// earlier revision, and leases are those from both ends of the range.
     pub only_keys_after: Option<i64>,
 }
 
 pub(crate) struct Replay<'s> {
     store: &'s mut Store,
     target: Target,
-    /// After the last whole entry.
-    at: Mark,
+    /// The state after the last complete entry.
+    at: Point,
     last_record: Option<Revision>,
     is_done: bool,
-    /// Of the piece at hand, for errors.
+    /// The current object's name, for errors.
     name: String,
 }
 
 impl<'s> Replay<'s> {
     pub(crate) fn new(store: &'s mut Store, target: Target) -> Self {
-        Replay { store, target, at: Mark::default(), last_record: None, is_done: false, name: String::new() }
+        Replay { store, target, at: Point::default(), last_record: None, is_done: false, name: String::new() }
     }
 
-    pub(crate) fn piece(&mut self, history: &str, name: Name, mut contents: &[u8]) -> Result<(), Error> {
-        self.name = name.below(history);
+    pub(crate) fn apply_object(
+        &mut self,
+        history: &str,
+        name: Name,
+        mut contents: &[u8],
+    ) -> Result<(), Error> {
+        self.name = name.object_name(history);
         match name {
             Name::Part { at, is_last, .. } => {
-                self.effects(contents, at.revision)?;
+                self.apply_effects(contents, at.revision)?;
                 if is_last {
-                    // Compaction may have dropped all that was written last.
+                    // Compaction may have removed all records of the last revision.
                     self.store.raise_revision(at.revision);
                     self.at = at;
                 }
             }
             Name::Log { from, to } => {
-                self.agree(from)?;
+                self.check_overlap(from)?;
                 while !self.is_done && self.at.index < to.index {
-                    let entry = Entry::take(&mut contents).ok_or_else(|| self.garbled())?;
-                    self.entry(entry, from)?;
+                    let entry = Entry::decode(&mut contents).ok_or_else(|| self.malformed())?;
+                    self.apply_entry(entry, from)?;
                 }
             }
         }
@@ -69,19 +75,19 @@ impl<'s> Replay<'s> {
         Ok(Restored { revision, only_keys_after: (revision > self.at.revision).then_some(self.at.revision) })
     }
 
-    /// `from` is where the entry's piece begins.
-    fn entry(&mut self, entry: Entry<'_>, from: Mark) -> Result<(), Error> {
-        let Entry { mark, source, effects } = entry;
-        if mark.index <= self.at.index {
-            return self.agree(mark);
+    /// `from` is the start of the entry's object.
+    fn apply_entry(&mut self, entry: Entry<'_>, from: Point) -> Result<(), Error> {
+        let Entry { point, source, effects } = entry;
+        if point.index <= self.at.index {
+            return self.check_overlap(point);
         }
-        if source != Source::Recalled && mark.index - 1 != self.at.index {
-            return Err(self.garbled());
+        if source != Source::Reconstructed && point.index - 1 != self.at.index {
+            return Err(self.malformed());
         }
-        if effects.is_empty() || !self.target.precedes(mark) {
-            self.effects(effects, mark.revision)?;
-            self.at = mark;
-            return if self.store.revision() == mark.revision { Ok(()) } else { Err(self.garbled()) };
+        if effects.is_empty() || !self.target.precedes(point) {
+            self.apply_effects(effects, point.revision)?;
+            self.at = point;
+            return if self.store.revision() == point.revision { Ok(()) } else { Err(self.malformed()) };
         }
         self.is_done = true;
         match self.target {
@@ -90,26 +96,28 @@ impl<'s> Replay<'s> {
                 Err(Error::NotCovered(format!(
                     "cannot restore {time}: the times of changes between {from} and {} were lost with the member that made them; \
                  choose a time outside of these, or use --to-revision",
-                    mark.time
+                    point.time
                 )))
             }
             _ => Ok(()),
         }
     }
 
-    /// Pieces that meet or overlap say the same of the state at hand.
-    fn agree(&self, mark: Mark) -> Result<(), Error> {
-        match mark.index != self.at.index || mark.is_same(self.at) {
+    /// Checks that adjacent or overlapping objects agree on the current state.
+    fn check_overlap(&self, point: Point) -> Result<(), Error> {
+        match point.index != self.at.index || point.is_same(self.at) {
             true => Ok(()),
-            false => Err(Error::piece(&self.name, format!("contradicts the piece before it at {}", self.at))),
+            false => {
+                Err(Error::object(&self.name, format!("contradicts the previous object at {}", self.at)))
+            }
         }
     }
 
-    /// Takes a recalled entry up to a revision, and sees to it that no key is left with a lease that does not exist.
+    /// Applies a reconstructed entry up to `revision`, and creates any lease that a key refers to but that is missing.
     fn stop_within(&mut self, mut effects: &[u8], revision: i64) -> Result<(), Error> {
         let mut leases = BTreeSet::new();
         loop {
-            let effect = Effect::take(&mut effects).ok_or_else(|| self.garbled())?;
+            let effect = Effect::decode(&mut effects).ok_or_else(|| self.malformed())?;
             match effect {
                 Effect::Record(record) if record.revision.main > revision => break,
                 Effect::Record(record) => {
@@ -117,7 +125,7 @@ impl<'s> Replay<'s> {
                 }
                 _ => {}
             }
-            self.effect(effect, revision)?;
+            self.apply_effect(effect, revision)?;
         }
         for id in leases {
             let key = id.to_be_bytes();
@@ -131,24 +139,24 @@ impl<'s> Replay<'s> {
         Ok(())
     }
 
-    fn effects(&mut self, mut effects: &[u8], newest: i64) -> Result<(), Error> {
+    fn apply_effects(&mut self, mut effects: &[u8], newest: i64) -> Result<(), Error> {
         while !effects.is_empty() {
-            let effect = Effect::take(&mut effects).ok_or_else(|| self.garbled())?;
-            self.effect(effect, newest)?;
+            let effect = Effect::decode(&mut effects).ok_or_else(|| self.malformed())?;
+            self.apply_effect(effect, newest)?;
         }
         Ok(())
     }
 
-    /// No effect speaks of a revision after `newest`.
-    fn effect(&mut self, effect: Effect<'_>, newest: i64) -> Result<(), Error> {
+    /// Rejects an effect with a revision after `newest`.
+    fn apply_effect(&mut self, effect: Effect<'_>, newest: i64) -> Result<(), Error> {
         match effect {
-            // A checkpoint may lie within a recalled stretch.
+            // A checkpoint may be inside a reconstructed range.
             Effect::Record(record) if record.revision.main <= self.at.revision => {}
             Effect::Record(record) => {
                 if record.revision.main > newest
                     || self.last_record.replace(record.revision) >= Some(record.revision)
                 {
-                    return Err(self.garbled());
+                    return Err(self.malformed());
                 }
                 self.store.take_record(record)?;
             }
@@ -161,13 +169,13 @@ impl<'s> Replay<'s> {
                     }
                 }
             }
-            Effect::Compact(revision) if revision > newest => return Err(self.garbled()),
+            Effect::Compact(revision) if revision > newest => return Err(self.malformed()),
             Effect::Compact(revision) => snapshot::compact(self.store, revision, Compacted::AsSaved)?,
         }
         Ok(())
     }
 
-    fn garbled(&self) -> Error {
-        Error::piece(&self.name, format!("is garbled after revision {}", self.store.revision()))
+    fn malformed(&self) -> Error {
+        Error::object(&self.name, format!("is garbled after revision {}", self.store.revision()))
     }
 }

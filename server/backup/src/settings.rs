@@ -1,4 +1,4 @@
-//! Endpoints and credentials of an object store, from the environment.
+//! Object store endpoints and credentials, from the environment.
 
 use std::str::FromStr;
 
@@ -8,13 +8,13 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use reqwest::Url;
 
-use crate::Error;
-use crate::location::{Cloud, is_plain};
+use crate::error::Error;
+use crate::location::{Cloud, is_host_label};
 
-/// Of what a store says when it refuses, no more is repeated.
-const MOST_CHARACTERS: usize = 600;
+/// Error messages from a store are truncated to this length.
+const MAX_ERROR_CHARS: usize = 600;
 
-/// The variables that are about one cloud.
+/// The environment variables of one cloud.
 #[derive(Default)]
 pub(crate) struct Settings(Vec<(String, String)>);
 
@@ -26,18 +26,18 @@ impl Settings {
             Cloud::Azure => &["AZURE_", "IDENTITY_ENDPOINT"],
         };
         let own = environment.filter(|(name, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)));
-        // Secrets that were made from files tend to end with a line break.
+        // Secrets created from files often end with a newline.
         let own = own.map(|(name, value)| (name, value.trim().to_owned()));
         Settings(own.filter(|(_, value)| !value.is_empty()).collect())
     }
 
-    /// Sends nothing yet.
+    /// Builds the client without sending a request.
     pub(crate) fn connect(&self, cloud: Cloud, bucket: &str) -> Result<Box<dyn ObjectStore>, Error> {
-        // Fails where there is one already.
+        // Fails if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        // Only an endpoint that the operator has named can be without TLS.
+        // Only an endpoint set by the operator can use plain HTTP.
         let client = ClientOptions::new().with_allow_http(true);
-        // The library would log the answers that it tries again after.
+        // The library's own retries would log the responses.
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         macro_rules! build {
             ($builder:ty, $name:ident) => {{
@@ -66,31 +66,31 @@ impl Settings {
         Ok(builder)
     }
 
-    /// An error and its first cause in one line, without secrets.
+    /// Formats an error and its root cause on one line, without secrets.
     pub(crate) fn describe(&self, error: &dyn std::error::Error) -> String {
         let mut text = error.to_string();
         let cause = std::iter::successors(error.source(), |error| error.source()).last();
         if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
             text = format!("{text}: {cause}");
         }
-        // Stores repeat the request, tokens included, in the document that refuses it.
+        // Error documents can echo the request, including tokens.
         if let Some((before, document)) = text.split_once('<') {
             let code = document.split_once("<Code>").and_then(|(_, code)| code.split('<').next());
             text = format!("{before}{}", code.unwrap_or_default());
         }
-        // A query may have a signature or a token.
-        let words = text.split_whitespace().filter_map(|word| word.split('?').next());
-        text = words.collect::<Vec<_>>().join(" ");
+        // A query string may contain a signature or a token.
+        let expected = text.split_whitespace().filter_map(|word| word.split('?').next());
+        text = expected.collect::<Vec<_>>().join(" ");
         for (name, value) in &self.0 {
             if ["_KEY", "_SECRET", "_TOKEN", "_BASE64", "_PROXY_URL"].iter().any(|end| name.ends_with(end)) {
                 text = text.replace(value, &format!("${name}"));
             }
         }
-        text.chars().take(MOST_CHARACTERS).collect()
+        text.chars().take(MAX_ERROR_CHARS).collect()
     }
 }
 
-/// The library panics over values that can't be put into a request.
+/// Rejects values that cannot go into a request, because the library panics on them.
 fn check(name: &str, value: &str) -> Result<(), &'static str> {
     let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     if ends(&["_ENDPOINT", "_ENDPOINT_URL", "_URL_S3", "_URL_STS", "_BASE_URL"]) && !name.contains("_USE_") {
@@ -100,7 +100,7 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             && Url::parse(value).is_ok();
         return is_url.then_some(()).ok_or("must be a URL such as https://host:port, without credentials");
     }
-    if ends(&["_REGION", "_ACCOUNT_NAME"]) && !is_plain(value) {
+    if ends(&["_REGION", "_ACCOUNT_NAME"]) && !is_host_label(value) {
         return Err("may have only letters, digits, '.', '-' and '_'");
     }
     if ends(&["_KEY_ID", "_TOKEN"]) && !value.chars().all(|c| c.is_ascii_graphic()) {

@@ -1,84 +1,87 @@
-//! Rounds of the log. The leader reads the head, writes what the tap has after it, and writes the head. The others read the
-//! head, and let go of what is stored.
+//! Log shipping. In each round the leader reads the head, uploads the buffered entries after it, and writes the head.
+//! Followers read the head and release the entries that are stored.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
+use crate::buffer::BufferedEntries;
 use crate::catalog::{Name, new_history};
+use crate::checkpoint;
+use crate::error::Error;
 use crate::head::{Head, Writer};
-use crate::lineage::{Found, Lineage, fingerprint, refuse_forgotten_key};
-use crate::piece::FULL_BYTES;
+use crate::lineage::{Lineage, Lookup, fingerprint, reject_missing_key};
+use crate::object::TARGET_OBJECT_BYTES;
+use crate::point::{Point, Time};
 use crate::remote::Remote;
-use crate::service::{Shared, Task, Tenure};
-use crate::tap::Recent;
-use crate::{Error, Mark, Role, Time, checkpoint};
+use crate::shared::{Role, Shared, Task, WriterSession};
 
-/// After a failure, and while a member has not found its history, rounds are no further apart.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Maximum time between rounds after a failure, or until the member has found its history.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Shipper {
     shared: Arc<Shared>,
     remote: Remote,
     lineage: Lineage,
     started: Time,
-    has_folder: bool,
-    /// The furthest end that a head of the history has shown: a former leader may put an older one in its place.
-    seen: Option<(String, Mark)>,
-    doubting: Option<Instant>,
+    has_directory: bool,
+    /// The furthest end seen in any head of the history. A former leader may overwrite the head with an older one.
+    seen: Option<(String, Point)>,
+    waiting_since: Option<Instant>,
     due: Instant,
     has_failed: bool,
-    /// The role at the last round, whether the log had a checkpoint below it, and how many were written.
+    /// At the last round: the role, whether the log had a checkpoint, and the number of checkpoints written.
     before: (Role, bool, u64),
 }
 
 impl Shipper {
     pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Shipper {
         Shipper {
-            lineage: Lineage::open(shared.member.history_file.clone(), shared.tap.clone()),
+            lineage: Lineage::open(shared.member.history_file.clone(), shared.buffer.clone()),
             shared,
             remote,
             started: Time::now(),
-            has_folder: false,
+            has_directory: false,
             seen: None,
-            doubting: None,
+            waiting_since: None,
             due: Instant::now(),
             has_failed: false,
             before: (Role::default(), false, 0),
         }
     }
 
-    /// A round, if it is time, something has changed, or enough has gathered.
-    pub(crate) fn glance(&mut self) {
-        let (tenure, tap, begun) = (self.shared.tenure(), &self.shared.tap, Instant::now());
-        let is_full = tenure.is_some() && tap.recent().bytes >= FULL_BYTES.min(tap.most_bytes / 4);
+    /// Runs a round if one is due, the state has changed, or enough entries are buffered.
+    pub(crate) fn poll(&mut self) {
+        let (session, buffer, started) = (self.shared.session(), &self.shared.buffer, Instant::now());
+        let is_full =
+            session.is_some() && buffer.recent().bytes >= TARGET_OBJECT_BYTES.min(buffer.max_bytes / 4);
         let checkpoints = self.shared.state().health.checkpoints;
-        let now = (self.role(), tenure.is_some_and(|tenure| tenure.is_founded), checkpoints);
-        if begun >= self.due || now != self.before || is_full && !self.has_failed {
+        let now = (self.role(), session.is_some_and(|session| session.has_checkpoint), checkpoints);
+        if started >= self.due || now != self.before || is_full && !self.has_failed {
             let failure = self.round().err();
             self.shared.report(Task::Log, failure.as_ref());
             (self.before, self.has_failed) = (now, failure.is_some());
-            let pause = self.shared.options.max_lag / 2;
-            let is_urgent = self.has_failed || self.seen.is_none() || self.doubting.is_some();
-            self.due = begun + if is_urgent { pause.min(AGAIN) } else { pause };
+            let interval = self.shared.options.max_lag / 2;
+            let is_urgent = self.has_failed || self.seen.is_none() || self.waiting_since.is_some();
+            self.due = started + if is_urgent { interval.min(RETRY_INTERVAL) } else { interval };
         }
     }
 
-    /// The last round of a member that stops. All others may be stopping too, so one that does not lead sends what it has as
-    /// well; but it leaves the head alone.
+    /// The last round of a stopping member. All members may be stopping, so a follower also uploads its entries, but
+    /// does not write the head.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         let Role { term, leads } = self.role();
         if leads {
             return self.round();
         }
-        let Found::Own(history, head) = self.lineage.find(&self.remote, self.writer(term))? else {
+        let Lookup::Own(history, head) = self.lineage.find(&self.remote, self.writer(term))? else {
             return Ok(());
         };
-        let stored = self.learn(&history, &head);
-        let recent = self.shared.tap.recent().clone();
+        let stored = self.record_head(&history, &head);
+        let recent = self.shared.buffer.recent().clone();
         if recent.has(stored) {
-            self.put_recent(&mut Tenure::new(history, term, stored), &recent)
+            self.put_recent(&mut WriterSession::new(history, term, stored), &recent)
         } else {
             Ok(())
         }
@@ -87,26 +90,26 @@ impl Shipper {
     pub(crate) fn round(&mut self) -> Result<(), Error> {
         let Role { term, leads } = self.role();
         let me = self.writer(term);
-        self.shared.state().tenure.take_if(|tenure| !leads || tenure.term != term);
-        if !self.has_folder {
-            self.remote.make_folder()?;
-            self.has_folder = true;
+        self.shared.state().session.take_if(|session| !leads || session.term != term);
+        if !self.has_directory {
+            self.remote.create_directory()?;
+            self.has_directory = true;
         }
         if !leads {
-            self.doubting = None;
-            if let Found::Own(history, head) = self.lineage.find(&self.remote, me)? {
-                self.learn(&history, &head);
+            self.waiting_since = None;
+            if let Lookup::Own(history, head) = self.lineage.find(&self.remote, me)? {
+                self.record_head(&history, &head);
             }
             return Ok(());
         }
-        if let Some(tenure) = self.shared.tenure() {
-            let head = Head::read_if_sound(&self.remote, &tenure.history)?;
-            if head.is_some_and(|head| may_follow(me, &head)) {
-                return self.ship(tenure, me);
+        if let Some(session) = self.shared.session() {
+            let head = Head::read_if_valid(&self.remote, &session.history)?;
+            if head.is_some_and(|head| may_overwrite(me, &head)) {
+                return self.ship(session, me);
             }
-            self.shared.state().tenure = None;
+            self.shared.state().session = None;
         }
-        self.take_over(me)?.map_or(Ok(()), |tenure| self.ship(tenure, me))
+        self.take_over(me)?.map_or(Ok(()), |session| self.ship(session, me))
     }
 
     fn writer(&self, term: u64) -> Writer {
@@ -114,44 +117,46 @@ impl Shipper {
         Writer { cluster_id: member.cluster_id, member_id: member.member_id, started: self.started, term }
     }
 
-    /// A leader has all that was ever committed only once it has applied an entry of its own term.
+    /// A leader has all committed entries only after it has applied an entry of its own term.
     fn role(&self) -> Role {
         let role = (self.shared.member.role)();
-        Role { leads: role.leads && self.shared.tap.recent().end().term == role.term, ..role }
+        Role { leads: role.leads && self.shared.buffer.recent().end().term == role.term, ..role }
     }
 
-    /// Returns how far the log is stored.
-    fn learn(&mut self, history: &str, head: &Head) -> Mark {
+    /// Records a head, and returns how far the log is stored.
+    fn record_head(&mut self, history: &str, head: &Head) -> Point {
         let seen = self.seen.take().filter(|(seen, _)| seen == history);
         let end = seen.map_or(head.end, |(_, end)| end.max(head.end));
         self.seen = Some((history.to_owned(), end));
         self.shared.state().health.restorable = head.restorable;
-        self.shared.tap.release(end.index);
+        self.shared.buffer.release(end.index);
         end
     }
 
-    /// None while this member may have been replaced without knowing it.
-    fn take_over(&mut self, me: Writer) -> Result<Option<Tenure>, Error> {
+    /// `None` while this member may have been deposed without knowing it.
+    fn take_over(&mut self, me: Writer) -> Result<Option<WriterSession>, Error> {
         let doubt = self.shared.member.doubt;
         let (history, head) = match self.lineage.find(&self.remote, me)? {
-            Found::Own(history, head) if may_follow(me, &head) => {
+            Lookup::Own(history, head) if may_overwrite(me, &head) => {
                 info!(history, revision = head.end.revision, "continuing the backup");
                 (history, head)
             }
-            Found::Doubtful if self.doubting.get_or_insert_with(Instant::now).elapsed() < doubt => {
+            Lookup::BehindOrDiverged
+                if self.waiting_since.get_or_insert_with(Instant::now).elapsed() < doubt =>
+            {
                 return Ok(None);
             }
             _ => self.begin_history(me)?,
         };
-        self.doubting = None;
-        let stored = self.learn(&history, &head);
-        Ok(Some(self.begin_tenure(history, me, stored)))
+        self.waiting_since = None;
+        let stored = self.record_head(&history, &head);
+        Ok(Some(self.begin_session(history, me, stored)))
     }
 
     fn begin_history(&mut self, me: Writer) -> Result<(String, Head), Error> {
-        refuse_forgotten_key(&self.remote)?;
-        self.lineage.refuse_bare_folder(&self.remote)?;
-        let (history, end) = (new_history()?, self.shared.tap.recent().end());
+        reject_missing_key(&self.remote)?;
+        self.lineage.reject_empty_directory(&self.remote)?;
+        let (history, end) = (new_history()?, self.shared.buffer.recent().end());
         let head = self.put_head(&history, me, end, None)?;
         match self.lineage.known() {
             None => info!(history, revision = end.revision, "beginning a new history of the backup"),
@@ -159,38 +164,38 @@ impl Shipper {
                 history,
                 former,
                 revision = end.revision,
-                "beginning a new history of the backup: the former one is gone, has another key, or went on without this member"
+                "beginning a new history of the backup: the previous one is missing, has another key, or continued without this member"
             ),
         }
         self.lineage.remember(&history);
         Ok((history, head))
     }
 
-    fn begin_tenure(&self, history: String, me: Writer, stored: Mark) -> Tenure {
-        self.shared.state().tenure.insert(Tenure::new(history, me.term, stored)).clone()
+    fn begin_session(&self, history: String, me: Writer, stored: Point) -> WriterSession {
+        self.shared.state().session.insert(WriterSession::new(history, me.term, stored)).clone()
     }
 
-    fn ship(&mut self, mut tenure: Tenure, me: Writer) -> Result<(), Error> {
-        // Read first: whatever was acknowledged by then is in the tap.
+    fn ship(&mut self, mut session: WriterSession, me: Writer) -> Result<(), Error> {
+        // Read the clock first, so that every write acknowledged by then is in the buffer.
         let time = Time::now();
-        let recent = self.shared.tap.recent().clone();
-        if tenure.stored.index < recent.base.index {
-            match checkpoint::recall(&self.shared.tap, tenure.stored, &recent)? {
-                Some(entry) => self.put_log(&mut tenure, recent.base, &entry)?,
-                None => tenure = self.skip(tenure, me, recent.end())?,
+        let recent = self.shared.buffer.recent().clone();
+        if session.stored.index < recent.base.index {
+            match checkpoint::reconstruct(&self.shared.buffer, session.stored, &recent)? {
+                Some(entry) => self.put_log(&mut session, recent.base, &entry)?,
+                None => session = self.skip(session, me, recent.end())?,
             }
         }
-        self.put_recent(&mut tenure, &recent)?;
-        let end = Mark { time: time.max(tenure.stored.time), ..tenure.stored };
-        let restorable = if tenure.is_founded { Some(end) } else { self.shared.health().restorable };
-        let head = self.put_head(&tenure.history, me, end, restorable)?;
-        self.learn(&tenure.history, &head);
+        self.put_recent(&mut session, &recent)?;
+        let end = Point { time: time.max(session.stored.time), ..session.stored };
+        let restorable = if session.has_checkpoint { Some(end) } else { self.shared.health().restorable };
+        let head = self.put_head(&session.history, me, end, restorable)?;
+        self.record_head(&session.history, &head);
         Ok(())
     }
 
-    /// Goes on behind a gap, which has the keeper write a checkpoint.
-    fn skip(&self, tenure: Tenure, me: Writer, to: Mark) -> Result<Tenure, Error> {
-        let Tenure { history, stored, .. } = tenure;
+    /// Continues after a gap. The new session triggers a checkpoint.
+    fn skip(&self, session: WriterSession, me: Writer, to: Point) -> Result<WriterSession, Error> {
+        let WriterSession { history, stored, .. } = session;
         self.put_head(&history, me, to, self.shared.health().restorable)?;
         warn!(
             history,
@@ -198,33 +203,33 @@ impl Shipper {
             after_time = %stored.time,
             until_revision = to.revision,
             until_time = %to.time,
-            "the backup has a gap: changes were no longer at hand when they could be sent; beginning anew with a checkpoint"
+            "the backup has a gap: changes were lost before they could be uploaded; continuing with a new checkpoint"
         );
         self.shared.state().health.gaps += 1;
-        Ok(self.begin_tenure(history, me, to))
+        Ok(self.begin_session(history, me, to))
     }
 
-    fn put_recent(&self, tenure: &mut Tenure, recent: &Recent) -> Result<(), Error> {
+    fn put_recent(&self, session: &mut WriterSession, recent: &BufferedEntries) -> Result<(), Error> {
         let mut entries = Vec::new();
-        for entry in recent.after(tenure.stored.index) {
+        for entry in recent.after(session.stored.index) {
             entry.encode(&mut entries);
-            if entries.len() >= FULL_BYTES || entry.mark == recent.end() {
-                self.put_log(tenure, entry.mark, &entries)?;
+            if entries.len() >= TARGET_OBJECT_BYTES || entry.point == recent.end() {
+                self.put_log(session, entry.point, &entries)?;
                 entries.clear();
             }
         }
         Ok(())
     }
 
-    fn put_log(&self, tenure: &mut Tenure, to: Mark, entries: &[u8]) -> Result<(), Error> {
+    fn put_log(&self, session: &mut WriterSession, to: Point, entries: &[u8]) -> Result<(), Error> {
         self.shared.put(
             &self.remote,
-            &Name::Log { from: tenure.stored, to }.below(&tenure.history),
+            &Name::Log { from: session.stored, to }.object_name(&session.history),
             entries,
         )?;
-        tenure.stored = to;
-        self.shared.amend(tenure, |tenure| tenure.stored = to);
-        self.shared.tap.release(to.index);
+        session.stored = to;
+        self.shared.update_session(session, |session| session.stored = to);
+        self.shared.buffer.release(to.index);
         Ok(())
     }
 
@@ -232,17 +237,17 @@ impl Shipper {
         &self,
         history: &str,
         writer: Writer,
-        end: Mark,
-        restorable: Option<Mark>,
+        end: Point,
+        restorable: Option<Point>,
     ) -> Result<Head, Error> {
-        let fingerprint = fingerprint(&self.shared.tap.reader.view(), end.revision)?;
+        let fingerprint = fingerprint(&self.shared.buffer.reader.view(), end.revision)?;
         let head = Head { writer, end, fingerprint, restorable };
         self.shared.put(&self.remote, &Head::name(history), &head.encode())?;
         Ok(head)
     }
 }
 
-/// A term has one leader, and a member that starts again leads a later one.
-fn may_follow(me: Writer, head: &Head) -> bool {
+/// A term has one leader, and a restarted member leads a later term.
+fn may_overwrite(me: Writer, head: &Head) -> bool {
     head.writer == me || head.writer.term < me.term
 }

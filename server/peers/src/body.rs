@@ -1,4 +1,4 @@
-//! Bodies of requests and answers.
+//! Request and response bodies.
 
 use std::io;
 use std::pin::Pin;
@@ -11,48 +11,52 @@ use hyper::body::{Body, Frame, Incoming};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::Error;
-use crate::codec::within;
+use crate::codec::check_size;
+use crate::error::Error;
 
-pub(crate) type Outgoing = Either<Full<Bytes>, Pieces>;
+pub(crate) type Outgoing = Either<Full<Bytes>, ChunkStream>;
 
-/// Of a body that is passed on while it is made. The end is said: what just stops is broken, not shorter.
-pub(crate) enum Piece {
+/// An item of a streamed body. The end is explicit, so a body that just stops is an error and not a shorter body.
+pub(crate) enum Chunk {
     Data(Bytes),
     End,
 }
 
-pub(crate) struct Pieces(pub(crate) mpsc::Receiver<Piece>);
+pub(crate) struct ChunkStream(pub(crate) mpsc::Receiver<Chunk>);
 
-impl Body for Pieces {
+impl Body for ChunkStream {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        self.0.poll_recv(cx).map(|piece| match piece {
-            Some(Piece::Data(data)) => Some(Ok(Frame::data(data))),
-            Some(Piece::End) => None,
+        self.0.poll_recv(cx).map(|chunk| match chunk {
+            Some(Chunk::Data(data)) => Some(Ok(Frame::data(data))),
+            Some(Chunk::End) => None,
             None => Some(Err(io::ErrorKind::UnexpectedEof.into())),
         })
     }
 }
 
-/// The next bytes; `None` at the end.
-pub(crate) async fn next(body: &mut Incoming, patience: Duration) -> Result<Option<Bytes>, Error> {
-    let frame = timeout(patience, body.frame()).await?.transpose()?;
+/// The next chunk; `None` at the end.
+pub(crate) async fn next(body: &mut Incoming, time_limit: Duration) -> Result<Option<Bytes>, Error> {
+    let frame = timeout(time_limit, body.frame()).await?.transpose()?;
     Ok(frame.and_then(|frame| frame.into_data().ok()))
 }
 
-/// All of it, if that is at most `bytes_max` and there within `patience`.
-pub(crate) async fn whole(mut body: Incoming, bytes_max: usize, patience: Duration) -> Result<Bytes, Error> {
-    within(body.size_hint().lower(), bytes_max)?;
+/// Reads a whole body of at most `max_bytes` within `time_limit`.
+pub(crate) async fn read_all(
+    mut body: Incoming,
+    max_bytes: usize,
+    time_limit: Duration,
+) -> Result<Bytes, Error> {
+    check_size(body.size_hint().lower(), max_bytes)?;
     let read = async {
         let mut all = BytesMut::new();
-        while let Some(data) = next(&mut body, patience).await? {
-            within((all.len() + data.len()) as u64, bytes_max)?;
+        while let Some(data) = next(&mut body, time_limit).await? {
+            check_size((all.len() + data.len()) as u64, max_bytes)?;
             all.extend_from_slice(&data);
         }
         Ok(all.freeze())
     };
-    timeout(patience, read).await?
+    timeout(time_limit, read).await?
 }

@@ -1,4 +1,4 @@
-//! Plain requests to peer URLs, and the thread on which everything between members runs.
+//! The HTTP client for peer URLs, and the thread that runs all peer I/O.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use tokio::runtime::{Builder, Handle};
@@ -15,23 +15,25 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::body::{self, Outgoing};
-use crate::dial::{Connection, Dialer, Dialing};
+use crate::dial::{Connection, DialOptions, Dialer};
+use crate::error::Error;
+use crate::options::Options;
 use crate::url::Url;
-use crate::{Error, headers, lock};
+use crate::{headers, lock};
 
-/// etcd closes a connection that was silent for 5 s; a request must not cross that.
-pub(crate) const IDLE: Duration = Duration::from_secs(4);
+/// etcd closes a connection that is idle for 5 s, and a request must not race with that.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Requests under way to one URL; further ones wait.
-const REQUESTS_MAX: usize = 1024;
+/// Requests in flight to one URL. Further ones wait.
+const MAX_REQUESTS_IN_FLIGHT: usize = 1024;
 
-/// The largest answer is the list of a lease's keys.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// The largest response is the list of a lease's keys.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
-/// Of a refusal, for the log.
-const TEXT_BYTES_MAX: usize = 256;
+/// Bytes of an error response that are logged.
+const MAX_ERROR_TEXT_BYTES: usize = 256;
 
-/// What to ask a peer.
+/// A request to a peer.
 #[derive(Clone, Debug)]
 pub struct Request {
     method: Method,
@@ -41,26 +43,35 @@ pub struct Request {
 }
 
 impl Request {
-    /// `GET`, which in this protocol may have a body.
+    /// A `GET`, which may have a body in this protocol.
     pub fn get(path: impl Into<String>) -> Request {
         Request { method: Method::GET, path: path.into(), headers: Vec::new(), body: Bytes::new() }
     }
 
-    /// `POST`.
+    /// A `POST`.
     pub fn post(path: impl Into<String>) -> Request {
         Request { method: Method::POST, ..Request::get(path) }
     }
 
-    /// With this header, in place of an earlier one of its name.
+    /// Sets a header, replacing any earlier one of that name.
     pub fn header(mut self, name: &'static str, value: &str) -> Request {
         self.headers.retain(|(known, _)| !known.eq_ignore_ascii_case(name));
         self.headers.push((name, value.to_owned()));
         self
     }
 
-    /// With this body.
+    /// Sets the body.
     pub fn body(self, body: impl Into<Bytes>) -> Request {
         Request { body: body.into(), ..self }
+    }
+
+    /// Adds the headers that identify this member and its cluster.
+    pub(crate) fn with_identity(self, options: &Options) -> Request {
+        self.header(headers::FROM, &headers::hex(options.member_id))
+            .header(headers::VERSION, &options.version)
+            .header(headers::MIN_VERSION, headers::OLDEST_VERSION)
+            .header(headers::CLUSTER, &headers::hex(options.cluster_id))
+            .header(headers::URLS, &options.peer_urls.join(","))
     }
 
     pub(crate) fn to(self, url: &Url) -> Result<http::Request<Outgoing>, Error> {
@@ -71,39 +82,42 @@ impl Request {
     }
 }
 
-/// What a peer answered. Redirections are not followed.
+/// A peer's response. Redirects are not followed.
 #[derive(Clone, Debug)]
-pub struct Answer {
-    /// For example 200.
+pub struct Response {
+    /// The HTTP status code.
     pub status: u16,
-    /// All of it.
+    /// The whole body.
     pub body: Bytes,
     headers: HeaderMap,
 }
 
-impl Answer {
-    /// The first header of that name, whatever its case.
+impl Response {
+    /// The first header of that name, case-insensitive.
     pub fn header(&self, name: &str) -> Option<&str> {
         headers::text(&self.headers, name)
     }
 
-    /// The cluster that the peer says it belongs to.
+    /// The cluster ID that the peer reports.
     pub fn cluster_id(&self) -> Option<u64> {
         headers::id(&self.headers, headers::CLUSTER)
     }
 
-    pub(crate) async fn read(response: Response<Incoming>, patience: Duration) -> Result<Answer, Error> {
+    pub(crate) async fn read(
+        response: http::Response<Incoming>,
+        time_limit: Duration,
+    ) -> Result<Response, Error> {
         let (head, body) = response.into_parts();
-        let body = body::whole(body, ANSWER_BYTES_MAX, patience).await?;
-        Ok(Answer { status: head.status.as_u16(), body, headers: head.headers })
+        let body = body::read_all(body, MAX_RESPONSE_BYTES, time_limit).await?;
+        Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     }
 
     pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body[..self.body.len().min(TEXT_BYTES_MAX)]).trim().to_owned()
+        String::from_utf8_lossy(&self.body[..self.body.len().min(MAX_ERROR_TEXT_BYTES)]).trim().to_owned()
     }
 }
 
-/// Asks peers. Cheap to clone; its thread ends with the last clone.
+/// Sends requests to peers. Cheap to clone; its thread stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Client(Arc<Inner>);
 
@@ -117,21 +131,21 @@ struct Inner {
 /// The connections to one URL.
 struct Pool {
     idle: Mutex<Vec<(Instant, Connection)>>,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl Pool {
-    /// Closes those that can't be trusted to be open; whether any are left.
-    fn weed(&self) -> bool {
+    /// Closes connections that may no longer be open. Returns whether any remain.
+    fn prune(&self) -> bool {
         let mut idle = lock(&self.idle);
-        idle.retain(|(since, connection)| since.elapsed() < IDLE && connection.requests.is_ready());
+        idle.retain(|(since, connection)| since.elapsed() < IDLE_TIMEOUT && connection.requests.is_ready());
         !idle.is_empty()
     }
 }
 
 impl Client {
     /// Starts the thread.
-    pub fn start(dialing: Dialing) -> io::Result<Client> {
+    pub fn start(dial_options: DialOptions) -> io::Result<Client> {
         let runtime =
             Builder::new_current_thread().enable_io().enable_time().thread_name("graven-peer-io").build()?;
         let (handle, (_running, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
@@ -141,35 +155,45 @@ impl Client {
         })?;
         Ok(Client(Arc::new(Inner {
             runtime: handle,
-            dialer: Dialer::new(dialing),
+            dialer: Dialer::new(dial_options),
             pools: Mutex::default(),
             _running,
         })))
     }
 
-    /// Asks once, from any runtime. `patience` is for all of it, dialing included.
-    pub async fn ask(&self, url: &str, request: Request, patience: Duration) -> Result<Answer, Error> {
-        self.ask_at(Url::parse(url)?, request, patience).await
+    /// Sends one request, from any runtime, without retries. `time_limit` includes dialing.
+    pub async fn request(
+        &self,
+        url: &str,
+        request: Request,
+        time_limit: Duration,
+    ) -> Result<Response, Error> {
+        self.request_at(Url::parse(url)?, request, time_limit).await
     }
 
-    pub(crate) async fn ask_at(
+    pub(crate) async fn request_at(
         &self,
         url: Url,
         request: Request,
-        patience: Duration,
-    ) -> Result<Answer, Error> {
-        // In a set, so that it ends when its caller gives up.
-        let mut asking = JoinSet::new();
-        asking.spawn_on(self.clone().in_turn(url, request, patience), self.runtime());
-        asking.join_next().await.and_then(Result::ok).ok_or(Error::Stopped)?
+        time_limit: Duration,
+    ) -> Result<Response, Error> {
+        // The set aborts the task if the caller drops this future.
+        let mut task = JoinSet::new();
+        task.spawn_on(self.clone().send_limited(url, request, time_limit), self.runtime());
+        task.join_next().await.and_then(Result::ok).ok_or(Error::Stopped)?
     }
 
-    /// As [`Client::ask`], for a thread that may wait.
-    pub fn ask_blocking(&self, url: &str, request: Request, patience: Duration) -> Result<Answer, Error> {
-        self.wait_for(self.clone().in_turn(Url::parse(url)?, request, patience))?
+    /// The blocking form of [`Client::request`].
+    pub fn request_blocking(
+        &self,
+        url: &str,
+        request: Request,
+        time_limit: Duration,
+    ) -> Result<Response, Error> {
+        self.wait_for(self.clone().send_limited(Url::parse(url)?, request, time_limit))?
     }
 
-    /// Runs a task on the thread that carries raft's messages: it must never block.
+    /// Runs a task on the thread that carries raft messages. The task must never block.
     pub fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         self.runtime().spawn(task)
     }
@@ -182,52 +206,54 @@ impl Client {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Error> {
-        let (tell, told) = std::sync::mpsc::channel();
-        self.spawn(async move { tell.send(task.await).is_ok() });
-        told.recv().map_err(|_| Error::Stopped)
+        let (sender, receiver) = std::sync::mpsc::channel();
+        self.spawn(async move { sender.send(task.await).is_ok() });
+        receiver.recv().map_err(|_| Error::Stopped)
     }
 
-    /// A connection that nobody else uses.
+    /// Opens a connection outside the pool.
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
         self.0.dialer.dial(url).await
     }
 
-    async fn in_turn(self, url: Url, request: Request, patience: Duration) -> Result<Answer, Error> {
+    async fn send_limited(self, url: Url, request: Request, time_limit: Duration) -> Result<Response, Error> {
         let pool = self.pool(&url);
-        let asking = async {
-            let _turn = pool.turns.acquire().await;
-            self.at_once(&url, request, patience).await
+        let task = async {
+            let _permit = pool.permits.acquire().await;
+            self.send_unlimited(&url, request, time_limit).await
         };
-        timeout(patience, asking).await?
+        timeout(time_limit, task).await?
     }
 
-    /// Asks without waiting for other requests.
-    pub(crate) async fn at_once(
+    /// Sends a request regardless of the limit on requests in flight.
+    pub(crate) async fn send_unlimited(
         &self,
         url: &Url,
         request: Request,
-        patience: Duration,
-    ) -> Result<Answer, Error> {
+        time_limit: Duration,
+    ) -> Result<Response, Error> {
         let (request, pool) = (request.to(url)?, self.pool(url));
         let idle = lock(&pool.idle).pop();
-        let asking = async {
+        let task = async {
             let mut connection = match idle {
                 Some((_, connection)) => connection,
                 None => self.dial(url).await?,
             };
-            let answer = Answer::read(connection.requests.send_request(request).await?, patience).await?;
+            let response =
+                Response::read(connection.requests.send_request(request).await?, time_limit).await?;
             if connection.requests.ready().await.is_ok() {
                 lock(&pool.idle).push((Instant::now(), connection));
             }
-            Ok(answer)
+            Ok(response)
         };
-        timeout(patience, asking).await?
+        timeout(time_limit, task).await?
     }
 
     fn pool(&self, url: &Url) -> Arc<Pool> {
         let mut pools = lock(&self.0.pools);
-        pools.retain(|_, pool| pool.weed() || Arc::strong_count(pool) > 1);
-        let new = || Arc::new(Pool { idle: Mutex::default(), turns: Semaphore::new(REQUESTS_MAX) });
+        pools.retain(|_, pool| pool.prune() || Arc::strong_count(pool) > 1);
+        let new =
+            || Arc::new(Pool { idle: Mutex::default(), permits: Semaphore::new(MAX_REQUESTS_IN_FLIGHT) });
         Arc::clone(pools.entry(url.clone()).or_insert_with(new))
     }
 }

@@ -1,4 +1,4 @@
-//! Making a connection to a peer.
+//! Dials connections to peers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,39 +14,39 @@ use tokio::net::{TcpSocket, UnixStream, lookup_host};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use crate::Error;
 use crate::body::Outgoing;
+use crate::error::Error;
 use crate::url::Url;
 
 /// As in etcd.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How peers are dialed. Files are read for each connection.
+/// How to dial peers. The files are read for each connection.
 #[derive(Clone, Debug)]
-pub struct Dialing {
-    /// The certificate to show, and its key.
+pub struct DialOptions {
+    /// The client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Who must have signed the certificates of peers; the system's authorities if `None`.
+    /// The CA file for peer certificates; the system's CAs if `None`.
     pub authorities: Option<PathBuf>,
-    /// Whether their certificates are checked at all.
+    /// Whether to verify peer certificates.
     pub verify: bool,
-    /// What they must be good for, if not for the host of the URL.
+    /// The name to verify instead of the URL's host.
     pub server_name: Option<String>,
-    /// What else that certificate must say.
+    /// The allowed common names or host names of peer certificates.
     pub allowed: Allowed,
-    /// Suites of TLS 1.2 to offer; all if empty.
+    /// TLS 1.2 cipher suites to offer; all if empty.
     pub suites: Vec<Suite>,
-    /// The lowest version of TLS and the highest.
+    /// The minimum and maximum TLS version.
     pub versions: (Version, Version),
-    /// The address that connections come from.
+    /// The source address of connections.
     pub local_address: Option<IpAddr>,
-    /// For each address of a peer.
+    /// The connect timeout for each of a peer's addresses.
     pub timeout: Duration,
 }
 
-impl Default for Dialing {
-    fn default() -> Dialing {
-        Dialing {
+impl Default for DialOptions {
+    fn default() -> DialOptions {
+        DialOptions {
             identity: None,
             authorities: None,
             verify: true,
@@ -60,7 +60,7 @@ impl Default for Dialing {
     }
 }
 
-/// Closed when it is dropped, whatever is under way.
+/// Dropping it closes the connection, even with a request in flight.
 pub(crate) struct Connection {
     pub(crate) requests: SendRequest<Outgoing>,
     task: AbortHandle,
@@ -73,16 +73,20 @@ impl Drop for Connection {
 }
 
 pub(crate) struct Dialer {
-    dialing: Dialing,
+    dial_options: DialOptions,
     tls: Arc<Connector>,
 }
 
 impl Dialer {
-    pub(crate) fn new(dialing: Dialing) -> Dialer {
-        let (cert, key) = dialing.identity.clone().unzip();
-        let cacert = dialing.authorities.clone();
-        let files = tls::Settings { cacert, cert, key, skip_verify: !dialing.verify, trusts_nobody: false };
-        Dialer { tls: Arc::new(Connector::new(files, dialing.suites.clone(), dialing.versions)), dialing }
+    pub(crate) fn new(dial_options: DialOptions) -> Dialer {
+        let (cert, key) = dial_options.identity.clone().unzip();
+        let cacert = dial_options.authorities.clone();
+        let files =
+            tls::Settings { cacert, cert, key, skip_verify: !dial_options.verify, trusts_nobody: false };
+        Dialer {
+            tls: Arc::new(Connector::new(files, dial_options.suites.clone(), dial_options.versions)),
+            dial_options,
+        }
     }
 
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
@@ -95,38 +99,38 @@ impl Dialer {
 
     async fn wire(&self, url: &Url) -> io::Result<Wire> {
         let wire = match url.unix {
-            true => Wire::Unix(timeout(self.dialing.timeout, UnixStream::connect(&url.address)).await??),
+            true => Wire::Unix(timeout(self.dial_options.timeout, UnixStream::connect(&url.address)).await??),
             false => self.any_address(&url.address).await?,
         };
         if !url.secure {
             return Ok(wire);
         }
-        let host = self.dialing.server_name.as_deref().unwrap_or(url.host());
-        timeout(HANDSHAKE, Arc::clone(&self.tls).connect(wire, host, &self.dialing.allowed))
+        let host = self.dial_options.server_name.as_deref().unwrap_or(url.host());
+        timeout(HANDSHAKE_TIMEOUT, Arc::clone(&self.tls).connect(wire, host, &self.dial_options.allowed))
             .await?
             .map_err(io::Error::other)
     }
 
     async fn any_address(&self, name: &str) -> io::Result<Wire> {
-        let mut outcome = Err(io::Error::other("no such host"));
+        let mut result = Err(io::Error::other("no such host"));
         for address in lookup_host(name).await? {
-            outcome = self.tcp(address).await;
-            if outcome.is_ok() {
+            result = self.tcp(address).await;
+            if result.is_ok() {
                 break;
             }
         }
-        outcome
+        result
     }
 
     async fn tcp(&self, address: SocketAddr) -> io::Result<Wire> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        // The port that it gets must not keep a member on this machine from listening there.
+        // The ephemeral port must not keep a member on this machine from listening on it.
         socket.set_reuseaddr(true)?;
-        if let Some(local) = self.dialing.local_address {
+        if let Some(local) = self.dial_options.local_address {
             socket.bind(SocketAddr::new(local, 0))?;
         }
-        let stream = timeout(self.dialing.timeout, socket.connect(address)).await??;
-        // Who dials a closed port of its own machine often enough is given that port, and reaches itself.
+        let stream = timeout(self.dial_options.timeout, socket.connect(address)).await??;
+        // Repeatedly dialing a closed local port can get that same ephemeral port, and connect the socket to itself.
         if stream.local_addr()? == address {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }

@@ -1,41 +1,41 @@
-//! Why a peer could not be asked, or not be understood.
+//! Errors of requests to peers.
 
 use std::io;
 
-use crate::codec::Malformed;
+use crate::codec::DecodeError;
 
-/// A request to a peer came to nothing. Unless the variant says otherwise, the peer may have carried it out.
+/// A request to a peer failed. Unless the variant says otherwise, the peer may have executed it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The URL, the path or a header can't be used. Nothing was sent.
+    /// The URL, the path or a header is invalid. Nothing was sent.
     #[error("invalid request to a peer: {0}")]
     Invalid(String),
-    /// No connection came about. Nothing was sent.
+    /// The connection could not be established. Nothing was sent.
     #[error("dial {address}: {why}")]
     Dial {
-        /// Host and port, or a path.
+        /// Host and port, or a socket path.
         address: String,
-        /// What the system or TLS said.
+        /// The OS or TLS error.
         why: String,
     },
-    /// The connection broke, or what came was no HTTP.
+    /// The connection broke, or the response was not HTTP.
     #[error("{0}")]
     Broken(String),
-    /// The peer was silent, or took nothing, for too long.
+    /// A read or write timed out.
     #[error("i/o timeout")]
     Timeout,
-    /// The peer said no.
-    #[error("peer answered {status}: {text:?}")]
+    /// The peer rejected the request.
+    #[error("peer responded with {status}: {text:?}")]
     Refused {
-        /// The status of HTTP.
+        /// The HTTP status code.
         status: u16,
-        /// The beginning of the body.
+        /// The start of the response body.
         text: String,
     },
-    /// The peer sent what the protocol does not have.
+    /// The peer violated the protocol.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
-    /// This member is stopping, or the peer is none any more.
+    Malformed(#[from] DecodeError),
+    /// This member is stopping, or the peer is no longer a member.
     #[error("stopped")]
     Stopped,
 }

@@ -1,4 +1,4 @@
-//! What the transport asks of the member behind it.
+//! The traits that the member implements for the transport.
 
 use std::io::{self, Read};
 use std::pin::Pin;
@@ -6,26 +6,27 @@ use std::pin::Pin;
 use front::http::{HttpAnswer, HttpRequest};
 use replication::Message;
 
-use crate::codec::SnapshotHead;
+use crate::codec::SnapshotHeader;
 
-/// Where what peers send goes.
+/// Receives input from peers (etcd: `rafthttp.Raft`).
 pub trait Raft: Send + Sync {
-    /// Messages that are well formed and meant for this member. Must not wait; returns how many found no room.
+    /// Delivers valid messages addressed to this member. Must not block. Returns how many were dropped.
     fn deliver(&self, messages: Vec<Message>) -> usize;
 
-    /// Messages to this member were lost. Must not wait.
+    /// Reports that messages to `member` were lost. Must not block.
     fn unreachable(&self, member: u64);
 
-    /// Takes a snapshot: one at a time, on a thread of its own, for as long as it takes. Reading fails, and does not just
-    /// end, if the sender breaks off. The sender is told the outcome.
-    fn receive(&self, head: SnapshotHead, database: &mut dyn Read) -> io::Result<()>;
+    /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading
+    /// fails instead of returning EOF. The sender gets the result.
+    fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()>;
 }
 
-/// An answer in the making.
-pub type Page = Pin<Box<dyn Future<Output = HttpAnswer> + Send>>;
+/// The future of an HTTP response.
+pub type HttpFuture = Pin<Box<dyn Future<Output = HttpAnswer> + Send>>;
 
-/// Everything on the peer URLs outside `/raft`.
-pub trait Pages: Send + Sync {
-    /// Runs on the thread that carries raft's messages, so it must never block. Dropped if the caller hangs up.
-    fn page(&self, request: HttpRequest) -> Page;
+/// Handles all requests to the peer URLs outside `/raft`.
+pub trait HttpHandler: Send + Sync {
+    /// Handles one request, on the thread that carries raft messages, so it must never block. The future is dropped if
+    /// the client disconnects.
+    fn page(&self, request: HttpRequest) -> HttpFuture;
 }

@@ -1,43 +1,44 @@
-//! etcd's protocol between members: streams, pipeline, snapshots, probes. HTTP/1.1 on the peer URLs.
+//! etcd's peer protocol (`rafthttp`): streams, pipeline, snapshots and probes, over HTTP/1.1 on the peer URLs.
 //!
 //! ```text
-//!                  outlet.rs    the answer to the peer's GET /raft/stream/..  ->
-//!   Peers      ->  pipeline.rs  POST /raft, while the peer has no stream open ->
-//!                  snapshot/    POST /raft/snapshot                           ->   peer
-//!   Raft       <-  reader.rs    the answer to our GET /raft/stream/..         <-
-//!   Raft, Pages <- server.rs -> routes.rs -> admission.rs                     <-
+//!                    stream_writer.rs   the response to the peer's GET /raft/stream/..  ->
+//!   Peers        ->  tasks/pipeline.rs  POST /raft, while the peer has no stream open   ->
+//!                    snapshot/          POST /raft/snapshot                             ->  peer
+//!   Raft         <-  tasks/reader.rs    the response to our GET /raft/stream/..         <-
+//!   Raft, HttpHandler <- server/        the peer's requests                             <-
 //! ```
 //!
-//! Streams run backwards: who wants to receive asks, and the other writes into an answer that never ends. There are two to
-//! each peer, so that a heartbeat never waits behind entries.
+//! The receiver opens a stream, and the sender writes into a response that never ends. Each peer has two streams, so
+//! that a heartbeat never waits behind entries.
 //!
-//! - Cluster, versions and sender are checked before a body is read; lengths before memory is taken (`codec/`).
-//! - Every queue is bounded. What does not fit is dropped, counted, and raft is told: it sends again.
-//! - Nothing is sent twice, for a forwarded proposal would be applied twice.
-//! - Whatever a peer sends costs it at most a connection (`refusals.rs`). Only "you were removed", said by a member of the
-//!   same cluster, reaches further.
+//! - Cluster, versions and sender are checked before a body is read, and lengths before memory is allocated (`codec/`).
+//! - Every queue is bounded. Excess messages are dropped, counted, and reported to raft, which retries.
+//! - No message is sent twice, because a forwarded proposal would be applied twice.
+//! - Bad input costs a peer at most its connection (`rejection.rs`). The only exception is a "removed member" response
+//!   from the same cluster.
 //!
-//! One thread, `graven-peers`, has all connections. This crate does not know what entries or snapshots hold.
+//! One thread, `graven-peers`, runs all connections. This crate does not know the contents of entries or snapshots.
 
 mod admission;
 mod body;
 mod client;
 mod codec;
+#[rustfmt::skip]
+mod deprecated;
 mod dial;
 mod error;
+mod handlers;
 mod headers;
-mod meters;
-mod outlet;
+mod membership;
+mod metrics;
+mod options;
 mod peer;
-mod pipeline;
-mod probe;
-mod reader;
-mod refusals;
-mod roster;
-mod routes;
-mod seams;
+mod rejection;
 mod server;
+mod shared;
 mod snapshot;
+mod stream_writer;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -45,13 +46,16 @@ mod url;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{Answer, Client, Request};
-pub use codec::{Decoder, Encoder, Malformed, SnapshotHead, StreamKind};
-pub use dial::Dialing;
+pub use client::{Client, Request, Response};
+pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
+#[doc(hidden)]
+pub use deprecated::*;
+pub use dial::DialOptions;
 pub use error::Error;
-pub use meters::{Meters, SnapshotMeters};
-pub use seams::{Page, Pages, Raft};
-pub use transport::{Options, Peers};
+pub use handlers::{HttpFuture, HttpHandler, Raft};
+pub use metrics::{Metrics, SnapshotMetrics};
+pub use options::Options;
+pub use transport::Peers;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,4 +1,4 @@
-//! Who the peers are, and who never will be again.
+//! The transport's view of the membership: current peers, removed IDs, and callers not yet known as members.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,85 +7,101 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::headers::hex;
-use crate::peer::{Peer, Standing};
-use crate::transport::Shared;
+use crate::peer::Peer;
 use crate::url::Url;
 
-/// The oldest gives way.
-const STRANGERS_MAX: usize = 8;
+/// The oldest is evicted.
+const MAX_UNKNOWN_PEERS: usize = 8;
 
-/// After so long without a heartbeat, the leader may be somebody whom this member has never heard of.
-const LEADERLESS: Duration = Duration::from_secs(2);
+/// After this long without a heartbeat, the leader may be a member that this one does not know yet.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Roster {
+pub(crate) struct Membership {
     members: BTreeMap<u64, Arc<Peer>>,
-    strangers: VecDeque<Arc<Peer>>,
+    unknown_peers: VecDeque<Arc<Peer>>,
     removed: BTreeSet<u64>,
-    /// When a heartbeat last went between this member and a known one.
-    led: Option<Instant>,
+    /// When a heartbeat was last sent to or received from a known member.
+    last_heartbeat: Option<Instant>,
 }
 
-impl Roster {
-    pub(crate) fn set(&mut self, shared: &Arc<Shared>, members: Vec<(u64, Vec<String>)>, removed: &[u64]) {
+impl Membership {
+    pub(crate) fn set(
+        &mut self,
+        local_id: u64,
+        members: Vec<(u64, Vec<String>)>,
+        removed: &[u64],
+        start_peer: impl Fn(u64, Vec<Url>) -> Arc<Peer>,
+    ) {
         self.removed.extend(removed);
         for (id, urls) in members {
             let urls = urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
             if let Some(peer) = self.members.get(&id) {
                 peer.set_urls(urls);
-            } else if id != shared.options.member_id && !self.removed.contains(&id) {
-                self.members.insert(id, Peer::start(shared, id, urls, Standing::Member));
-                info!(local_member_id = shared.label, remote_peer_id = hex(id), "added remote peer");
+            } else if id != local_id && !self.removed.contains(&id) {
+                self.members.insert(id, start_peer(id, urls));
+                info!(local_member_id = hex(local_id), remote_peer_id = hex(id), "added remote peer");
             }
         }
         for peer in removed.iter().filter_map(|id| self.members.remove(id)) {
-            peer.stop(shared);
-            info!(local_member_id = shared.label, removed_remote_peer_id = peer.label, "removed remote peer");
+            peer.stop();
+            info!(
+                local_member_id = hex(local_id),
+                removed_remote_peer_id = peer.label,
+                "removed remote peer"
+            );
         }
-        self.strangers.retain(|peer| {
+        self.unknown_peers.retain(|peer| {
             let is_known = self.members.contains_key(&peer.id) || self.removed.contains(&peer.id);
             if is_known {
-                peer.stop(shared);
+                peer.stop();
             }
             !is_known
         });
     }
 
-    pub(crate) fn stop(self, shared: &Shared) {
-        self.members.values().chain(&self.strangers).for_each(|peer| peer.stop(shared));
+    pub(crate) fn stop(self) {
+        self.members.values().chain(&self.unknown_peers).for_each(|peer| peer.stop());
     }
 
     pub(crate) fn member(&self, id: u64) -> Option<Arc<Peer>> {
         self.members.get(&id).cloned()
     }
 
-    pub(crate) fn anybody(&self, id: u64) -> Option<Arc<Peer>> {
-        self.member(id).or_else(|| self.strangers.iter().find(|peer| peer.id == id).cloned())
+    pub(crate) fn any_peer(&self, id: u64) -> Option<Arc<Peer>> {
+        self.member(id).or_else(|| self.unknown_peers.iter().find(|peer| peer.id == id).cloned())
     }
 
     pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.removed.contains(&id)
     }
 
-    pub(crate) fn note_heartbeat(&mut self) {
-        self.led = Some(Instant::now());
+    pub(crate) fn record_heartbeat(&mut self) {
+        self.last_heartbeat = Some(Instant::now());
     }
 
-    /// A member that was away while others joined can hear of them only from them. One that is alone, or that leads or is
-    /// led, has missed nobody.
-    pub(crate) fn stranger(&mut self, shared: &Arc<Shared>, id: u64, urls: &str) -> Option<Arc<Peer>> {
-        if self.members.is_empty() || self.led.is_some_and(|led| led.elapsed() < LEADERLESS) {
+    /// Admits an unknown caller. A member that was down while others joined can learn of them only from them. A single
+    /// member, a leader or a follower of a known leader has missed no member.
+    pub(crate) fn admit_unknown(
+        &mut self,
+        id: u64,
+        urls: &str,
+        start_peer: impl Fn(u64, Vec<Url>) -> Arc<Peer>,
+    ) -> Option<Arc<Peer>> {
+        if self.members.is_empty()
+            || self.last_heartbeat.is_some_and(|last| last.elapsed() < LEADERLESS_TIMEOUT)
+        {
             return None;
         }
         let urls = urls.split(',').map(Url::parse).collect::<Result<_, _>>().ok()?;
-        if let Some(peer) = self.anybody(id) {
+        if let Some(peer) = self.any_peer(id) {
             peer.set_urls(urls);
             return Some(peer);
         }
-        if self.strangers.len() == STRANGERS_MAX {
-            self.strangers.pop_front()?.stop(shared);
+        if self.unknown_peers.len() == MAX_UNKNOWN_PEERS {
+            self.unknown_peers.pop_front()?.stop();
         }
-        self.strangers.push_back(Peer::start(shared, id, urls, Standing::Stranger));
-        self.strangers.back().cloned()
+        self.unknown_peers.push_back(start_peer(id, urls));
+        self.unknown_peers.back().cloned()
     }
 }

@@ -1,4 +1,4 @@
-//! Why a peer is turned away. Each time is counted; the log hears of it once a minute for each peer.
+//! Why a peer's request or message is rejected. Every rejection is counted, and logged at most once a minute per peer.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -6,20 +6,18 @@ use std::time::{Duration, Instant};
 
 use front::http::HttpAnswer;
 
-use crate::codec::Malformed;
-use crate::headers::hex;
-use crate::peer::NOBODY;
-use crate::transport::Shared;
-use crate::{Error, lock};
+use crate::codec::DecodeError;
+use crate::error::Error;
+use crate::lock;
 
-const PERIOD: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Ids can be made up: with so many in the log within a period, all further unknown ones count as one.
-const UNKNOWN_MAX: usize = 32;
+/// Callers can invent IDs. After this many log entries in a period, all further unknown IDs count as one.
+const MAX_UNKNOWN_IDS: usize = 32;
 
-/// The texts are etcd's, whose members compare them.
+/// The texts are etcd's, because its members compare them.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     #[error("incompatible version")]
     Version,
     #[error("cluster ID mismatch")]
@@ -38,81 +36,65 @@ pub(crate) enum Refusal {
     Removed,
     #[error("certificate is not valid for a peer URL of this member")]
     Certificate,
-    #[error("too much is being received")]
+    #[error("too much data is in flight")]
     Busy,
     #[error("too many connections")]
-    Crowded,
+    TooManyConnections,
     #[error("error unmarshalling raft message ({0})")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] DecodeError),
     #[error("error reading raft message ({0})")]
-    Unread(#[from] Error),
+    ReadFailed(#[from] Error),
     #[error("failed to save KV snapshot ({0})")]
     Snapshot(#[from] std::io::Error),
 }
 
-impl Refusal {
-    /// 403 and 410 make etcd stop for good, so only a removed member gets them.
-    pub(crate) fn answer(&self) -> HttpAnswer {
+impl Rejection {
+    /// 403 and 410 stop an etcd member permanently, so only a removed member gets them.
+    pub(crate) fn response(&self) -> HttpAnswer {
         let status = match self {
-            Refusal::Malformed(_) | Refusal::Unread(_) => 400,
-            Refusal::Removed => 403,
-            Refusal::Sender | Refusal::Unknown | Refusal::Path => 404,
-            Refusal::Gone => 410,
-            Refusal::Version | Refusal::Cluster | Refusal::Receiver | Refusal::Certificate => 412,
-            Refusal::Snapshot(_) => 500,
-            Refusal::Busy | Refusal::Crowded => 503,
+            Rejection::Malformed(_) | Rejection::ReadFailed(_) => 400,
+            Rejection::Removed => 403,
+            Rejection::Sender | Rejection::Unknown | Rejection::Path => 404,
+            Rejection::Gone => 410,
+            Rejection::Version | Rejection::Cluster | Rejection::Receiver | Rejection::Certificate => 412,
+            Rejection::Snapshot(_) => 500,
+            Rejection::Busy | Rejection::TooManyConnections => 503,
         };
-        let mut answer = HttpAnswer::text(status, format!("{self}\n"));
-        if matches!(self, Refusal::Crowded) {
-            answer.headers.push(("Connection", "close".to_owned()));
+        let mut response = HttpAnswer::text(status, format!("{self}\n"));
+        if matches!(self, Rejection::TooManyConnections) {
+            response.headers.push(("Connection", "close".to_owned()));
         }
-        answer
+        response
     }
 }
 
-/// What a line of the log is about.
+/// The subject of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Topic {
-    Refused,
-    RefusedUnknown,
-    Unreached,
+    Rejected,
+    RejectedUnknown,
+    Unreachable,
     Probe,
 }
 
-/// When the log last heard what about whom.
+/// When each topic was last logged for each peer.
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<HashMap<(Topic, u64), Instant>>);
+pub(crate) struct LogLimiter(Mutex<HashMap<(Topic, u64), Instant>>);
 
-impl Refusals {
-    /// Whether to log it now.
+impl LogLimiter {
+    /// Whether to log this topic now.
     pub(crate) fn is_due(&self, topic: Topic, id: u64) -> bool {
         self.is_due_at(topic, id, Instant::now())
     }
 
     fn is_due_at(&self, topic: Topic, id: u64, now: Instant) -> bool {
-        let mut told = lock(&self.0);
-        told.retain(|_, when| now.duration_since(*when) < PERIOD);
-        let key = (topic, if topic == Topic::RefusedUnknown && told.len() >= UNKNOWN_MAX { 0 } else { id });
-        !told.contains_key(&key) && told.insert(key, now).is_none()
-    }
-}
-
-impl Shared {
-    /// Counts and logs a refusal of whoever says that it is `from`.
-    pub(crate) fn refuse(&self, from: u64, refusal: &Refusal) {
-        let peer = lock(&self.roster).member(from);
-        let (label, topic) =
-            peer.as_ref().map_or((NOBODY, Topic::RefusedUnknown), |peer| (&peer.label, Topic::Refused));
-        self.meters.received_failures.with_label_values(&[label]).inc();
-        if self.refusals.is_due(topic, from) {
-            tracing::warn!(
-                local_member_id = self.label,
-                local_member_cluster_id = hex(self.options.cluster_id),
-                remote_peer_id = hex(from),
-                error = %refusal,
-                "rejected request from remote peer"
-            );
-        }
+        let mut last_logged = lock(&self.0);
+        last_logged.retain(|_, when| now.duration_since(*when) < LOG_INTERVAL);
+        let key = (
+            topic,
+            if topic == Topic::RejectedUnknown && last_logged.len() >= MAX_UNKNOWN_IDS { 0 } else { id },
+        );
+        !last_logged.contains_key(&key) && last_logged.insert(key, now).is_none()
     }
 }
 
@@ -121,12 +103,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_peer_is_logged_once_a_minute_and_made_up_ones_are_bounded() {
-        let (refusals, start) = (Refusals::default(), Instant::now());
-        let made_up = (1..10_000).filter(|id| refusals.is_due_at(Topic::RefusedUnknown, *id, start));
-        assert_eq!(made_up.count(), UNKNOWN_MAX + 1);
-        let due = [(1, 0), (1, 0), (2, 1), (1, 59), (1, 60), (2, 60)]
-            .map(|(id, second)| refusals.is_due_at(Topic::Refused, id, start + Duration::from_secs(second)));
+    fn each_peer_is_logged_once_a_minute_and_invented_ids_are_bounded() {
+        let (log_limiter, start) = (LogLimiter::default(), Instant::now());
+        let invented = (1..10_000).filter(|id| log_limiter.is_due_at(Topic::RejectedUnknown, *id, start));
+        assert_eq!(invented.count(), MAX_UNKNOWN_IDS + 1);
+        let due = [(1, 0), (1, 0), (2, 1), (1, 59), (1, 60), (2, 60)].map(|(id, second)| {
+            log_limiter.is_due_at(Topic::Rejected, id, start + Duration::from_secs(second))
+        });
         assert_eq!(due, [true, false, true, false, true, false]);
     }
 }

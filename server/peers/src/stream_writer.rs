@@ -1,8 +1,8 @@
-//! A stream that a peer has asked for: the answer to its request, in chunks, without an end.
+//! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! A turn's messages are encoded once, into one chunk. If nothing waits before it and it is small, the driver's thread
-//! writes it itself, with one system call that never blocks and without waking another thread. What is left is written by
-//! the connection's task.
+//! The messages of one driver iteration are encoded into one chunk. If it is small and nothing is queued, the driver's
+//! thread writes it with one non-blocking system call, without waking another thread. The connection's task writes the
+//! rest.
 
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -18,33 +18,35 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
 use crate::codec::{Encoder, StreamKind};
+use crate::error::Error;
 use crate::headers::{CLUSTER, VERSION};
-use crate::{Error, Options, lock};
+use crate::lock;
+use crate::options::Options;
 
-/// A third of the shortest time for which a reader waits.
-const SIGN_OF_LIFE: Duration = Duration::from_millis(1600);
+/// A third of the shortest read timeout.
+const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);
 
-/// With so much unsent, further messages are dropped.
-const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// Backpressure: beyond this many unsent bytes, messages are dropped.
+const MAX_UNSENT_BYTES: usize = 64 << 20;
 
-/// More would keep the driver from its own disk for too long.
-const DIRECT_BYTES_MAX: usize = 64 << 10;
+/// A larger write would delay the driver's disk write for too long.
+const MAX_DIRECT_WRITE_BYTES: usize = 64 << 10;
 
-/// Written at a time, while the driver may be waiting for the lock.
+/// Bytes per write, because the driver may be waiting for the lock.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// Filled in once the length is known.
-const CHUNK_HEAD: &[u8] = b"00000000\r\n";
+/// Overwritten once the length is known.
+const CHUNK_HEADER: &[u8] = b"00000000\r\n";
 
-/// Whether the peer takes compressed snapshots. It holds for as long as the stream on which it was said.
+/// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
     Zstd,
 }
 
-pub(crate) struct Outlet {
-    pub(crate) offer: Compression,
+pub(crate) struct StreamWriter {
+    pub(crate) accepted_compression: Compression,
     state: Mutex<State>,
 }
 
@@ -52,38 +54,43 @@ struct State {
     wire: Wire,
     encoder: Encoder,
     unsent: BytesMut,
-    /// When the socket last took something.
+    /// When the socket last accepted bytes.
     progress: Instant,
     task: Waker,
     ended: Option<Error>,
 }
 
-impl Outlet {
-    pub(crate) fn new(wire: Wire, kind: StreamKind, offer: Compression, options: &Options) -> Outlet {
+impl StreamWriter {
+    pub(crate) fn new(
+        wire: Wire,
+        kind: StreamKind,
+        accepted_compression: Compression,
+        options: &Options,
+    ) -> StreamWriter {
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\nTransfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
         let (encoder, unsent, task) = (Encoder::new(kind), head.as_str().into(), Waker::noop().clone());
-        Outlet {
-            offer,
+        StreamWriter {
+            accepted_compression,
             state: Mutex::new(State { wire, encoder, unsent, progress: Instant::now(), task, ended: None }),
         }
     }
 
-    /// Never waits. How many bytes were taken, and how many of the messages were dropped.
+    /// Never blocks. Returns the number of bytes accepted and of messages dropped.
     pub(crate) fn send(&self, messages: &[Message]) -> (usize, usize) {
         let mut state = lock(&self.state);
         let (before, mut left) = (state.unsent.len(), messages.iter());
         state.chunk(|encoder, out| {
-            while out.len() < UNSENT_BYTES_MAX
+            while out.len() < MAX_UNSENT_BYTES
                 && let Some(message) = left.next()
             {
                 encoder.encode(message, out);
             }
         });
         let (bytes, task) = (state.unsent.len() - before, state.task.clone());
-        if before > 0 || bytes > DIRECT_BYTES_MAX {
+        if before > 0 || bytes > MAX_DIRECT_WRITE_BYTES {
             drop(state);
             task.wake();
         } else if let Poll::Ready(Err(error)) = state.poll_write(&mut Context::from_waker(&task)) {
@@ -96,18 +103,20 @@ impl Outlet {
         lock(&self.state).end(Error::Stopped);
     }
 
-    /// Keeps the stream going; why it ended.
-    pub(crate) async fn run(&self, patience: Duration) -> Error {
+    /// Runs the stream until it ends, and returns the reason.
+    pub(crate) async fn run(&self, time_limit: Duration) -> Error {
         loop {
-            if let Ok(why) = timeout(SIGN_OF_LIFE, poll_fn(|cx| lock(&self.state).poll_end(cx))).await {
+            if let Ok(why) =
+                timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
+            {
                 return why;
             }
             let mut state = lock(&self.state);
             if state.unsent.is_empty() {
-                // The memory that a burst took goes back.
+                // Release the memory of a burst.
                 state.unsent = BytesMut::new();
-                state.chunk(Encoder::sign_of_life);
-            } else if state.progress.elapsed() > patience {
+                state.chunk(Encoder::link_heartbeat);
+            } else if state.progress.elapsed() > time_limit {
                 return Error::Timeout;
             }
         }
@@ -117,11 +126,11 @@ impl Outlet {
 impl State {
     fn chunk(&mut self, fill: impl FnOnce(&mut Encoder, &mut BytesMut)) {
         let start = self.unsent.len();
-        self.unsent.extend_from_slice(CHUNK_HEAD);
+        self.unsent.extend_from_slice(CHUNK_HEADER);
         fill(&mut self.encoder, &mut self.unsent);
-        let length = self.unsent.len() - start - CHUNK_HEAD.len();
+        let length = self.unsent.len() - start - CHUNK_HEADER.len();
         if length == 0 {
-            // An empty chunk would end the answer.
+            // An empty chunk would end the response.
             return self.unsent.truncate(start);
         }
         write!(&mut self.unsent[start..start + 8], "{length:08x}").expect("a chunk is far below 4 GiB");
@@ -157,7 +166,7 @@ impl State {
         if let Some(why) = self.ended.take() {
             return Poll::Ready(why);
         }
-        // The peer has nothing more to say here, but that it has gone.
+        // The peer sends nothing on this connection, so a completed read means that it is gone.
         let gone = ready!(Pin::new(&mut self.wire).poll_read(cx, &mut ReadBuf::new(&mut [0])));
         Poll::Ready(gone.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()).into())
     }

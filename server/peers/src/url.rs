@@ -1,13 +1,13 @@
 //! Peer URLs, as far as dialing needs them.
 
-use crate::Error;
+use crate::error::Error;
 
-/// Where a peer listens.
+/// A peer's address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Url {
     pub(crate) secure: bool,
     pub(crate) unix: bool,
-    /// `host:port`, or the path of a socket. Never a password.
+    /// `host:port`, or a socket path. Never contains a password.
     pub(crate) address: String,
 }
 
@@ -33,12 +33,12 @@ impl Url {
         Ok(Url { secure, unix, address: address.to_owned() })
     }
 
-    /// For the header `Host`.
+    /// The value of the `Host` header.
     pub(crate) fn authority(&self) -> &str {
         if self.address.contains('/') { "localhost" } else { &self.address }
     }
 
-    /// What the peer's certificate has to be good for.
+    /// The name that the peer's certificate must be valid for.
     pub(crate) fn host(&self) -> &str {
         let authority = self.authority();
         authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']'])

@@ -1,7 +1,7 @@
-//! Members without threads: a test applies entries to real stores, and says when each round takes place.
+//! Members without threads: each test applies entries to real stores and runs the rounds itself.
 
-mod moments;
-mod refusals;
+mod rejections;
+mod restores;
 mod writers;
 
 use std::path::{Path, PathBuf};
@@ -13,16 +13,22 @@ use engine::{Applied, OsFile, Store, SystemBucket};
 use snapshot::Compacted;
 use tempfile::{TempDir, tempdir};
 
+use crate::archive::Archive;
+use crate::buffer::ChangeBuffer;
+use crate::checkpointer::Checkpointer;
 use crate::effects::BUCKETS;
-use crate::keeper::Keeper;
+use crate::error::Error;
+use crate::key::Key;
+use crate::location::Location;
+use crate::point::{Target, Time};
 use crate::remote::Remote;
-use crate::service::Shared;
+use crate::replay::Restored;
+use crate::shared::{Member, Options, Role, Shared};
 use crate::shipper::Shipper;
-use crate::{Archive, Error, Key, Location, Member, Options, Restored, Role, Tap, Target, Time};
 
 const LONG: Duration = Duration::from_secs(86_400);
 
-/// A folder to back up to, and the settings of members that start next.
+/// A backup directory, and the settings for members started later.
 struct Site {
     dir: TempDir,
     key: Option<Key>,
@@ -42,12 +48,12 @@ struct Running {
     role: Arc<Mutex<Role>>,
     shared: Arc<Shared>,
     shipper: Shipper,
-    keeper: Keeper,
+    checkpointer: Checkpointer,
 }
 
-/// All that a restore brings back.
+/// Everything that a restore must reproduce.
 #[derive(Debug, PartialEq)]
-struct Picture {
+struct Contents {
     revision: i64,
     compacted: i64,
     history: u32,
@@ -65,12 +71,12 @@ impl Site {
         }
     }
 
-    fn folder(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.dir.path().join("backup")
     }
 
     fn location(&self) -> Location {
-        self.folder().to_str().unwrap().parse().unwrap()
+        self.directory().to_str().unwrap().parse().unwrap()
     }
 
     fn remote(&self) -> Remote {
@@ -81,21 +87,28 @@ impl Site {
         let (location, checkpoint_interval) = (self.location(), self.checkpoint_interval);
         let options = Options { location, max_lag: LONG, checkpoint_interval, retention: LONG };
         let role = Arc::<Mutex<Role>>::default();
-        let (asked, history_file) = (Arc::clone(&role), data.dir.path().join("history"));
+        let (current_role, history_file) = (Arc::clone(&role), data.dir.path().join("history"));
         let member = Member {
             cluster_id: 7,
             member_id,
             history_file,
             doubt: self.doubt,
-            role: Box::new(move || *asked.lock().unwrap()),
+            role: Box::new(move || *current_role.lock().unwrap()),
         };
-        let shared = Arc::new(Shared::new(options, member, Tap::attach(&mut data.store, self.buffer_bytes)));
+        let shared =
+            Arc::new(Shared::new(options, member, ChangeBuffer::attach(&mut data.store, self.buffer_bytes)));
         let shipper = Shipper::new(Arc::clone(&shared), self.remote());
-        Running { data, role, shipper, keeper: Keeper::new(Arc::clone(&shared), self.remote()), shared }
+        Running {
+            data,
+            role,
+            shipper,
+            checkpointer: Checkpointer::new(Arc::clone(&shared), self.remote()),
+            shared,
+        }
     }
 
-    /// A sole member that has started and made its first rounds.
-    fn sole(&self, data: Data) -> Running {
+    /// Starts a single member and runs its first rounds.
+    fn start_single(&self, data: Data) -> Running {
         let mut member = self.start(1, data);
         member.elected(1);
         member.rounds();
@@ -113,20 +126,20 @@ impl Site {
         Ok((data, restored))
     }
 
-    fn picture(&self, target: Target) -> Picture {
-        self.restore(None, target).unwrap().0.picture()
+    fn contents(&self, target: Target) -> Contents {
+        self.restore(None, target).unwrap().0.contents()
     }
 
     #[track_caller]
-    fn refuses(&self, target: Target, words: &str) {
+    fn assert_rejects(&self, target: Target, expected: &str) {
         let error = self.restore(None, target).map(drop).unwrap_err().to_string();
-        assert!(error.contains(words), "{words:?} is not in: {error}");
+        assert!(error.contains(expected), "{expected:?} is not in: {error}");
     }
 
-    /// First and last revision of each, and whether it is a gap.
-    fn stretches(&self) -> Vec<(i64, i64, bool)> {
+    /// The first and last revision of each range, and whether it is a gap.
+    fn ranges(&self) -> Vec<(i64, i64, bool)> {
         self.archive(None)
-            .stretches()
+            .ranges()
             .iter()
             .map(|one| (one.from.revision, one.to.revision, one.is_gap))
             .collect()
@@ -140,7 +153,7 @@ impl Site {
     }
 }
 
-/// Runs `meanwhile` while a file or folder is not there.
+/// Runs `meanwhile` with a file or directory moved away.
 fn without(path: &Path, meanwhile: impl FnOnce()) {
     let aside = path.with_file_name("aside");
     std::fs::rename(path, &aside).unwrap();
@@ -148,8 +161,8 @@ fn without(path: &Path, meanwhile: impl FnOnce()) {
     std::fs::rename(aside, path).unwrap();
 }
 
-/// A time after all that has happened, and before all that will.
-fn instant() -> Time {
+/// A time strictly after all earlier events and before all later ones.
+fn distinct_time() -> Time {
     let next = |time| std::iter::repeat_with(Time::now).find(|now| *now > time).unwrap();
     let time = next(Time::now());
     next(time);
@@ -178,7 +191,7 @@ impl Data {
         });
     }
 
-    /// So many revisions of puts and deletions with leases and users between them; the same for equal stores.
+    /// Writes revisions with puts and deletes, mixed with lease and user changes. Equal stores get equal writes.
     fn work(&mut self, revisions: usize) {
         for _ in 0..revisions {
             let n = self.store.revision();
@@ -194,14 +207,14 @@ impl Data {
         }
     }
 
-    /// Leaves the records to be dropped later.
+    /// Compacts without removing the records yet.
     fn compact(&mut self, revision: i64) {
         self.entry(|store| store.compact(revision).unwrap());
     }
 
-    fn picture(&self) -> Picture {
+    fn contents(&self) -> Contents {
         let view = self.store.reader().view();
-        Picture {
+        Contents {
             revision: view.revision(),
             compacted: view.compact_revision(),
             history: view.hash_kv(0).unwrap().hash,
@@ -211,7 +224,7 @@ impl Data {
 }
 
 impl Running {
-    /// The next term begins under this leader.
+    /// Starts the next term under this leader.
     fn elected(&mut self, leader: u64) {
         self.data.term += 1;
         *self.role.lock().unwrap() =
@@ -221,8 +234,8 @@ impl Running {
 
     fn rounds(&mut self) {
         self.shipper.round().unwrap();
-        if let Some(tenure) = self.shared.tenure() {
-            self.keeper.round(&tenure).unwrap();
+        if let Some(session) = self.shared.session() {
+            self.checkpointer.round(&session).unwrap();
             self.shipper.round().unwrap();
         }
     }
@@ -233,6 +246,6 @@ impl Running {
     }
 
     fn history(&self) -> String {
-        self.shared.tenure().unwrap().history
+        self.shared.session().unwrap().history
     }
 }

@@ -1,60 +1,66 @@
-//! Pieces, keys and settings that are not what they should be.
+//! Invalid objects, keys and settings.
 
 use std::fs;
 
 use super::*;
 use crate::location::Cloud;
-use crate::piece;
+use crate::object;
 use crate::settings::Settings;
 
 #[test]
-fn each_damaged_missing_or_swapped_piece_is_named() {
+fn errors_name_each_corrupt_missing_or_swapped_object() {
     let (site, mut data) = (Site::new(), Data::new());
     (0..5).for_each(|_| data.put("long", &vec![7; 1 << 20], 0));
-    let mut member = site.sole(data);
+    let mut member = site.start_single(data);
     (0..2).for_each(|_| member.work(1));
     let names = site.names("/");
     assert_eq!(names.len(), 5, "two parts, the head, two of the log");
     for (name, other) in names.iter().zip(names.iter().cycle().skip(1)) {
-        let path = site.folder().join(name);
-        let (good, swapped) = (fs::read(&path).unwrap(), fs::read(site.folder().join(other)).unwrap());
+        let path = site.directory().join(name);
+        let (good, swapped) = (fs::read(&path).unwrap(), fs::read(site.directory().join(other)).unwrap());
         assert!(good.len() < 4096, "compressed");
-        for (bytes, fault) in
-            [(&good[..good.len() - 1], "is damaged"), (&swapped[..], "is in the wrong place")]
+        for (bytes, fault) in [(&good[..good.len() - 1], "is damaged"), (&swapped[..], "has the wrong name")]
         {
             fs::write(&path, bytes).unwrap();
-            site.refuses(Target::Newest, &format!("piece {name} {fault}"));
+            site.assert_rejects(Target::Newest, &format!("object {name} {fault}"));
         }
         fs::write(&path, good).unwrap();
         without(&path, || {
-            site.refuses(Target::Newest, &format!("piece {}", name.split("-t").next().unwrap()))
+            site.assert_rejects(Target::Newest, &format!("object {}", name.split("-t").next().unwrap()))
         });
     }
-    assert_eq!(site.picture(Target::Newest), member.data.picture());
+    assert_eq!(site.contents(Target::Newest), member.data.contents());
 }
 
 #[test]
-fn only_the_right_key_opens_a_piece_and_no_byte_of_it_can_change() {
+fn an_object_needs_the_right_key_and_every_byte_is_verified() {
     let (key, other) = (Key::parse(&[b'a'; 64]), Key::parse(&[b'b'; 64]));
-    let [plain, sealed] = [&None, &key].map(|key| piece::seal("n", b"secret", key.as_ref()).unwrap());
+    let [plain, sealed] = [&None, &key].map(|key| object::seal("n", b"secret", key.as_ref()).unwrap());
     assert_eq!(
-        [&plain, &sealed].map(|piece| piece.windows(6).any(|bytes| bytes == b"secret")),
+        [&plain, &sealed].map(|object| object.windows(6).any(|bytes| bytes == b"secret")),
         [true, false]
     );
-    assert_eq!(piece::open("n", &sealed, key.as_ref()).unwrap(), b"secret");
-    for (piece, key, words) in
+    assert_eq!(object::open("n", &sealed, key.as_ref()).unwrap(), b"secret");
+    for (object, key, expected) in
         [(&sealed, &other, "another key"), (&sealed, &None, "name its key"), (&plain, &key, "not encrypted")]
     {
-        assert!(piece::open("n", piece, key.as_ref()).unwrap_err().to_string().contains(words));
+        assert!(object::open("n", object, key.as_ref()).unwrap_err().to_string().contains(expected));
     }
-    let changed = |piece: &[u8], at: usize| [&piece[..at], &[piece[at] ^ 1], &piece[at + 1..]].concat();
-    assert!((0..plain.len()).all(|at| piece::open("n", &changed(&plain, at), None).is_err()));
-    let summed = &sealed[..sealed.len() - 32];
-    assert!((0..summed.len()).all(|at| piece::unwrap("n", &changed(summed, at), key.as_ref()).is_err()));
+    let changed = |object: &[u8], at: usize| [&object[..at], &[object[at] ^ 1], &object[at + 1..]].concat();
+    assert!((0..plain.len()).all(|at| object::open("n", &changed(&plain, at), None).is_err()));
+    let checksummed = &sealed[..sealed.len() - 32];
+    assert!(
+        (0..checksummed.len()).all(|at| object::decode_unchecked(
+            "n",
+            &changed(checksummed, at),
+            key.as_ref()
+        )
+        .is_err())
+    );
 }
 
 #[test]
-fn keys_are_read_as_people_save_them() {
+fn parses_keys_in_common_text_encodings() {
     let (digits, id) = ("0aF9".repeat(16), |saved: &[u8]| Key::parse(saved).map(|key| key.id()));
     let marked = format!("\u{feff}{digits}\r\n");
     let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -65,7 +71,7 @@ fn keys_are_read_as_people_save_them() {
 }
 
 #[test]
-fn urls_and_times() {
+fn parses_urls_and_times() {
     for good in ["backups", "../b", "./a:b", "file:///a%20b", "s3://b", "s3://b/p/q/", "gs://b/p", "az://c/p"]
     {
         good.parse::<Location>().unwrap();
@@ -96,7 +102,7 @@ fn urls_and_times() {
 }
 
 #[test]
-fn variables_are_checked_and_their_secrets_never_repeated() {
+fn variables_are_validated_and_errors_omit_their_secrets() {
     let settings = |last: (&str, &str)| {
         let all = [
             ("AWS_ENDPOINT", "http://127.0.0.1:1"),
@@ -110,8 +116,8 @@ fn variables_are_checked_and_their_secrets_never_repeated() {
         let error = settings(bad).connect(Cloud::S3, "bucket").unwrap_err().to_string();
         assert!(error.contains(bad.0) && !error.contains("hush"), "{error}");
     }
-    let said = std::io::Error::other(
+    let error = std::io::Error::other(
         "PUT /b?sig=s with hush:\n<Error><Code>InvalidToken</Code><Token>t</Token></Error>",
     );
-    assert_eq!(settings(("", "")).describe(&said), "PUT /b with $AWS_SECRET_ACCESS_KEY: InvalidToken");
+    assert_eq!(settings(("", "")).describe(&error), "PUT /b with $AWS_SECRET_ACCESS_KEY: InvalidToken");
 }

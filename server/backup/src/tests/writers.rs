@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Member 1 leads and has written up to revision 3; the other has read along.
+/// Member 1 leads and has written up to revision 3. Member 2 follows.
 fn pair(site: &Site) -> [Running; 2] {
     let mut members = [1, 2].map(|id| site.start(id, Data::new()));
     for member in &mut members {
@@ -14,50 +14,50 @@ fn pair(site: &Site) -> [Running; 2] {
 }
 
 #[test]
-fn the_next_leader_sends_what_the_last_one_could_not() {
+fn a_new_leader_uploads_the_entries_that_the_old_one_missed() {
     let site = Site::new();
     let [_, mut second] = pair(&site);
     let health = second.shared.health();
     assert_eq!((health.written_bytes, health.buffered_bytes, health.restorable.unwrap().revision), (0, 0, 3));
     second.data.work(2);
-    let (time, unsent) = (instant(), second.data.picture());
+    let (time, unsent) = (distinct_time(), second.data.contents());
     second.elected(2);
     second.work(1);
-    assert_eq!((site.stretches(), second.shared.health().checkpoints), (vec![(1, 6, false)], 0));
-    assert_eq!(site.picture(Target::Time(time)), unsent);
+    assert_eq!((site.ranges(), second.shared.health().checkpoints), (vec![(1, 6, false)], 0));
+    assert_eq!(site.contents(Target::Time(time)), unsent);
 }
 
 #[test]
-fn a_follower_that_stops_sends_what_it_has_without_disturbing_the_leader() {
+fn a_stopping_follower_uploads_its_buffer_without_disturbing_the_leader() {
     let site = Site::new();
     let [mut first, mut second] = pair(&site);
     second.data.work(2);
     second.shipper.finish().unwrap();
-    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    assert_eq!(site.contents(Target::Newest), second.data.contents());
     first.work(3);
-    assert_eq!(site.picture(Target::Newest), first.data.picture());
+    assert_eq!(site.contents(Target::Newest), first.data.contents());
 }
 
 #[test]
-fn two_that_believe_they_lead_write_one_history() {
+fn two_concurrent_leaders_write_one_consistent_history() {
     let site = Site::new();
     let [mut first, mut second] = pair(&site);
-    let head = site.folder().join(first.history()).join("head");
+    let head = site.directory().join(first.history()).join("head");
     let read_before = std::fs::read(&head).unwrap();
     first.data.work(2);
     second.data.work(3);
     second.elected(2);
     second.work(1);
-    // The first had read the head before it was replaced, and writes afterwards.
+    // The first member read the head before it was deposed, and writes afterwards.
     std::fs::write(&head, read_before).unwrap();
     first.rounds();
-    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    assert_eq!(site.contents(Target::Newest), second.data.contents());
     second.work(1);
     first.rounds();
     assert!(!first.shared.health().is_writer);
-    assert_eq!(site.stretches(), [(1, 8, false)]);
-    assert_eq!(site.picture(Target::Revision(5)), first.data.picture());
-    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    assert_eq!(site.ranges(), [(1, 8, false)]);
+    assert_eq!(site.contents(Target::Revision(5)), first.data.contents());
+    assert_eq!(site.contents(Target::Newest), second.data.contents());
 }
 
 #[test]
@@ -69,8 +69,8 @@ fn a_member_that_was_given_a_snapshot_takes_over_without_a_gap() {
     second.data.store.install(first.data.store);
     second.elected(2);
     second.work(1);
-    assert_eq!(site.stretches(), [(1, 10, false)]);
-    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    assert_eq!(site.ranges(), [(1, 10, false)]);
+    assert_eq!(site.contents(Target::Newest), second.data.contents());
 }
 
 #[test]
@@ -83,17 +83,17 @@ fn another_cluster_with_equal_ids_and_numbers_has_a_history_of_its_own() {
         member.data.work(2);
         (0..id).for_each(|_| member.elected(id));
         member.rounds();
-        (member.history(), member.data.picture(), instant())
+        (member.history(), member.data.contents(), distinct_time())
     });
-    site.refuses(Target::Newest, "choose one with --history");
-    site.refuses(Target::Revision(4), "choose one with --history");
-    for (history, picture, _) in histories {
-        assert_eq!(site.restore(Some(&history), Target::Newest).unwrap().0.picture(), picture);
+    site.assert_rejects(Target::Newest, "choose one with --history");
+    site.assert_rejects(Target::Revision(4), "choose one with --history");
+    for (history, contents, _) in histories {
+        assert_eq!(site.restore(Some(&history), Target::Newest).unwrap().0.contents(), contents);
     }
 }
 
 #[test]
-fn a_copy_of_a_data_directory_and_its_original_part_ways() {
+fn a_copied_data_directory_and_its_original_get_separate_histories() {
     for original_goes_first in [true, false] {
         let site = Site { doubt: Duration::ZERO, ..Site::new() };
         let [mut original, copy] = pair(&site);
@@ -101,34 +101,34 @@ fn a_copy_of_a_data_directory_and_its_original_part_ways() {
         if original_goes_first {
             original.rounds();
         }
-        let mut copy = site.sole(copy.data);
+        let mut copy = site.start_single(copy.data);
         copy.data.put("key", b"copy", 0);
         copy.work(1);
         original.work(1);
         for member in [original, copy] {
             let (restored, _) = site.restore(Some(&member.history()), Target::Newest).unwrap();
-            assert_eq!(restored.picture(), member.data.picture());
+            assert_eq!(restored.contents(), member.data.contents());
         }
     }
 }
 
 #[test]
-fn a_forgotten_key_leaves_no_readable_copy() {
+fn a_missing_key_does_not_cause_a_plaintext_backup() {
     let site = Site { key: Key::parse(&[b'a'; 64]), ..Site::new() };
-    let data = site.sole(Data::new()).data;
-    assert!(!site.archive(None).stretches()[0].is_locked);
+    let data = site.start_single(Data::new()).data;
+    assert!(!site.archive(None).ranges()[0].is_locked);
     let site = Site { key: None, ..site };
     let (before, mut member) = (site.names("/"), site.start(1, data));
     member.elected(1);
     assert!(member.shipper.round().unwrap_err().to_string().contains("give --backup-key-file"));
     assert_eq!(site.names("/"), before);
-    assert!(site.archive(None).stretches()[0].is_locked);
+    assert!(site.archive(None).ranges()[0].is_locked);
 }
 
 #[test]
 fn another_key_begins_another_history() {
     let site = Site::new();
-    let member = site.sole(Data::new());
+    let member = site.start_single(Data::new());
     let (before, site) = (member.history(), Site { key: Key::parse(&[b'a'; 64]), ..site });
-    assert_ne!(site.sole(member.data).history(), before);
+    assert_ne!(site.start_single(member.data).history(), before);
 }

@@ -4,9 +4,9 @@ use bytes::{Bytes, BytesMut};
 use replication::{Entry, EntryKind, Message, MessageKind};
 
 use super::fields::{self, bytes_size, number_size, put_bytes, put_length, put_number};
-use super::{ENTRIES_MAX, Malformed, within};
+use super::{DecodeError, MAX_ENTRIES, check_size};
 
-/// Numbers are written also where they are 0, as etcd's older versions do.
+/// Zero fields are written too, as older etcd versions do.
 pub(crate) fn encode(message: &Message, out: &mut BytesMut) {
     let numbers =
         [message.kind as u64, message.to, message.from, message.term, message.log_term, message.index];
@@ -28,14 +28,14 @@ pub(super) fn entry_size(entry: &Entry) -> usize {
 }
 
 pub(super) fn encode_entry(entry: &Entry, out: &mut BytesMut) {
-    assert!(!entry.kind.is_former(), "entries of the first format never leave their log");
+    assert!(!entry.kind.is_format_v1(), "entries of log format 1 are never sent");
     put_number(out, 1, (entry.kind == EntryKind::Membership).into());
     put_number(out, 2, entry.term);
     put_number(out, 3, entry.index);
     put_bytes(out, 4, &entry.data);
 }
 
-pub(crate) fn decode(mut rest: Bytes) -> Result<Message, Malformed> {
+pub(crate) fn decode(mut rest: Bytes) -> Result<Message, DecodeError> {
     let (mut number, mut message) = (0, Message::empty(MessageKind::Heartbeat));
     while let Some((tag, value)) = fields::next(&mut rest)? {
         match tag {
@@ -46,7 +46,7 @@ pub(crate) fn decode(mut rest: Bytes) -> Result<Message, Malformed> {
             5 => message.log_term = value.number()?,
             6 => message.index = value.number()?,
             7 => {
-                within(message.entries.len() as u64 + 1, ENTRIES_MAX)?;
+                check_size(message.entries.len() as u64 + 1, MAX_ENTRIES)?;
                 message.entries.push(decode_entry(value.bytes()?)?);
             }
             8 => message.commit = value.number()?,
@@ -56,11 +56,11 @@ pub(crate) fn decode(mut rest: Bytes) -> Result<Message, Malformed> {
             _ => {}
         }
     }
-    message.kind = MessageKind::of(number).ok_or(Malformed::MessageKind(number))?;
+    message.kind = MessageKind::from_number(number).ok_or(DecodeError::MessageKind(number))?;
     Ok(message)
 }
 
-pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, Malformed> {
+pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, DecodeError> {
     let mut entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: Bytes::new() };
     while let Some((tag, value)) = fields::next(&mut rest)? {
         match tag {
@@ -68,7 +68,7 @@ pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, Malformed> {
                 entry.kind = match value.number()? {
                     0 => EntryKind::Proposal,
                     1 => EntryKind::Membership,
-                    other => return Err(Malformed::EntryKind(other)),
+                    other => return Err(DecodeError::EntryKind(other)),
                 }
             }
             2 => entry.term = value.number()?,

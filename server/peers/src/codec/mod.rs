@@ -1,47 +1,47 @@
-//! `raftpb` and the frames around it, without I/O.
+//! `raftpb` messages and their framing, without I/O.
 //!
-//! raft-rs has a decoder too, and never sees a peer's bytes: its fields from 13 on mean other things than etcd's, and it
-//! knows no bounds. Here memory is taken for bytes that have arrived, never for a length or a count that was announced.
+//! The raft-rs decoder never sees a peer's bytes: its fields from 13 on differ from etcd's, and it has no limits. This
+//! decoder allocates only for bytes that have arrived, never for a declared length or count.
 
 mod fields;
-mod head;
 pub(crate) mod message;
+mod snapshot_header;
 mod stream;
 
-pub use head::SnapshotHead;
+pub use snapshot_header::SnapshotHeader;
 pub use stream::{Decoder, Encoder, StreamKind};
 
-/// In one message. etcd's 1 MiB holds fewer even of empty ones, each of which takes ten times its bytes in memory.
-const ENTRIES_MAX: usize = 1 << 18;
+/// Per message. Even empty entries, which take ten times their size in memory, cannot reach this within etcd's 1 MiB.
+const MAX_ENTRIES: usize = 1 << 18;
 
-/// What the protocol does not have.
+/// A violation of the wire protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// A length or a count.
+pub enum DecodeError {
+    /// A length or a count exceeds its limit.
     #[error("size {size} exceeds the limit of {limit}")]
     TooLarge {
-        /// As it was announced.
+        /// The declared size.
         size: u64,
-        /// What is taken.
+        /// The limit.
         limit: usize,
     },
-    /// Not protobuf, or cut short.
+    /// Invalid or truncated protobuf.
     #[error("garbled or truncated message")]
     Garbled,
-    /// Unknown, or only used within a member. The frames after it can still be read.
+    /// An unknown or local message type. Later frames can still be read.
     #[error("unexpected message type {0}")]
     MessageKind(u64),
-    /// Joint consensus, or unknown.
+    /// A joint consensus entry, or an unknown type.
     #[error("unsupported entry type {0}")]
     EntryKind(u64),
-    /// On the stream for entries.
+    /// An unknown frame type on the `msgapp` stream.
     #[error("unknown frame type {0}")]
     FrameKind(u8),
-    /// Parts that don't go together.
+    /// Fields that contradict each other.
     #[error("{0}")]
     Contradiction(&'static str),
 }
 
-pub(crate) fn within(size: u64, limit: usize) -> Result<usize, Malformed> {
-    usize::try_from(size).ok().filter(|size| *size <= limit).ok_or(Malformed::TooLarge { size, limit })
+pub(crate) fn check_size(size: u64, limit: usize) -> Result<usize, DecodeError> {
+    usize::try_from(size).ok().filter(|size| *size <= limit).ok_or(DecodeError::TooLarge { size, limit })
 }

@@ -1,4 +1,4 @@
-//! `MsgSnap`: what stands before the database in the body of a snapshot.
+//! `MsgSnap`: the header before the database in a snapshot's body.
 
 use std::ops::Range;
 
@@ -6,31 +6,31 @@ use bytes::Bytes;
 use prost::Message;
 use replication::{Membership, Position};
 
-use super::Malformed;
+use super::DecodeError;
 
 const KIND: u64 = 7;
 
-/// Who sends which state.
+/// A snapshot's sender, receiver and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     /// The leader.
     pub from: u64,
     /// The receiver.
     pub to: u64,
     /// The leader's term.
     pub term: u64,
-    /// The last entry whose effect the state has.
+    /// The last entry that the snapshot includes.
     pub at: Position,
-    /// Who votes there, and who learns.
+    /// The voters and learners at that entry.
     pub membership: Membership,
-    /// etcd's v2 store as JSON, from which versions before 3.7 take the members.
+    /// etcd's v2 store as JSON. Versions before 3.7 read the members from it.
     pub data: Bytes,
-    /// The bytes of the database that have its history, in order; empty if that is not known. Travels in a header.
+    /// The byte range of the database that holds its history in order; empty if unknown. Sent in an HTTP header.
     pub history: Range<u64>,
 }
 
-impl SnapshotHead {
-    /// As `raftpb.Message`.
+impl SnapshotHeader {
+    /// Encodes a `raftpb.Message`.
     pub fn encode(&self) -> Vec<u8> {
         let Membership { voters, learners } = self.membership.clone();
         let members = Some(ConfState { voters, learners, auto_leave: Some(false), ..ConfState::default() });
@@ -39,24 +39,24 @@ impl SnapshotHead {
         Envelope { kind: KIND, to: self.to, from: self.from, term: self.term, snapshot }.encode_to_vec()
     }
 
-    /// Refuses what no leader sends.
-    pub fn decode(bytes: Bytes) -> Result<SnapshotHead, Malformed> {
+    /// Decodes a header, and rejects one that no leader would send.
+    pub fn decode(bytes: Bytes) -> Result<SnapshotHeader, DecodeError> {
         let Envelope { kind, to, from, term, snapshot } =
-            Envelope::decode(bytes).map_err(|_| Malformed::Garbled)?;
+            Envelope::decode(bytes).map_err(|_| DecodeError::Garbled)?;
         if kind != KIND {
-            return Err(Malformed::MessageKind(kind));
+            return Err(DecodeError::MessageKind(kind));
         }
         let Snapshot { data, metadata } = snapshot.unwrap_or_default();
-        super::within(metadata.len() as u64, METADATA_BYTES_MAX)?;
-        let metadata = Metadata::decode(metadata).map_err(|_| Malformed::Garbled)?;
+        super::check_size(metadata.len() as u64, MAX_METADATA_BYTES)?;
+        let metadata = Metadata::decode(metadata).map_err(|_| DecodeError::Garbled)?;
         let at = Position { index: metadata.index, term: metadata.term };
         if at.index == 0 || at.term == 0 || at.term > term {
-            return Err(Malformed::Contradiction("a snapshot at a place that its sender's log can't have"));
+            return Err(DecodeError::Contradiction("a snapshot with an impossible index or term"));
         }
         let membership = metadata.members.and_then(ConfState::membership);
         let membership =
-            membership.ok_or(Malformed::Contradiction("a snapshot with an impossible membership"))?;
-        Ok(SnapshotHead { from, to, term, at, membership, data, history: 0..0 })
+            membership.ok_or(DecodeError::Contradiction("a snapshot with an impossible membership"))?;
+        Ok(SnapshotHeader { from, to, term, at, membership, data, history: 0..0 })
     }
 }
 
@@ -74,14 +74,14 @@ struct Envelope {
     snapshot: Option<Snapshot>,
 }
 
-/// Room for thousands of members.
-const METADATA_BYTES_MAX: usize = 64 << 10;
+/// Enough for thousands of members.
+const MAX_METADATA_BYTES: usize = 64 << 10;
 
 #[derive(Clone, PartialEq, Message)]
 struct Snapshot {
     #[prost(bytes = "bytes", tag = "1")]
     data: Bytes,
-    /// Measured before it is decoded.
+    /// Its size is checked before it is decoded.
     #[prost(bytes = "bytes", tag = "2")]
     metadata: Bytes,
 }

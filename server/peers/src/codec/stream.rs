@@ -1,35 +1,35 @@
 //! The frames of the two streams. Numbers are `u64`, big-endian.
 //!
 //! ```text
-//!   message   length | Message                              a sign of life is a heartbeat from 0 to 0
-//!   msgapp    0                                             a sign of life
-//!             1 | count | (length | Entry).. | commit       goes on where the frame before ended, in its term
+//!   message   length | Message                              a link heartbeat is a heartbeat from 0 to 0
+//!   msgapp    0                                             a link heartbeat
+//!             1 | count | (length | Entry).. | commit       continues the previous frame, in its term
 //!             2 | length | Message
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use replication::{Message, MessageKind, Position};
 
-use super::{ENTRIES_MAX, Malformed, message, within};
+use super::{DecodeError, MAX_ENTRIES, check_size, message};
 
-const SIGN_OF_LIFE: u8 = 0;
+const LINK_HEARTBEAT: u8 = 0;
 const CONTINUED: u8 = 1;
-const WHOLE: u8 = 2;
-const NUMBER: usize = size_of::<u64>();
+const FULL: u8 = 2;
+const U64_BYTES: usize = size_of::<u64>();
 
 /// The two streams from one member to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamKind {
-    /// A leader's entries.
+    /// `msgapp`: a leader's entries.
     Appends,
-    /// Everything else.
+    /// `message`: everything else.
     Messages,
 }
 
 impl StreamKind {
     pub(crate) const ALL: [StreamKind; 2] = [StreamKind::Appends, StreamKind::Messages];
 
-    /// As in the path.
+    /// The name in the URL path.
     pub(crate) fn name(self) -> &'static str {
         match self {
             StreamKind::Appends => "msgapp",
@@ -42,7 +42,7 @@ fn end_of(message: &Message) -> Position {
     Position { index: message.entries.last().map_or(message.index, |entry| entry.index), term: message.term }
 }
 
-/// Writes one stream.
+/// Encodes one stream.
 #[derive(Debug)]
 pub struct Encoder {
     kind: StreamKind,
@@ -50,12 +50,12 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// At the beginning of a stream.
+    /// An encoder for a new stream.
     pub fn new(kind: StreamKind) -> Encoder {
         Encoder { kind, end: None }
     }
 
-    /// Appends the frame of a message.
+    /// Appends a message's frame.
     pub fn encode(&mut self, message: &Message, out: &mut BytesMut) {
         if self.kind == StreamKind::Appends {
             let before = self.end.replace(end_of(message));
@@ -70,66 +70,68 @@ impl Encoder {
                 }
                 return out.put_u64(message.commit);
             }
-            out.put_u8(WHOLE);
+            out.put_u8(FULL);
         }
         out.put_u64(0);
         let start = out.len();
         message::encode(message, out);
         let length = (out.len() - start) as u64;
-        out[start - NUMBER..start].copy_from_slice(&length.to_be_bytes());
+        out[start - U64_BYTES..start].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Appends a frame that says nothing.
-    pub fn sign_of_life(&mut self, out: &mut BytesMut) {
+    /// Appends a link heartbeat, which carries no message.
+    pub fn link_heartbeat(&mut self, out: &mut BytesMut) {
         match self.kind {
-            StreamKind::Appends => out.put_u8(SIGN_OF_LIFE),
+            StreamKind::Appends => out.put_u8(LINK_HEARTBEAT),
             StreamKind::Messages => self.encode(&Message::empty(MessageKind::Heartbeat), out),
         }
     }
 }
 
-/// Reads one stream, however its bytes are cut.
+/// Decodes one stream from chunks of any size.
 #[derive(Debug)]
 pub struct Decoder {
     kind: StreamKind,
-    bytes_max: usize,
-    arrived: BytesMut,
-    /// What a continued frame leaves out.
-    following: Option<Message>,
-    begun: Option<Begun>,
+    max_bytes: usize,
+    buffer: BytesMut,
+    /// The fields that a continued frame omits.
+    continuation: Option<Message>,
+    partial: Option<PartialFrame>,
 }
 
-/// A continued frame of which a part has arrived.
+/// A continued frame that has partly arrived.
 #[derive(Debug)]
-struct Begun {
+struct PartialFrame {
     message: Message,
     count: usize,
     bytes_left: usize,
 }
 
 impl Decoder {
-    /// At the beginning of a stream whose messages have at most `bytes_max`.
-    pub fn new(kind: StreamKind, bytes_max: usize) -> Decoder {
-        Decoder { kind, bytes_max, arrived: BytesMut::new(), following: None, begun: None }
+    /// A decoder for a new stream whose messages have at most `max_bytes`.
+    pub fn new(kind: StreamKind, max_bytes: usize) -> Decoder {
+        Decoder { kind, max_bytes, buffer: BytesMut::new(), continuation: None, partial: None }
     }
 
-    /// The only copy on the way in: entries stay in memory for long, and would hold on to a socket's whole buffer.
+    /// Adds received bytes. This is the only copy: entries live long, and would otherwise pin the socket's whole
+    /// buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.arrived.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
-    /// Whether a frame has begun and not ended.
+    /// Whether a frame has partly arrived.
     pub fn is_within_frame(&self) -> bool {
-        !self.arrived.is_empty() || self.begun.is_some()
+        !self.buffer.is_empty() || self.partial.is_some()
     }
 
-    /// The next message; `None` until more has arrived. After an error only [`Malformed::MessageKind`] lets the stream go on.
-    pub fn decode(&mut self) -> Result<Option<Message>, Malformed> {
+    /// The next message, or `None` if more bytes are needed. Only after [`DecodeError::MessageKind`] can the stream
+    /// continue.
+    pub fn decode(&mut self) -> Result<Option<Message>, DecodeError> {
         if self.kind == StreamKind::Appends {
-            let decoded = self.append().inspect_err(|_| self.following = None)?;
+            let decoded = self.append().inspect_err(|_| self.continuation = None)?;
             if let Some(message) = &decoded {
                 let (Position { index, term }, from, to) = (end_of(message), message.from, message.to);
-                self.following = Some(Message {
+                self.continuation = Some(Message {
                     from,
                     to,
                     term,
@@ -140,7 +142,7 @@ impl Decoder {
             }
             return Ok(decoded);
         }
-        while let Some(frame) = sized(&mut self.arrived, 0, self.bytes_max)? {
+        while let Some(frame) = take_frame(&mut self.buffer, 0, self.max_bytes)? {
             let message = message::decode(frame)?;
             if (message.kind, message.from, message.to) != (MessageKind::Heartbeat, 0, 0) {
                 return Ok(Some(message));
@@ -149,35 +151,35 @@ impl Decoder {
         Ok(None)
     }
 
-    fn append(&mut self) -> Result<Option<Message>, Malformed> {
-        while self.begun.is_none() {
-            match self.arrived.first() {
+    fn append(&mut self) -> Result<Option<Message>, DecodeError> {
+        while self.partial.is_none() {
+            match self.buffer.first() {
                 None => return Ok(None),
-                Some(&SIGN_OF_LIFE) => self.arrived.advance(1),
-                Some(&WHOLE) => {
-                    return sized(&mut self.arrived, 1, self.bytes_max)?.map(message::decode).transpose();
+                Some(&LINK_HEARTBEAT) => self.buffer.advance(1),
+                Some(&FULL) => {
+                    return take_frame(&mut self.buffer, 1, self.max_bytes)?.map(message::decode).transpose();
                 }
                 Some(&CONTINUED) => {
-                    let Some(count) = number_at(&self.arrived, 1) else { return Ok(None) };
-                    let count = within(count, ENTRIES_MAX)?;
+                    let Some(count) = number_at(&self.buffer, 1) else { return Ok(None) };
+                    let count = check_size(count, MAX_ENTRIES)?;
                     let message = self
-                        .following
+                        .continuation
                         .take()
-                        .ok_or(Malformed::Contradiction("entries that continue nothing"))?;
-                    self.arrived.advance(1 + NUMBER);
-                    self.begun = Some(Begun { message, count, bytes_left: self.bytes_max });
+                        .ok_or(DecodeError::Contradiction("a continuation frame without a previous frame"))?;
+                    self.buffer.advance(1 + U64_BYTES);
+                    self.partial = Some(PartialFrame { message, count, bytes_left: self.max_bytes });
                 }
-                Some(&other) => return Err(Malformed::FrameKind(other)),
+                Some(&other) => return Err(DecodeError::FrameKind(other)),
             }
         }
-        let begun = self.begun.as_mut().expect("the loop ends with one");
-        while begun.message.entries.len() < begun.count {
-            let Some(entry) = sized(&mut self.arrived, 0, begun.bytes_left)? else { return Ok(None) };
-            begun.bytes_left -= entry.len();
-            begun.message.entries.push(message::decode_entry(entry)?);
+        let partial = self.partial.as_mut().expect("the loop exits with a partial frame");
+        while partial.message.entries.len() < partial.count {
+            let Some(entry) = take_frame(&mut self.buffer, 0, partial.bytes_left)? else { return Ok(None) };
+            partial.bytes_left -= entry.len();
+            partial.message.entries.push(message::decode_entry(entry)?);
         }
-        let Ok(commit) = self.arrived.try_get_u64() else { return Ok(None) };
-        Ok(self.begun.take().map(|begun| Message { commit, ..begun.message }))
+        let Ok(commit) = self.buffer.try_get_u64() else { return Ok(None) };
+        Ok(self.partial.take().map(|partial| Message { commit, ..partial.message }))
     }
 }
 
@@ -185,13 +187,13 @@ fn number_at(bytes: &[u8], offset: usize) -> Option<u64> {
     Some(u64::from_be_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
-/// Takes `offset` bytes, a length, and as many bytes as that says, once all of them are there.
-fn sized(arrived: &mut BytesMut, offset: usize, bytes_max: usize) -> Result<Option<Bytes>, Malformed> {
-    let Some(length) = number_at(arrived, offset) else { return Ok(None) };
-    let length = within(length, bytes_max)?;
-    if arrived.len() - offset - NUMBER < length {
+/// Once a whole length-prefixed frame at `offset` has arrived, consumes and returns it.
+fn take_frame(buffer: &mut BytesMut, offset: usize, max_bytes: usize) -> Result<Option<Bytes>, DecodeError> {
+    let Some(length) = number_at(buffer, offset) else { return Ok(None) };
+    let length = check_size(length, max_bytes)?;
+    if buffer.len() - offset - U64_BYTES < length {
         return Ok(None);
     }
-    arrived.advance(offset + NUMBER);
-    Ok(Some(arrived.split_to(length).freeze()))
+    buffer.advance(offset + U64_BYTES);
+    Ok(Some(buffer.split_to(length).freeze()))
 }

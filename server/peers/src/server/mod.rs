@@ -1,4 +1,7 @@
-//! The connections of the peer listeners.
+//! Accepts and serves connections on the peer listeners.
+
+mod authorize;
+mod routes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,84 +19,93 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-use crate::outlet::Outlet;
-use crate::refusals::Refusal;
-use crate::routes::{Caller, Outcome, Stream};
-use crate::transport::Shared;
-use crate::{Pages, Raft};
+use self::routes::{Caller, Outcome, Stream};
+use crate::handlers::{HttpHandler, Raft};
+use crate::rejection::Rejection;
+use crate::shared::Shared;
+use crate::stream_writer::StreamWriter;
 
-/// A connection must say what it wants within this time, as on the listeners for clients.
-pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for a request's headers, as on the client listeners.
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bounds the head of a request, and what is read at a time.
+/// Limits a request's headers, and the bytes per read.
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// Bodies that are read at once may have as much as so many of the largest messages.
-const MESSAGES_AT_ONCE: usize = 2;
+/// The bodies being read may total this many maximum-size messages.
+const MAX_CONCURRENT_MESSAGES: usize = 2;
 
 pub(crate) struct Server {
     pub(crate) shared: Arc<Shared>,
     pub(crate) raft: Arc<dyn Raft>,
-    pub(crate) pages: Arc<dyn Pages>,
+    pub(crate) handler: Arc<dyn HttpHandler>,
     /// In KiB.
-    pub(crate) room_for_messages: Semaphore,
-    pub(crate) room_for_snapshot: Arc<Semaphore>,
+    pub(crate) message_budget: Semaphore,
+    pub(crate) snapshot_permit: Arc<Semaphore>,
     connections: Arc<Semaphore>,
 }
 
 impl Server {
-    pub(crate) fn new(shared: Arc<Shared>, raft: Arc<dyn Raft>, pages: Arc<dyn Pages>) -> Server {
+    pub(crate) fn new(shared: Arc<Shared>, raft: Arc<dyn Raft>, handler: Arc<dyn HttpHandler>) -> Server {
         let options = &shared.options;
         Server {
-            room_for_messages: Semaphore::new(MESSAGES_AT_ONCE * (options.message_bytes_max() >> 10)),
-            room_for_snapshot: Arc::new(Semaphore::new(1)),
+            message_budget: Semaphore::new(MAX_CONCURRENT_MESSAGES * (options.max_message_bytes() >> 10)),
+            snapshot_permit: Arc::new(Semaphore::new(1)),
             connections: Arc::new(Semaphore::new(options.max_connections.min(Semaphore::MAX_PERMITS))),
             shared,
             raft,
-            pages,
+            handler,
         }
     }
 
     pub(crate) async fn accept(self: Arc<Self>, listener: Listener) {
-        let Some(door) = Door::open(listener) else { return };
+        let Some(acceptor) = Door::open(listener) else { return };
         loop {
-            let arrival = door.next().await;
+            let accepted = acceptor.next().await;
             match Arc::clone(&self.connections).try_acquire_owned() {
-                Ok(place) => _ = self.shared.spawn(Arc::clone(&self).serve(arrival, place)),
-                Err(_) => self.shared.refuse(0, &Refusal::Crowded),
+                Ok(permit) => _ = self.shared.spawn(Arc::clone(&self).serve(accepted, permit)),
+                Err(_) => self.shared.record_rejection(0, &Rejection::TooManyConnections),
             }
         }
     }
 
-    /// The last quarter of the connections is for raft: an etcd follower opens one for each renewal that it passes on.
-    pub(crate) fn is_crowded(&self) -> bool {
+    /// The last quarter of the connections is reserved for raft, because an etcd follower opens one for each lease
+    /// renewal that it forwards.
+    pub(crate) fn is_low_on_connections(&self) -> bool {
         self.connections.available_permits()
             < self.shared.options.max_connections.min(Semaphore::MAX_PERMITS) / 4
     }
 
-    async fn serve(self: Arc<Self>, arrival: Arrival, _place: OwnedSemaphorePermit) {
+    async fn serve(self: Arc<Self>, accepted: Arrival, _permit: OwnedSemaphorePermit) {
         let options = &self.shared.options;
-        let Some(wire) = arrival.admit(HEAD_TIMEOUT).await else { return };
-        // Who says nothing gets no buffers.
-        if timeout(HEAD_TIMEOUT, wire.readable()).await.is_err()
+        let Some(wire) = accepted.admit(HEADER_TIMEOUT).await else { return };
+        // Allocate no buffers for a silent client.
+        if timeout(HEADER_TIMEOUT, wire.readable()).await.is_err()
             || wire.give_up_after(options.write_timeout).is_err()
         {
             return;
         }
-        if let Some((wire, Stream { peer, kind, offer })) = Box::pin(Arc::clone(&self).answer(wire)).await {
-            peer.serve(&self.shared, kind, Outlet::new(wire, kind, offer, options)).await;
+        if let Some((wire, Stream { peer, kind, accepted_compression })) =
+            Box::pin(Arc::clone(&self).serve_requests(wire)).await
+        {
+            peer.serve(
+                kind,
+                StreamWriter::new(wire, kind, accepted_compression, options),
+                options.write_timeout,
+            )
+            .await;
+            self.shared.unreachable(peer.id);
         }
     }
 
-    /// Answers requests until the connection ends, or until one is granted a stream, which takes the connection over.
-    async fn answer(self: Arc<Self>, wire: Wire) -> Option<(Wire, Stream)> {
-        let caller = Arc::new(Caller { secure: matches!(wire, Wire::Tls(_)), shown: Shown::on(&wire) });
+    /// Serves requests until the connection closes or an accepted stream takes it over.
+    async fn serve_requests(self: Arc<Self>, wire: Wire) -> Option<(Wire, Stream)> {
+        let caller = Arc::new(Caller { secure: matches!(wire, Wire::Tls(_)), certificate: Shown::on(&wire) });
         let (grant, mut granted) = mpsc::channel(1);
         let service = service_fn(move |request| {
             let (server, caller, grant) = (Arc::clone(&self), Arc::clone(&caller), grant.clone());
             Box::pin(async move {
                 match server.route(&caller, request).await {
-                    Outcome::Answer(answer) => response(answer),
+                    Outcome::Response(response) => to_http(response),
                     Outcome::Stream(stream) => {
                         let _ = grant.try_send(stream);
                         std::future::pending().await
@@ -103,7 +115,7 @@ impl Server {
         });
         let mut connection = Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIMEOUT)
+            .header_read_timeout(HEADER_TIMEOUT)
             .max_buf_size(BUFFER_BYTES)
             .title_case_headers(true)
             .serve_connection(TokioIo::new(wire), service);
@@ -115,14 +127,14 @@ impl Server {
     }
 }
 
-fn response(answer: HttpAnswer) -> http::Result<Response<Full<Bytes>>> {
-    let mut head = Response::builder().status(answer.status);
-    if !answer.content_type.is_empty() && !answer.body.is_empty() {
-        head = head.header("Content-Type", &*answer.content_type);
+fn to_http(response: HttpAnswer) -> http::Result<Response<Full<Bytes>>> {
+    let mut head = Response::builder().status(response.status);
+    if !response.content_type.is_empty() && !response.body.is_empty() {
+        head = head.header("Content-Type", &*response.content_type);
     }
-    answer
+    response
         .headers
         .into_iter()
         .fold(head, |head, (name, value)| head.header(name, value))
-        .body(Full::new(answer.body))
+        .body(Full::new(response.body))
 }

@@ -1,4 +1,4 @@
-//! What a request to a peer URL leads to.
+//! Routes the requests to a peer URL.
 
 use std::sync::Arc;
 
@@ -8,44 +8,47 @@ use front::tls::Shown;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
 
-use crate::admission::{Wish, check_caller, check_message};
-use crate::codec::{StreamKind, message, within};
-use crate::outlet::Compression;
+use super::authorize::{Access, check_caller};
+use super::{HEADER_TIMEOUT, Server};
+use crate::admission::check_message;
+use crate::codec::{StreamKind, check_size, message};
+use crate::error::Error;
 use crate::peer::Peer;
-use crate::refusals::Refusal;
-use crate::server::{HEAD_TIMEOUT, Server};
-use crate::{Error, body, headers, probe, snapshot};
+use crate::rejection::Rejection;
+use crate::stream_writer::Compression;
+use crate::tasks::probe;
+use crate::{body, headers, snapshot};
 
 const STREAMS: &str = "/raft/stream/";
 
-/// Of a request outside `/raft`, as etcd has it for leases.
-const PAGE_BYTES_MAX: usize = 64 << 10;
+/// For requests outside `/raft`; etcd's limit for lease requests.
+const MAX_HANDLER_BODY_BYTES: usize = 64 << 10;
 
-/// What is known of a connection.
+/// The TLS properties of a connection.
 pub(crate) struct Caller {
     pub(crate) secure: bool,
-    pub(crate) shown: Option<Shown>,
+    pub(crate) certificate: Option<Shown>,
 }
 
-/// A stream that was granted.
+/// An accepted stream request.
 pub(crate) struct Stream {
     pub(crate) peer: Arc<Peer>,
     pub(crate) kind: StreamKind,
-    pub(crate) offer: Compression,
+    pub(crate) accepted_compression: Compression,
 }
 
 pub(crate) enum Outcome {
-    Answer(HttpAnswer),
+    Response(HttpAnswer),
     Stream(Stream),
 }
 
 impl Server {
     pub(crate) async fn route(&self, caller: &Caller, request: http::Request<Incoming>) -> Outcome {
         let (head, body) = request.into_parts();
-        let answered = match (head.uri.path(), head.method.as_str()) {
-            (probe::PATH, _) => return Outcome::Answer(probe::answer()),
+        let result = match (head.uri.path(), head.method.as_str()) {
+            (probe::PATH, _) => return Outcome::Response(probe::response()),
             ("/raft" | snapshot::PATH, "POST") => {
-                self.take(caller, &head, body).await.map(|()| HttpAnswer::text(204, ""))
+                self.receive(caller, &head, body).await.map(|()| HttpAnswer::text(204, ""))
             }
             ("/raft" | snapshot::PATH, _) => Ok(HttpAnswer {
                 headers: vec![("Allow", "POST".to_owned())],
@@ -53,72 +56,76 @@ impl Server {
             }),
             (path, "GET") if path.starts_with(STREAMS) => match self.stream(caller, &head) {
                 Ok(stream) => return Outcome::Stream(stream),
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
             (path, _) if path.starts_with(STREAMS) => Ok(HttpAnswer::method_not_allowed()),
-            _ if self.is_of_another_cluster(&head) => Err(Refusal::Cluster),
-            _ if self.is_crowded() => Err(Refusal::Crowded),
-            _ => return Outcome::Answer(self.page(caller, &head, body).await),
+            _ if self.is_of_another_cluster(&head) => Err(Rejection::Cluster),
+            _ if self.is_low_on_connections() => Err(Rejection::TooManyConnections),
+            _ => return Outcome::Response(self.handle_other(caller, &head, body).await),
         };
-        let mut answer = answered.unwrap_or_else(|refusal| {
-            self.note(&head, &refusal);
-            refusal.answer()
+        let mut response = result.unwrap_or_else(|rejection| {
+            self.record_rejection(&head, &rejection);
+            rejection.response()
         });
-        answer.headers.push((headers::CLUSTER, headers::hex(self.shared.options.cluster_id)));
-        answer.headers.push((headers::VERSION, self.shared.options.version.clone()));
-        Outcome::Answer(answer)
+        response.headers.push((headers::CLUSTER, headers::hex(self.shared.options.cluster_id)));
+        response.headers.push((headers::VERSION, self.shared.options.version.clone()));
+        Outcome::Response(response)
     }
 
-    fn note(&self, head: &Parts, refusal: &Refusal) {
-        self.shared.refuse(headers::id(&head.headers, headers::FROM).unwrap_or_default(), refusal);
+    fn record_rejection(&self, head: &Parts, rejection: &Rejection) {
+        self.shared
+            .record_rejection(headers::id(&head.headers, headers::FROM).unwrap_or_default(), rejection);
     }
 
-    /// Pages are open to callers that name no cluster.
+    /// Endpoints outside `/raft` accept callers that send no cluster ID.
     fn is_of_another_cluster(&self, head: &Parts) -> bool {
         head.headers.get(headers::CLUSTER).is_some_and(|named| !named.is_empty())
             && headers::id(&head.headers, headers::CLUSTER) != Some(self.shared.options.cluster_id)
     }
 
-    fn stream(&self, caller: &Caller, head: &Parts) -> Result<Stream, Refusal> {
-        let peer = check_caller(&self.shared, &head.headers, caller.shown.as_ref(), Wish::Listen)?;
-        let (name, from) = head.uri.path()[STREAMS.len()..].split_once('/').ok_or(Refusal::Path)?;
-        let kind = StreamKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or(Refusal::Path)?;
+    fn stream(&self, caller: &Caller, head: &Parts) -> Result<Stream, Rejection> {
+        let peer = check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Stream)?;
+        let (name, from) = head.uri.path()[STREAMS.len()..].split_once('/').ok_or(Rejection::Path)?;
+        let kind = StreamKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or(Rejection::Path)?;
         if from != peer.label {
-            return Err(Refusal::Sender);
+            return Err(Rejection::Sender);
         }
         if headers::id(&head.headers, headers::TO) != Some(self.shared.options.member_id) {
-            return Err(Refusal::Receiver);
+            return Err(Rejection::Receiver);
         }
-        Ok(Stream { peer, kind, offer: compression(head, headers::OFFER) })
+        Ok(Stream { peer, kind, accepted_compression: compression(head, headers::ACCEPT_COMPRESSION) })
     }
 
-    /// A message or a snapshot.
-    async fn take(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let peer = check_caller(&self.shared, &head.headers, caller.shown.as_ref(), Wish::Speak)?;
+    /// Receives a posted message or snapshot.
+    async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {
+        let peer = check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Post)?;
         if head.uri.path() == snapshot::PATH {
             let history = headers::range(&head.headers, headers::HISTORY).unwrap_or_default();
-            return snapshot::receive(self, peer, compression(head, headers::ENCODING), history, body).await;
+            let permit =
+                Arc::clone(&self.snapshot_permit).try_acquire_owned().map_err(|_| Rejection::Busy)?;
+            let encoding = compression(head, headers::ENCODING);
+            return snapshot::receive(&self.shared, &self.raft, permit, peer, encoding, history, body).await;
         }
-        let bytes_max = self.shared.options.message_bytes_max();
-        let announced = within(body.size_hint().upper().unwrap_or(bytes_max as u64), bytes_max)?;
-        let kibibytes = u32::try_from(announced >> 10).unwrap_or(u32::MAX);
-        let _room = self.room_for_messages.try_acquire_many(kibibytes).map_err(|_| Refusal::Busy)?;
-        let bytes = body::whole(body, bytes_max, self.shared.options.read_timeout).await?;
+        let max_bytes = self.shared.options.max_message_bytes();
+        let declared = check_size(body.size_hint().upper().unwrap_or(max_bytes as u64), max_bytes)?;
+        let kibibytes = u32::try_from(declared >> 10).unwrap_or(u32::MAX);
+        let _reservation = self.message_budget.try_acquire_many(kibibytes).map_err(|_| Rejection::Busy)?;
+        let bytes = body::read_all(body, max_bytes, self.shared.options.read_timeout).await?;
         peer.received_bytes.inc_by(bytes.len() as u64);
         let dropped = self.raft.deliver(vec![check_message(&self.shared, &peer, message::decode(bytes)?)?]);
-        if dropped == 0 { Ok(()) } else { Err(Refusal::Busy) }
+        if dropped == 0 { Ok(()) } else { Err(Rejection::Busy) }
     }
 
-    async fn page(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpAnswer {
-        let body = match body::whole(body, PAGE_BYTES_MAX, HEAD_TIMEOUT).await {
+    async fn handle_other(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpAnswer {
+        let body = match body::read_all(body, MAX_HANDLER_BODY_BYTES, HEADER_TIMEOUT).await {
             Ok(body) => body,
             Err(error) => {
-                let answer = match error {
+                let response = match error {
                     Error::Malformed(_) => HttpAnswer::text(413, "request body too large\n"),
                     _ => HttpAnswer::text(400, "error reading body\n"),
                 };
-                self.note(head, &Refusal::Unread(error));
-                return answer;
+                self.record_rejection(head, &Rejection::ReadFailed(error));
+                return response;
             }
         };
         let headers = head
@@ -134,7 +141,7 @@ impl Server {
             secure: caller.secure,
             ..HttpRequest::default()
         };
-        self.pages.page(request).await
+        self.handler.page(request).await
     }
 }
 

@@ -1,55 +1,55 @@
-//! `POST /raft/snapshot`: a length (`u64`, big-endian), `MsgSnap`, and the database to the end of the body.
+//! `POST /raft/snapshot`: a length (`u64`, big-endian), `MsgSnap`, and the database up to the end of the body.
 //!
-//! The database is made and stored by threads that may block; a few pieces at a time lie between them and the connection.
-//! A body that breaks off is never ended properly, for nothing else tells the receiver that it is not whole.
+//! Blocking threads produce and store the database, with a few chunks buffered between them and the connection. An
+//! interrupted body is never terminated normally, because nothing else shows the receiver that it is incomplete.
 //!
-//! For a peer that offered it, each piece is one frame of zstd with a checksum. Should it reach etcd all the same, that
-//! reads an absurd length and refuses it.
+//! If the peer accepts compression, each chunk is one zstd frame with a checksum. If etcd received such a body, it
+//! would read an invalid length and reject it.
 
-mod pack;
+mod compress;
 mod receive;
 mod send;
 
 use std::time::{Duration, Instant};
 
-use crate::Error;
+use crate::error::Error;
 
 pub(crate) use receive::receive;
 pub(crate) use send::send;
 
 pub(crate) const PATH: &str = "/raft/snapshot";
 
-/// Between a thread and the connection.
-const PIECES_MAX: usize = 4;
+/// Chunks buffered between a thread and the connection.
+const MAX_BUFFERED_CHUNKS: usize = 4;
 
-/// The slowest peer that is waited for. A sender holds a view all the while, and a receiver takes no other snapshot.
-const BYTES_A_SECOND_MIN: f64 = (256 << 10) as f64;
+/// The slowest accepted transfer. Meanwhile the sender holds a view, and the receiver accepts no other snapshot.
+const MIN_BYTES_PER_SECOND: f64 = (256 << 10) as f64;
 
-/// A disk may stall for so many of the timeouts of a connection.
-const STALL: u32 = 3;
+/// A disk may stall for this many connection timeouts.
+const STALL_TIMEOUTS: u32 = 3;
 
-/// For how much longer the other side may be waited for. Waiting spends it, and bytes earn it back.
-struct Patience {
+/// The time left to wait for the other side. Waiting spends it, and transferred bytes earn it back.
+struct TimeBudget {
     left: Duration,
-    most: Duration,
+    max: Duration,
 }
 
-impl Patience {
-    fn new(timeout: Duration) -> Patience {
-        let most = timeout.saturating_mul(STALL);
-        Patience { left: most, most }
+impl TimeBudget {
+    fn new(timeout: Duration) -> TimeBudget {
+        let max = timeout.saturating_mul(STALL_TIMEOUTS);
+        TimeBudget { left: max, max }
     }
 
     async fn wait<T>(&mut self, other_side: impl Future<Output = T>) -> Result<T, Error> {
-        let began = Instant::now();
-        let outcome = tokio::time::timeout(self.left, other_side).await?;
-        self.left = self.left.saturating_sub(began.elapsed());
-        Ok(outcome)
+        let started = Instant::now();
+        let result = tokio::time::timeout(self.left, other_side).await?;
+        self.left = self.left.saturating_sub(started.elapsed());
+        Ok(result)
     }
 
     fn earn(&mut self, bytes: usize) {
         self.left = self
-            .most
-            .min(self.left.saturating_add(Duration::from_secs_f64(bytes as f64 / BYTES_A_SECOND_MIN)));
+            .max
+            .min(self.left.saturating_add(Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND)));
     }
 }

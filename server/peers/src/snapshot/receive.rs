@@ -1,4 +1,4 @@
-//! A snapshot on its way in.
+//! Receives a snapshot.
 
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
@@ -7,66 +7,67 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::{PIECES_MAX, Patience};
-use crate::body::{self, Piece};
-use crate::codec::{Malformed, within};
-use crate::outlet::Compression;
+use super::{MAX_BUFFERED_CHUNKS, TimeBudget};
+use crate::body::{self, Chunk};
+use crate::codec::{DecodeError, SnapshotHeader, check_size};
+use crate::error::Error;
+use crate::handlers::Raft;
 use crate::peer::Peer;
-use crate::refusals::Refusal;
-use crate::server::Server;
-use crate::{Error, Raft, SnapshotHead};
+use crate::rejection::Rejection;
+use crate::shared::Shared;
+use crate::stream_writer::Compression;
 
 /// As in etcd.
-const HEAD_BYTES_MAX: usize = 64 << 20;
+const MAX_HEADER_BYTES: usize = 64 << 20;
 
-/// What a sender can make zstd take: 8 MiB.
-const WINDOW_LOG_MAX: u32 = 23;
+/// Limits the memory that a sender can make zstd allocate to 8 MiB.
+const MAX_WINDOW_LOG: u32 = 23;
 
 pub(crate) async fn receive(
-    server: &Server,
+    shared: &Arc<Shared>,
+    raft: &Arc<dyn Raft>,
+    permit: OwnedSemaphorePermit,
     peer: Arc<Peer>,
     compression: Compression,
     history: Range<u64>,
     mut body: Incoming,
-) -> Result<(), Refusal> {
-    let room = Arc::clone(&server.room_for_snapshot).try_acquire_owned().map_err(|_| Refusal::Busy)?;
-    let (pieces, arriving) = mpsc::channel(PIECES_MAX);
-    let unpacked = Arc::new(AtomicUsize::new(0));
-    let (shared, raft, from, count) =
-        (server.shared.clone(), server.raft.clone(), peer.clone(), unpacked.clone());
+) -> Result<(), Rejection> {
+    let mut budget = TimeBudget::new(shared.options.read_timeout);
+    let (chunks, received) = mpsc::channel(MAX_BUFFERED_CHUNKS);
+    let decompressed = Arc::new(AtomicUsize::new(0));
+    let (shared, raft, from, count) = (shared.clone(), raft.clone(), peer.clone(), decompressed.clone());
     let storing = tokio::task::spawn_blocking(move || {
-        let _room = room;
-        shared.meters.snapshots_received.count(&from.label, || {
-            let body = unpack(Arriving { pieces: arriving, current: Some(Bytes::new()) }, compression)?;
-            store(&*raft, (from.id, shared.options.member_id), history, &mut Counted { body, count })
+        let _permit = permit;
+        shared.metrics.snapshots_received.count(&from.label, || {
+            let body = decompress(BodyReader { chunks: received, current: Some(Bytes::new()) }, compression)?;
+            store(&*raft, (from.id, shared.options.member_id), history, &mut CountingReader { body, count })
         })
     });
-    let mut patience = Patience::new(server.shared.options.read_timeout);
-    let passing = async move {
-        while let Some(data) = patience.wait(body::next(&mut body, patience.most)).await?? {
+    let feeding = async move {
+        while let Some(data) = budget.wait(body::next(&mut body, budget.max)).await?? {
             peer.received_bytes.inc_by(data.len() as u64);
-            patience.earn(data.len().max(unpacked.swap(0, Ordering::Relaxed)));
-            if pieces.send(Piece::Data(data)).await.is_err() {
+            budget.earn(data.len().max(decompressed.swap(0, Ordering::Relaxed)));
+            if chunks.send(Chunk::Data(data)).await.is_err() {
                 break;
             }
         }
-        let _ = pieces.send(Piece::End).await;
+        let _ = chunks.send(Chunk::End).await;
         Ok::<(), Error>(())
     };
-    let passed = passing.await;
+    let fed = feeding.await;
     let stored = storing.await.map_err(|_| Error::Stopped)?;
-    passed?;
+    fed?;
     stored
 }
 
-fn unpack(body: Arriving, compression: Compression) -> io::Result<Box<dyn Read>> {
+fn decompress(body: BodyReader, compression: Compression) -> io::Result<Box<dyn Read>> {
     if compression == Compression::None {
         return Ok(Box::new(body));
     }
     let mut decoder = zstd::Decoder::with_buffer(body)?;
-    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    decoder.window_log_max(MAX_WINDOW_LOG)?;
     Ok(Box::new(decoder))
 }
 
@@ -75,33 +76,33 @@ fn store(
     (from, to): (u64, u64),
     history: Range<u64>,
     body: &mut dyn Read,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (mut length, mut head) = ([0; 8], Vec::new());
-    body.read_exact(&mut length).map_err(|_| Malformed::Garbled)?;
-    let length = within(u64::from_be_bytes(length), HEAD_BYTES_MAX)?;
+    body.read_exact(&mut length).map_err(|_| DecodeError::Garbled)?;
+    let length = check_size(u64::from_be_bytes(length), MAX_HEADER_BYTES)?;
     if body.take(length as u64).read_to_end(&mut head).ok() != Some(length) {
-        return Err(Malformed::Garbled.into());
+        return Err(DecodeError::Garbled.into());
     }
-    match SnapshotHead::decode(head.into())? {
-        head if head.from != from => Err(Refusal::Sender),
-        head if head.to != to => Err(Refusal::Receiver),
-        head => Ok(raft.receive(SnapshotHead { history, ..head }, body)?),
+    match SnapshotHeader::decode(head.into())? {
+        head if head.from != from => Err(Rejection::Sender),
+        head if head.to != to => Err(Rejection::Receiver),
+        head => Ok(raft.receive(SnapshotHeader { history, ..head }, body)?),
     }
 }
 
-/// The body, for a thread that may wait.
-struct Arriving {
-    pieces: mpsc::Receiver<Piece>,
+/// A blocking reader of the body.
+struct BodyReader {
+    chunks: mpsc::Receiver<Chunk>,
     /// `None` after the end.
     current: Option<Bytes>,
 }
 
-impl BufRead for Arriving {
+impl BufRead for BodyReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.current.as_ref().is_some_and(Bytes::is_empty) {
-            self.current = match self.pieces.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)? {
-                Piece::Data(data) => Some(data),
-                Piece::End => None,
+            self.current = match self.chunks.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)? {
+                Chunk::Data(data) => Some(data),
+                Chunk::End => None,
             };
         }
         Ok(self.current.as_deref().unwrap_or_default())
@@ -114,7 +115,7 @@ impl BufRead for Arriving {
     }
 }
 
-impl Read for Arriving {
+impl Read for BodyReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let bytes = self.fill_buf()?.read(into)?;
         self.consume(bytes);
@@ -122,13 +123,13 @@ impl Read for Arriving {
     }
 }
 
-/// A sender's pace is that of its database, however few bytes that is compressed to.
-struct Counted {
+/// Counts uncompressed bytes, because a sender's speed is measured by its database.
+struct CountingReader {
     body: Box<dyn Read>,
     count: Arc<AtomicUsize>,
 }
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let bytes = self.body.read(into)?;
         self.count.fetch_add(bytes, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A snapshot on its way out.
+//! Sends a snapshot.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -7,81 +7,85 @@ use std::time::{Duration, Instant};
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
 
-use super::pack::Packer;
-use super::{PATH, PIECES_MAX, Patience};
-use crate::body::{Piece, Pieces};
-use crate::outlet::Compression;
+use super::compress::ChunkCompressor;
+use super::{MAX_BUFFERED_CHUNKS, PATH, TimeBudget};
+use crate::body::{Chunk, ChunkStream};
+use crate::client::{Request, Response};
+use crate::codec::SnapshotHeader;
+use crate::error::Error;
 use crate::peer::Peer;
-use crate::transport::Shared;
+use crate::shared::Shared;
+use crate::stream_writer::Compression;
 use crate::url::Url;
-use crate::{Answer, Error, Request, SnapshotHead, headers, lock};
+use crate::{headers, lock};
 
-const PIECE_BYTES: usize = 128 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 
-/// For the receiver to store what it got. No view is held by then.
-const STORING: Duration = Duration::from_secs(30 * 60);
+/// How long the receiver may take to store the snapshot. No view is held by then.
+const STORE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Between two looks at whether it is still there meanwhile.
-const LOOK: Duration = Duration::from_millis(500);
+/// How often to check meanwhile that the receiver is still connected.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn send(
     shared: &Arc<Shared>,
-    head: &SnapshotHead,
+    head: &SnapshotHeader,
     database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let peer = lock(&shared.roster).member(head.to).ok_or(Error::Stopped)?;
-    let compression = peer.outlet().map_or(Compression::None, |outlet| outlet.offer);
-    let sent = shared.meters.snapshots_sent.count(&peer.label, || {
-        let ((pieces, made), (tell, told)) = (mpsc::channel(PIECES_MAX), oneshot::channel());
+    let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
+    let compression = peer.writer().map_or(Compression::None, |writer| writer.accepted_compression);
+    let sent = shared.metrics.snapshots_sent.count(&peer.label, || {
+        let ((chunks, produced), (sender, receiver)) =
+            (mpsc::channel(MAX_BUFFERED_CHUNKS), oneshot::channel());
         let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
         let request = request_for(head, compression);
         shared.spawn(async move {
-            let _ = tell.send(to.at_url(|url| post(&transport, &to, url, request, made)).await);
+            let _ = sender.send(to.at_url(|url| post(&transport, &to, url, request, produced)).await);
         });
-        match write(&pieces, compression, head, database) {
-            Err(error) if !pieces.is_closed() => Err(error.into()),
-            _ => told.blocking_recv().map_err(|_| Error::Stopped)?,
+        match write(&chunks, compression, head, database) {
+            Err(error) if !chunks.is_closed() => Err(error.into()),
+            _ => receiver.blocking_recv().map_err(|_| Error::Stopped)?,
         }
     });
     sent.inspect_err(|_| peer.sent_failures.inc())
 }
 
 fn write(
-    pieces: &mpsc::Sender<Piece>,
+    chunks: &mpsc::Sender<Chunk>,
     compression: Compression,
-    head: &SnapshotHead,
+    head: &SnapshotHeader,
     database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let packer = (compression == Compression::Zstd).then(Packer::new).transpose()?;
-    let mut out = BufWriter::with_capacity(PIECE_BYTES, Handing { pieces, packer });
+    let compressor = (compression == Compression::Zstd).then(ChunkCompressor::new).transpose()?;
+    let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { chunks, compressor });
     let head = head.encode();
     out.write_all(&(head.len() as u64).to_be_bytes())?;
     out.write_all(&head)?;
     database(&mut out)?;
     out.flush()?;
-    out.get_ref().hand(Piece::End)
+    out.get_ref().send(Chunk::End)
 }
 
-/// Hands what is written to the connection, and waits while that has enough.
-struct Handing<'a> {
-    pieces: &'a mpsc::Sender<Piece>,
-    packer: Option<Packer>,
+/// Passes written bytes to the connection, blocking under backpressure.
+struct ChunkWriter<'a> {
+    chunks: &'a mpsc::Sender<Chunk>,
+    compressor: Option<ChunkCompressor>,
 }
 
-impl Handing<'_> {
-    fn hand(&self, piece: Piece) -> io::Result<()> {
-        self.pieces.blocking_send(piece).map_err(|_| io::ErrorKind::BrokenPipe.into())
+impl ChunkWriter<'_> {
+    fn send(&self, chunk: Chunk) -> io::Result<()> {
+        self.chunks.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl Write for Handing<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
-        let data = match &mut self.packer {
-            Some(packer) => packer.pack(piece)?,
-            None => piece.to_vec(),
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        let data = match &mut self.compressor {
+            Some(compressor) => compressor.compress(chunk)?,
+            None => chunk.to_vec(),
         };
-        self.hand(Piece::Data(data.into())).map(|()| piece.len())
+        self.send(Chunk::Data(data.into())).map(|()| chunk.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -89,7 +93,7 @@ impl Write for Handing<'_> {
     }
 }
 
-fn request_for(head: &SnapshotHead, compression: Compression) -> Request {
+fn request_for(head: &SnapshotHeader, compression: Compression) -> Request {
     let request = Request::post(PATH)
         .header("Content-Type", "application/octet-stream")
         .header(headers::HISTORY, &format!("{}-{}", head.history.start, head.history.end));
@@ -104,45 +108,46 @@ async fn post(
     peer: &Peer,
     url: Url,
     request: Request,
-    made: mpsc::Receiver<Piece>,
+    produced: mpsc::Receiver<Chunk>,
 ) -> Result<(), Error> {
-    let (body, taken) = mpsc::channel(1);
+    let (body, consumed) = mpsc::channel(1);
     let request =
-        headers::introduce(request, &shared.options).to(&url)?.map(|_| Either::Right(Pieces(taken)));
+        request.with_identity(&shared.options).to(&url)?.map(|_| Either::Right(ChunkStream(consumed)));
     let mut connection = shared.client.dial(&url).await?;
     let response = tokio::select! {
         response = connection.requests.send_request(request) => response?,
-        error = pass_on(peer, made, body, Patience::new(shared.options.write_timeout)) => return Err(error),
+        error = feed_body(peer, produced, body, TimeBudget::new(shared.options.write_timeout)) => return Err(error),
     };
-    let answer = Answer::read(response, shared.options.read_timeout).await?;
-    if answer.status == 204 { Ok(()) } else { Err(shared.refused(&answer)) }
+    let response = Response::read(response, shared.options.read_timeout).await?;
+    if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
 }
 
-/// Feeds the connection, and ends only when the receiver is given up.
-async fn pass_on(
+/// Feeds the connection. Returns only to abort the transfer.
+async fn feed_body(
     peer: &Peer,
-    mut made: mpsc::Receiver<Piece>,
-    body: mpsc::Sender<Piece>,
-    mut patience: Patience,
+    mut produced: mpsc::Receiver<Chunk>,
+    body: mpsc::Sender<Chunk>,
+    mut budget: TimeBudget,
 ) -> Error {
     loop {
-        let Some(piece) = made.recv().await.filter(|_| !peer.is_stopped()) else { return Error::Stopped };
-        let bytes = if let Piece::Data(data) = &piece { Some(data.len()) } else { None };
-        match (patience.wait(body.send(piece)).await, bytes) {
+        let Some(chunk) = produced.recv().await.filter(|_| !peer.is_stopped()) else { return Error::Stopped };
+        let bytes = if let Chunk::Data(data) = &chunk { Some(data.len()) } else { None };
+        match (budget.wait(body.send(chunk)).await, bytes) {
             (Err(error), _) => return error,
             (Ok(Ok(())), Some(bytes)) => {
-                patience.earn(bytes);
+                budget.earn(bytes);
                 peer.sent_bytes.inc_by(bytes as u64);
             }
-            // All is sent, or the connection knows why not.
+            // Everything is sent, or the connection reports the error.
             _ => break,
         }
     }
-    made.close();
-    let (sent, heard) = (Instant::now(), peer.active_since());
-    // A receiver whose stream broke has gone, or was cut off; raft sends it nothing until this has ended.
-    while sent.elapsed() < STORING && (heard.is_none() || peer.active_since() == heard) {
-        tokio::time::sleep(LOOK).await;
+    produced.close();
+    let (sent, active_since) = (Instant::now(), peer.active_since());
+    // If the receiver's stream broke, it is down or partitioned. Stop waiting, because raft sends it nothing until
+    // then.
+    while sent.elapsed() < STORE_TIMEOUT && (active_since.is_none() || peer.active_since() == active_since) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Error::Timeout
 }

@@ -1,4 +1,4 @@
-//! `GET /raft/probing`: how long the way to a peer is, and whether its clock agrees.
+//! `GET /raft/probing`: measures the round-trip time and clock drift to a peer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -7,34 +7,35 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use front::http::HttpAnswer;
 use tracing::warn;
 
+use crate::client::{self, Request};
+use crate::error::Error;
 use crate::peer::Peer;
-use crate::refusals::Topic;
-use crate::transport::Shared;
+use crate::rejection::Topic;
+use crate::shared::Shared;
 use crate::url::Url;
-use crate::{Error, Request, client};
 
 pub(crate) const PATH: &str = "/raft/probing";
 
-/// Often enough for one connection to stay open.
-const INTERVAL: Duration = client::IDLE.saturating_sub(Duration::from_secs(1));
+/// Short enough to keep one connection open.
+const INTERVAL: Duration = client::IDLE_TIMEOUT.saturating_sub(Duration::from_secs(1));
 
 /// As in etcd.
-const DRIFT_MAX: Duration = Duration::from_secs(1);
+const MAX_CLOCK_DRIFT: Duration = Duration::from_secs(1);
 
-pub(crate) fn answer() -> HttpAnswer {
+pub(crate) fn response() -> HttpAnswer {
     let now = DateTime::<Utc>::from(SystemTime::now()).to_rfc3339_opts(SecondsFormat::Nanos, true);
     HttpAnswer::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let round_trips = shared.meters.round_trip.with_label_values(&[&peer.label]);
+    let round_trips = shared.metrics.round_trip.with_label_values(&[&peer.label]);
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let is_due = || shared.refusals.is_due(Topic::Probe, peer.id);
+        let is_due = || shared.log_limiter.is_due(Topic::Probe, peer.id);
         match peer.at_url(|url| probe(&shared, url)).await {
             Ok((round_trip, drift)) => {
                 round_trips.observe(round_trip.as_secs_f64());
-                if drift > DRIFT_MAX + round_trip && is_due() {
+                if drift > MAX_CLOCK_DRIFT + round_trip && is_due() {
                     warn!(remote_peer_id = peer.label, clock_drift = ?drift, "prober found high clock drift");
                 }
             }
@@ -47,17 +48,18 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
 }
 
 async fn probe(shared: &Shared, url: Url) -> Result<(Duration, Duration), Error> {
-    let began = Instant::now();
-    let answer = shared.client.at_once(&url, Request::get(PATH), shared.options.read_timeout).await?;
-    let there = time_in(&answer.text()).ok_or_else(|| shared.refused(&answer))?;
-    let drift = there.elapsed().unwrap_or_else(|ahead| ahead.duration());
-    Ok((began.elapsed(), drift))
+    let started = Instant::now();
+    let response =
+        shared.client.send_unlimited(&url, Request::get(PATH), shared.options.read_timeout).await?;
+    let remote_time = time_in(&response.text()).ok_or_else(|| shared.error_from(&response))?;
+    let drift = remote_time.elapsed().unwrap_or_else(|ahead| ahead.duration());
+    Ok((started.elapsed(), drift))
 }
 
-/// etcd gives its local time.
-fn time_in(answer: &str) -> Option<SystemTime> {
-    let answer: serde_json::Value = serde_json::from_str(answer).ok()?;
-    DateTime::parse_from_rfc3339(answer.get("Now")?.as_str()?).ok().map(SystemTime::from)
+/// etcd reports its local time.
+fn time_in(response: &str) -> Option<SystemTime> {
+    let response: serde_json::Value = serde_json::from_str(response).ok()?;
+    DateTime::parse_from_rfc3339(response.get("Now")?.as_str()?).ok().map(SystemTime::from)
 }
 
 #[cfg(test)]
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_is_read_in_any_zone() {
+    fn parses_the_time_in_any_zone() {
         let read = |now: &str| time_in(&format!(r#"{{"OK":true,"Now":"{now}"}}"#));
         for now in ["1970-01-02T00:00:00.5Z", "1970-01-02T05:30:00.5+05:30", "1970-01-01T16:00:00.5-08:00"] {
             assert_eq!(read(now), Some(SystemTime::UNIX_EPOCH + Duration::from_millis(86_400_500)), "{now}");
@@ -73,6 +75,6 @@ mod tests {
         for now in ["", "Z", "+", "-1:1", "1970-01-02", "1970-01-02T00:00:00+999:00"] {
             assert_eq!(read(now), None, "{now}");
         }
-        assert!(time_in(std::str::from_utf8(&answer().body).unwrap()).is_some());
+        assert!(time_in(std::str::from_utf8(&response().body).unwrap()).is_some());
     }
 }

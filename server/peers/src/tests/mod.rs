@@ -1,8 +1,8 @@
-//! Transports on loopback, facing each other or a test that speaks HTTP by hand.
+//! Transports on loopback, connected to each other or to a raw HTTP client.
 
 mod frames;
-mod refused;
-mod secure;
+mod mutual_tls;
+mod rejections;
 mod snapshots;
 mod traffic;
 
@@ -17,19 +17,20 @@ use front::http::{HttpAnswer, HttpRequest};
 use front::loops::{Bound, Listener, Security, Serves};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
+use test_support::http;
 
 use crate::*;
 
-/// Only a test that fails waits so long.
-const LOST: Duration = Duration::from_secs(120);
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(120);
 const CLUSTER: u64 = 0xc1;
 
-type Stored = (SnapshotHead, Option<Vec<u8>>);
+type Stored = (SnapshotHeader, Option<Vec<u8>>);
 
 struct Member {
     peers: Peers,
     url: String,
-    meters: Meters,
+    metrics: Metrics,
     messages: Receiver<Message>,
     unreachable: Receiver<u64>,
     snapshots: Receiver<Stored>,
@@ -46,7 +47,7 @@ impl Raft for Recorder {
         let _ = self.1.send(member);
     }
 
-    fn receive(&self, head: SnapshotHead, database: &mut dyn Read) -> io::Result<()> {
+    fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let mut all = Vec::new();
         let read = database.read_to_end(&mut all).map(drop);
         let _ = self.2.send((head, read.is_ok().then_some(all)));
@@ -54,8 +55,8 @@ impl Raft for Recorder {
     }
 }
 
-impl Pages for Recorder {
-    fn page(&self, request: HttpRequest) -> Page {
+impl HttpHandler for Recorder {
+    fn page(&self, request: HttpRequest) -> HttpFuture {
         let echo = format!("{} {} {}", request.method, request.path, request.body.escape_ascii());
         Box::pin(async { HttpAnswer::text(200, echo) })
     }
@@ -68,60 +69,66 @@ impl Member {
 
     fn with(options: Options) -> Member {
         let (socket, url) = listen("http");
-        Member::on((socket.into(), url), Security::Plain, dialing(), options)
+        Member::on((socket.into(), url), Security::Plain, dial_options(), options)
     }
 
-    fn on((socket, url): (Bound, String), security: Security, dialing: Dialing, options: Options) -> Member {
-        let (meters, options) = (meters(), Options { peer_urls: vec![url.clone()], ..options });
-        let peers = Peers::new(Client::start(dialing).unwrap(), options, meters.clone());
+    fn on(
+        (socket, url): (Bound, String),
+        security: Security,
+        dial_options: DialOptions,
+        options: Options,
+    ) -> Member {
+        let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
+        let peers = Peers::new(Client::start(dial_options).unwrap(), options, metrics.clone());
         let (messages, unreachable, snapshots) = (channel(), channel(), channel());
         let recorder = Arc::new(Recorder(messages.0, unreachable.0, snapshots.0));
         peers.serve(vec![Listener { socket, serves: Serves::HTTP, security }], recorder.clone(), recorder);
         Member {
             peers,
             url,
-            meters,
+            metrics,
             messages: messages.1,
             unreachable: unreachable.1,
             snapshots: snapshots.1,
         }
     }
 
-    fn knows(&self, id: u64, url: &str) {
+    fn add_peer(&self, id: u64, url: &str) {
         self.peers.set_members(vec![(id, vec![url.to_owned()])], &[]);
     }
 
-    /// A member that it can't dial.
-    fn knows_of(&self, id: u64) {
+    /// Adds a peer without URLs, which cannot be dialed.
+    fn add_peer_without_url(&self, id: u64) {
         self.peers.set_members(vec![(id, Vec::new())], &[]);
     }
 
-    fn meets(&self, other: &Member) {
+    fn connect_to(&self, other: &Member) {
         let (own, theirs) = (self.peers.member_id(), other.peers.member_id());
-        self.knows(theirs, &other.url);
-        other.knows(own, &self.url);
-        until(|| self.peers.active_since(theirs).and(other.peers.active_since(own)).is_some());
+        self.add_peer(theirs, &other.url);
+        other.add_peer(own, &self.url);
+        wait_until(|| self.peers.active_since(theirs).and(other.peers.active_since(own)).is_some());
     }
 
-    fn heard(&self) -> Message {
-        self.messages.recv_timeout(LOST).unwrap()
+    fn next_message(&self) -> Message {
+        self.messages.recv_timeout(TIMEOUT).unwrap()
     }
 
-    fn refusals(&self, from: &str) -> u64 {
-        self.meters.received_failures.with_label_values(&[from]).get()
+    fn rejections(&self, from: &str) -> u64 {
+        self.metrics.received_failures.with_label_values(&[from]).get()
     }
 
-    fn asked(&self, request: Request) -> (u16, String) {
-        let answer = self.peers.client().ask_blocking(&self.url, request, LOST).unwrap();
-        (answer.status, answer.text())
+    fn call(&self, request: Request) -> (u16, String) {
+        let response = self.peers.client().request_blocking(&self.url, request, TIMEOUT).unwrap();
+        (response.status, response.text())
     }
 
-    /// Sends the head of a request from member 2, and no body; the head of the answer.
-    fn asked_by_hand(&self, line: &str, first_headers: &str) -> (String, BufReader<TcpStream>) {
-        let mut socket = TcpStream::connect(self.url.trim_start_matches("http://")).unwrap();
+    /// Sends request headers as member 2, without a body, and reads the response headers. `first_headers` take
+    /// precedence.
+    fn raw_request(&self, line: &str, first_headers: &str) -> (http::Response, http::Connection) {
+        let mut connection = http::Connection::open(self.url.trim_start_matches("http://")).unwrap();
         let usual = "X-Server-From: 2\r\nX-Raft-To: 1\r\nX-Server-Version: 3.5.0\r\nX-Etcd-Cluster-ID: c1";
-        socket.write_all(format!("{line} HTTP/1.1\r\n{first_headers}{usual}\r\n\r\n").as_bytes()).unwrap();
-        head_on(socket)
+        connection.send(format!("{line} HTTP/1.1\r\n{first_headers}{usual}\r\n\r\n")).unwrap();
+        (connection.read_head().unwrap(), connection)
     }
 }
 
@@ -137,30 +144,30 @@ fn options(member_id: u64) -> Options {
         cluster_id: CLUSTER,
         peer_urls: Vec::new(),
         version: "3.7.1".to_owned(),
-        read_timeout: 2 * LOST,
-        write_timeout: 2 * LOST,
+        read_timeout: 2 * TIMEOUT,
+        write_timeout: 2 * TIMEOUT,
         max_request_bytes: 0,
         max_connections: 100,
         bind_ids: false,
     }
 }
 
-fn dialing() -> Dialing {
-    Dialing { timeout: LOST, ..Dialing::default() }
+fn dial_options() -> DialOptions {
+    DialOptions { timeout: TIMEOUT, ..DialOptions::default() }
 }
 
-fn meters() -> Meters {
+fn metrics() -> Metrics {
     let counter = |labels| IntCounterVec::new(Opts::new("a", "a"), labels).unwrap();
     let gauge = |labels| IntGaugeVec::new(Opts::new("a", "a"), labels).unwrap();
     let (one, two) = (&["a"][..], &["a", "b"][..]);
     let histogram = || HistogramVec::new(HistogramOpts::new("a", "a"), one).unwrap();
-    let snapshots = || SnapshotMeters {
+    let snapshots = || SnapshotMetrics {
         in_flight: gauge(one),
         successes: counter(one),
         failures: counter(one),
         seconds: histogram(),
     };
-    Meters {
+    Metrics {
         active: gauge(two),
         disconnected: counter(two),
         sent_bytes: counter(one),
@@ -179,24 +186,24 @@ fn listen(scheme: &str) -> (TcpListener, String) {
     (socket, url)
 }
 
-fn head_on(socket: TcpStream) -> (String, BufReader<TcpStream>) {
-    socket.set_read_timeout(Some(LOST)).unwrap();
+fn read_headers(socket: TcpStream) -> (String, BufReader<TcpStream>) {
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let (mut head, mut socket) = (String::new(), BufReader::new(socket));
     while socket.read_line(&mut head).is_ok_and(|bytes| bytes > 2) {}
     (head, socket)
 }
 
-/// The next caller whose request begins so.
+/// Accepts connections until a request starts with `line`.
 fn caller(listener: &TcpListener, line: &str) -> TcpStream {
-    let mut callers = listener.incoming().map(|socket| head_on(socket.unwrap()));
+    let mut callers = listener.incoming().map(|socket| read_headers(socket.unwrap()));
     callers.find(|(head, _)| head.starts_with(line)).unwrap().1.into_inner()
 }
 
 #[track_caller]
-fn until(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < LOST, "it never came about");
+fn wait_until(mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT, "timed out");
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }
@@ -205,7 +212,7 @@ fn message(kind: MessageKind, from: u64, to: u64) -> Message {
     Message { from, to, term: 5, ..Message::empty(kind) }
 }
 
-/// From 1 to 2: so many entries of so many bytes after `index`.
+/// An append from 1 to 2 with `count` entries of `bytes` each, after `index`.
 fn append(index: u64, count: u64, bytes: usize) -> Message {
     let data = Bytes::from(vec![b'v'; bytes]);
     let entries = (1..=count).map(|n| Entry {
@@ -224,7 +231,7 @@ fn append(index: u64, count: u64, bytes: usize) -> Message {
 }
 
 fn from(id: u64, request: Request) -> Request {
-    headers::introduce(request, &options(id)).header(headers::TO, "1")
+    request.with_identity(&options(id)).header(headers::TO, "1")
 }
 
 fn posted(message: &Message) -> Request {
@@ -236,12 +243,12 @@ fn posted(message: &Message) -> Request {
 fn framed(kind: StreamKind, messages: &[Message]) -> Vec<u8> {
     let (mut encoder, mut out) = (Encoder::new(kind), BytesMut::new());
     for message in messages {
-        encoder.sign_of_life(&mut out);
+        encoder.link_heartbeat(&mut out);
         encoder.encode(message, &mut out);
     }
     out.to_vec()
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u64).to_be_bytes(), bytes].concat()
 }

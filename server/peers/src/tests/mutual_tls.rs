@@ -35,11 +35,11 @@ impl Files {
         self.0.path().join(name)
     }
 
-    fn dialing(&self, name: &str) -> Dialing {
-        Dialing {
+    fn dial_options(&self, name: &str) -> DialOptions {
+        DialOptions {
             identity: Some((self.path(name), self.path(name))),
             authorities: Some(self.path("ours")),
-            ..dialing()
+            ..dial_options()
         }
     }
 
@@ -51,84 +51,90 @@ impl Files {
             check_address: true,
             tell_name: false,
         });
-        let (certificate, key, Dialing { suites, versions, .. }) =
-            (self.path("good"), self.path("good"), dialing());
+        let (certificate, key, DialOptions { suites, versions, .. }) =
+            (self.path("good"), self.path("good"), dial_options());
         let tls =
             Tls::open(Settings { endpoint: Endpoint::Peer, certificate, key, callers, suites, versions });
         let (socket, url) = listen("https");
-        Member::on((socket.into(), url), Security::Tls(Arc::new(tls.unwrap())), self.dialing("good"), options)
+        Member::on(
+            (socket.into(), url),
+            Security::Tls(Arc::new(tls.unwrap())),
+            self.dial_options("good"),
+            options,
+        )
     }
 }
 
 fn vote(client: &Client, member: &Member) -> Result<u16, Error> {
     let request = posted(&message(MessageKind::Vote, 2, 1)).header("Connection", "close");
-    Ok(client.ask_blocking(&member.url, request, LOST)?.status)
+    Ok(client.request_blocking(&member.url, request, TIMEOUT)?.status)
 }
 
 #[test]
-fn s12_the_peer_listener_holds_callers_to_every_control() {
+fn s12_the_peer_listener_enforces_every_certificate_check() {
     let files = Files::new();
     let one = files.member(options(1));
-    one.knows_of(2);
-    let without = Dialing { identity: None, ..files.dialing("good") };
-    for dialing in ["foreign", "client", "elsewhere", "revoked"]
-        .map(|name| files.dialing(name))
+    one.add_peer_without_url(2);
+    let without = DialOptions { identity: None, ..files.dial_options("good") };
+    for dial_options in ["foreign", "client", "elsewhere", "revoked"]
+        .map(|name| files.dial_options(name))
         .into_iter()
         .chain([without])
     {
-        let outcome = vote(&Client::start(dialing.clone()).unwrap(), &one);
-        assert!(matches!(outcome, Err(Error::Broken(_))), "{dialing:?}: {outcome:?}");
+        let result = vote(&Client::start(dial_options.clone()).unwrap(), &one);
+        assert!(matches!(result, Err(Error::Broken(_))), "{dial_options:?}: {result:?}");
     }
     assert!(one.messages.try_recv().is_err());
-    assert_eq!(vote(&Client::start(files.dialing("hostless")).unwrap(), &one).unwrap(), 204);
+    assert_eq!(vote(&Client::start(files.dial_options("hostless")).unwrap(), &one).unwrap(), 204);
 }
 
 #[test]
 fn s09_a_member_id_can_be_bound_to_the_certificate() {
     let files = Files::new();
     let [one, two] = [1, 2].map(|id| files.member(Options { bind_ids: true, ..options(id) }));
-    one.meets(&two);
+    one.connect_to(&two);
     for bytes in [10, 60_000, 900_000] {
         one.peers.send(vec![append(1, 1, bytes)]);
-        assert!(two.heard() == append(1, 1, bytes));
+        assert!(two.next_message() == append(1, 1, bytes));
     }
-    assert_eq!(vote(&Client::start(files.dialing("hostless")).unwrap(), &one).unwrap(), 412);
+    assert_eq!(vote(&Client::start(files.dial_options("hostless")).unwrap(), &one).unwrap(), 412);
     assert!(one.messages.try_recv().is_err());
 }
 
 #[test]
-fn a_peer_that_is_dialed_must_be_who_the_url_says() {
+fn a_dialed_peer_must_have_a_certificate_for_its_url() {
     let files = Files::new();
-    let (one, good) = (files.member(options(1)), files.dialing("good"));
-    for (dialing, why) in [
-        (Dialing { authorities: Some(files.path("others")), ..good.clone() }, "unknown authority"),
-        (Dialing { server_name: Some("127.0.0.2".to_owned()), ..good.clone() }, "not 127.0.0.2"),
+    let (one, good) = (files.member(options(1)), files.dial_options("good"));
+    for (dial_options, why) in [
+        (DialOptions { authorities: Some(files.path("others")), ..good.clone() }, "unknown authority"),
+        (DialOptions { server_name: Some("127.0.0.2".to_owned()), ..good.clone() }, "not 127.0.0.2"),
     ] {
-        let said = vote(&Client::start(dialing.clone()).unwrap(), &one).unwrap_err().to_string();
-        assert!(said.contains(why), "{said}");
-        vote(&Client::start(Dialing { verify: false, ..dialing }).unwrap(), &one).unwrap();
+        let text = vote(&Client::start(dial_options.clone()).unwrap(), &one).unwrap_err().to_string();
+        assert!(text.contains(why), "{text}");
+        vote(&Client::start(DialOptions { verify: false, ..dial_options }).unwrap(), &one).unwrap();
     }
 }
 
 #[test]
-fn a_peer_that_is_dialed_must_have_an_allowed_name() {
+fn a_dialed_peer_must_have_an_allowed_name() {
     let files = Files::new();
     let one = files.member(options(1));
-    for (allowed, is_taken) in [
+    for (allowed, is_accepted) in [
         (Allowed::CommonNames(vec!["peer".to_owned()]), true),
         (Allowed::CommonNames(vec!["other".to_owned()]), false),
         (Allowed::Hostnames(vec!["127.0.0.1".to_owned()]), true),
         (Allowed::Hostnames(vec!["other".to_owned()]), false),
     ] {
-        let outcome = vote(&Client::start(Dialing { allowed, ..files.dialing("good") }).unwrap(), &one);
-        assert_eq!(outcome.is_ok(), is_taken, "{outcome:?}");
+        let result =
+            vote(&Client::start(DialOptions { allowed, ..files.dial_options("good") }).unwrap(), &one);
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
     }
 }
 
 #[test]
-fn a_rotated_certificate_counts_from_the_next_connection_and_a_broken_one_does_not() {
+fn the_next_connection_uses_a_rotated_certificate_unless_it_is_invalid() {
     let files = Files::new();
-    let (one, client) = (files.member(options(1)), Client::start(files.dialing("revoked")).unwrap());
+    let (one, client) = (files.member(options(1)), Client::start(files.dial_options("revoked")).unwrap());
     vote(&client, &one).unwrap_err();
     fs::copy(files.path("good"), files.path("revoked")).unwrap();
     vote(&client, &one).unwrap();

@@ -1,12 +1,12 @@
-//! Snapshots: whole or not at all, and not for ever.
+//! Snapshots are transferred completely or not at all, and within a time limit.
 
 use replication::{Membership, Position};
 
 use super::*;
 
-fn head() -> SnapshotHead {
+fn head() -> SnapshotHeader {
     let membership = Membership { voters: vec![1, 3], learners: vec![2] };
-    SnapshotHead {
+    SnapshotHeader {
         from: 1,
         to: 2,
         term: 5,
@@ -17,13 +17,13 @@ fn head() -> SnapshotHead {
     }
 }
 
-/// The second has asked for a stream, and with that offered compression, or can't.
+/// If `offers` is set, the second member has requested a stream and so accepts compression.
 fn pair(offers: bool) -> (Member, Member) {
     let (one, two) = (Member::start(1), Member::start(2));
-    one.knows(2, &two.url);
-    two.knows_of(1);
+    one.add_peer(2, &two.url);
+    two.add_peer_without_url(1);
     if offers {
-        one.meets(&two);
+        one.connect_to(&two);
     }
     (one, two)
 }
@@ -33,73 +33,71 @@ fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
     let database = b"a page ".repeat(400_000);
     for offers in [true, false] {
         let (one, two) = pair(offers);
-        let _as_etcd_asks = (!offers).then(|| one.asked_by_hand("GET /raft/stream/message/2", ""));
+        let _etcd_style_stream = (!offers).then(|| one.raw_request("GET /raft/stream/message/2", ""));
         one.peers.send_snapshot(&head(), |out| out.write_all(&database)).unwrap();
         assert!(two.snapshots.try_recv().unwrap() == (head(), Some(database.clone())));
-        assert_eq!(one.meters.sent_bytes.with_label_values(&["2"]).get() < database.len() as u64, offers);
-        assert_eq!(one.meters.snapshots_sent.successes.with_label_values(&["2"]).get(), 1);
-        assert_eq!(two.meters.snapshots_received.successes.with_label_values(&["1"]).get(), 1);
+        assert_eq!(one.metrics.sent_bytes.with_label_values(&["2"]).get() < database.len() as u64, offers);
+        assert_eq!(one.metrics.snapshots_sent.successes.with_label_values(&["2"]).get(), 1);
+        assert_eq!(two.metrics.snapshots_received.successes.with_label_values(&["1"]).get(), 1);
     }
 }
 
 #[test]
-fn a_snapshot_that_breaks_off_is_not_taken_for_a_short_one() {
+fn an_interrupted_snapshot_is_not_accepted_as_complete() {
     for offers in [true, false] {
         let (one, two) = pair(offers);
-        let received = &two.meters.snapshots_received;
+        let received = &two.metrics.snapshots_received;
         let sent = one.peers.send_snapshot(&head(), |out| {
             out.write_all(&[7; 100_000])?;
             out.flush()?;
-            until(|| received.in_flight.with_label_values(&["1"]).get() == 1);
-            Err(io::Error::other("a damaged page"))
+            wait_until(|| received.in_flight.with_label_values(&["1"]).get() == 1);
+            Err(io::Error::other("a corrupt page"))
         });
-        assert_eq!(sent.unwrap_err().to_string(), "a damaged page");
-        until(|| received.failures.with_label_values(&["1"]).get() == 1);
+        assert_eq!(sent.unwrap_err().to_string(), "a corrupt page");
+        wait_until(|| received.failures.with_label_values(&["1"]).get() == 1);
         assert!(two.snapshots.try_iter().all(|(_, database)| database.is_none()));
     }
 }
 
 #[test]
-fn a_receiver_that_takes_nothing_is_cut_off() {
+fn a_stalled_receiver_times_out() {
     let one = Member::with(Options { write_timeout: Duration::from_millis(50), ..options(1) });
-    let (_deaf, url) = listen("http");
-    one.knows(2, &url);
+    let (_unresponsive, url) = listen("http");
+    one.add_peer(2, &url);
     let sent = one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop));
     assert!(matches!(sent, Err(Error::Timeout)), "{sent:?}");
-    assert_eq!(one.meters.snapshots_sent.failures.with_label_values(&["2"]).get(), 1);
+    assert_eq!(one.metrics.snapshots_sent.failures.with_label_values(&["2"]).get(), 1);
 }
 
 #[test]
-fn a_sender_that_falls_silent_makes_room_for_the_next() {
+fn a_stalled_sender_times_out_and_frees_the_slot() {
     let one = Member::with(Options { read_timeout: Duration::from_millis(50), ..options(1) });
-    one.knows_of(2);
+    one.add_peer_without_url(2);
     for _ in 0..2 {
-        assert!(
-            one.asked_by_hand("POST /raft/snapshot", "Content-Length: 100\r\n").0.starts_with("HTTP/1.1 400")
-        );
+        assert_eq!(one.raw_request("POST /raft/snapshot", "Content-Length: 100\r\n").0.status, 400);
     }
 }
 
 #[test]
-fn a_head_that_no_leader_sends_is_refused() {
+fn rejects_invalid_snapshot_headers() {
     let (_one, two) = pair(false);
     let post = |body: Vec<u8>| from(1, Request::post("/raft/snapshot").body(body));
-    let with = |head: SnapshotHead| post(sized(&head.encode()));
+    let with = |head: SnapshotHeader| post(length_prefixed(&head.encode()));
     let members =
-        |voters, learners| with(SnapshotHead { membership: Membership { voters, learners }, ..head() });
+        |voters, learners| with(SnapshotHeader { membership: Membership { voters, learners }, ..head() });
     for (request, why) in [
         (post(vec![0xff; 8]), "exceeds the limit"),
-        (post(sized(&head().encode())[..20].to_vec()), "truncated"),
-        (post(sized(b"\x08\x03")), "message type 3"),
+        (post(length_prefixed(&head().encode())[..20].to_vec()), "truncated"),
+        (post(length_prefixed(b"\x08\x03")), "message type 3"),
         (with(head()).header(headers::ENCODING, headers::ZSTD), "garbled"),
-        (with(SnapshotHead { from: 3, ..head() }), "invalid from"),
-        (with(SnapshotHead { to: 3, ..head() }), "to field mismatch"),
-        (with(SnapshotHead { term: 3, ..head() }), "at a place"),
+        (with(SnapshotHeader { from: 3, ..head() }), "invalid from"),
+        (with(SnapshotHeader { to: 3, ..head() }), "to field mismatch"),
+        (with(SnapshotHeader { term: 3, ..head() }), "impossible index or term"),
         (members(vec![], vec![2]), "impossible membership"),
         (members(vec![1, 2], vec![2]), "impossible membership"),
     ] {
-        let (_, said) = two.asked(request.header("Connection", "close"));
-        assert!(said.contains(why), "{said}, not {why}");
+        let (_, text) = two.call(request.header("Connection", "close"));
+        assert!(text.contains(why), "{text}, not {why}");
     }
     assert!(two.snapshots.try_recv().is_err());
 }

@@ -1,0 +1,54 @@
+//! Identifies and authorizes the caller of a request under `/raft`.
+
+use std::sync::Arc;
+
+use front::tls::Shown;
+use http::HeaderMap;
+
+use crate::admission::check_cluster;
+use crate::peer::{Peer, PeerKind};
+use crate::rejection::Rejection;
+use crate::shared::Shared;
+use crate::{headers, lock, tasks};
+
+/// What a caller requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// A stream, and with it the cluster's data.
+    Stream,
+    /// To post a message or a snapshot.
+    Post,
+}
+
+/// Identifies and authorizes the calling peer from the request headers.
+pub(crate) fn check_caller(
+    shared: &Arc<Shared>,
+    head: &HeaderMap,
+    certificate: Option<&Shown>,
+    access: Access,
+) -> Result<Arc<Peer>, Rejection> {
+    let options = &shared.options;
+    check_cluster(head, options)?;
+    let from = headers::id(head, headers::FROM).filter(|from| ![0, options.member_id].contains(from));
+    let from = from.ok_or(Rejection::Sender)?;
+    let mut membership = lock(&shared.membership);
+    if membership.is_removed(from) {
+        return Err(if access == Access::Stream { Rejection::Gone } else { Rejection::Removed });
+    }
+    let Some(peer) = membership.member(from) else {
+        let urls = headers::text(head, headers::URLS).filter(|_| access == Access::Post && !options.bind_ids);
+        let start = |id, urls| tasks::start_peer(shared, id, urls, PeerKind::Unknown);
+        return urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown);
+    };
+    drop(membership);
+    if options.bind_ids && !certificate_matches(&peer, certificate) {
+        return Err(Rejection::Certificate);
+    }
+    peer.set_version(headers::text(head, headers::VERSION));
+    Ok(peer)
+}
+
+/// Whether the certificate is valid for one of the peer's hosts.
+fn certificate_matches(peer: &Peer, certificate: Option<&Shown>) -> bool {
+    certificate.is_some_and(|certificate| peer.urls().iter().any(|url| certificate.is_good_for(url.host())))
+}

@@ -1,0 +1,82 @@
+//! The state shared by all tasks of the transport.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::client::{Client, Response};
+use crate::error::Error;
+use crate::handlers::Raft;
+use crate::headers::hex;
+use crate::lock;
+use crate::membership::Membership;
+use crate::metrics::Metrics;
+use crate::options::Options;
+use crate::peer::UNKNOWN_LABEL;
+use crate::rejection::{LogLimiter, Rejection, Topic};
+
+pub(crate) struct Shared {
+    pub(crate) client: Client,
+    pub(crate) options: Options,
+    /// This member's ID, for metrics and logs.
+    pub(crate) label: String,
+    pub(crate) metrics: Metrics,
+    pub(crate) membership: Mutex<Membership>,
+    pub(crate) log_limiter: LogLimiter,
+    /// Present from `serve` until `stop`.
+    pub(crate) raft: watch::Sender<Option<Arc<dyn Raft>>>,
+    pub(crate) removed: watch::Sender<bool>,
+    /// `None` after `stop`.
+    pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
+}
+
+impl Shared {
+    /// Spawns a task that is aborted when the transport stops. `None` if it already has.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
+        let mut tasks = lock(&self.tasks);
+        let tasks = tasks.as_mut()?;
+        while tasks.try_join_next().is_some() {}
+        Some(tasks.spawn_on(task, self.client.runtime()))
+    }
+
+    /// Waits until the member serves its peers.
+    pub(crate) async fn raft(&self) -> Option<Arc<dyn Raft>> {
+        self.raft.subscribe().wait_for(Option::is_some).await.ok()?.clone()
+    }
+
+    pub(crate) fn unreachable(&self, id: u64) {
+        if let Some(raft) = &*self.raft.borrow() {
+            raft.unreachable(id);
+        }
+    }
+
+    /// Converts an unexpected response to an error. Trusts a "removed member" response only from this cluster: a proxy
+    /// uses the same status codes, and etcd also returns 403 for a message addressed to its predecessor.
+    pub(crate) fn error_from(&self, response: &Response) -> Error {
+        let (status, text) = (response.status, response.text());
+        let is_ours = response.cluster_id() == Some(self.options.cluster_id);
+        if is_ours && matches!(status, 403 | 410) && text.contains("removed member") {
+            self.removed.send_replace(true);
+        }
+        Error::Refused { status, text }
+    }
+
+    /// Counts and logs the rejection of a caller that claims to be `from`.
+    pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection) {
+        let peer = lock(&self.membership).member(from);
+        let (label, topic) = peer
+            .as_ref()
+            .map_or((UNKNOWN_LABEL, Topic::RejectedUnknown), |peer| (&peer.label, Topic::Rejected));
+        self.metrics.received_failures.with_label_values(&[label]).inc();
+        if self.log_limiter.is_due(topic, from) {
+            tracing::warn!(
+                local_member_id = self.label,
+                local_member_cluster_id = hex(self.options.cluster_id),
+                remote_peer_id = hex(from),
+                error = %rejection,
+                "rejected request from remote peer"
+            );
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The background tasks of each peer.
+
+mod pipeline;
+pub(crate) mod probe;
+mod reader;
+
+use std::sync::Arc;
+
+use crate::codec::StreamKind;
+use crate::peer::{Peer, PeerKind};
+use crate::shared::Shared;
+use crate::url::Url;
+
+/// Creates a peer and starts its tasks.
+pub(crate) fn start_peer(shared: &Arc<Shared>, id: u64, urls: Vec<Url>, peer_kind: PeerKind) -> Arc<Peer> {
+    let (peer, queued) = Peer::new(id, urls, peer_kind, &shared.label, &shared.metrics);
+    let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone(), queued))];
+    if peer_kind == PeerKind::Member {
+        tasks.push(shared.spawn(probe::run(shared.clone(), peer.clone())));
+        tasks.extend(
+            StreamKind::ALL.map(|kind| shared.spawn(reader::run(shared.clone(), peer.clone(), kind))),
+        );
+    }
+    peer.set_tasks(tasks.into_iter().flatten().collect());
+    peer
+}
