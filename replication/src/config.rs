@@ -34,8 +34,7 @@ pub struct InitialMember {
 /// How to create the log if none exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// A new cluster: one committed membership entry per member, at term 1. Every member must get the same list in the
-    /// same order.
+    /// A new cluster: one committed entry per member, at term 1. All members must get the same list, in order.
     New(Vec<InitialMember>),
     /// Like `New`, followed by proposals that another log had committed but its state machine had not applied.
     Restored {
@@ -108,8 +107,7 @@ pub struct Config {
     pub election_ticks: usize,
     /// Shortens the first election timeout by all but two ticks (etcd: `--initial-election-tick-advance`).
     pub advance_election: bool,
-    /// Commits the whole log and removes all other members. The bytes are the context of the change that promotes this
-    /// member if it is not a voter.
+    /// Commits the whole log and removes all other members. A learner is promoted, with these bytes as context.
     pub force_new_cluster: Option<Bytes>,
     /// Memory limits.
     pub limits: Limits,
@@ -146,15 +144,11 @@ impl Config {
     /// Rejects invalid values. Runs before the log is opened.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.election_ticks < 2 || self.tick.is_zero() {
-            return Err(Error::Config(
-                "the election timeout must be at least two ticks, and a tick must not be zero".to_owned(),
-            ));
+            return Err(Error::Config("the election timeout must be at least two non-zero ticks".to_owned()));
         }
         let limits = &self.limits;
         if limits.pending == 0 || limits.batch_bytes == 0 {
-            return Err(Error::Config(
-                "the limits on pending proposals and batch size must not be zero".to_owned(),
-            ));
+            return Err(Error::Config("the proposal limits must not be zero".to_owned()));
         }
         let max_entry_bytes =
             limits.proposal_bytes.max(limits.batch_bytes) + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::queue::handoff::{Input as _, WorkerSlot};
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
-use crate::queue::{DriverSlot, DriverState, Next, Queue, Stop};
+use crate::queue::{DriverSlot, Next, Queue, Stop};
 use crate::read_index::gate::Reads;
 use crate::startup::{Log, LogOpener};
 use crate::state_machine::{RejectReason, ReplicatedState};
@@ -165,13 +165,12 @@ impl<S: ReplicatedState> DriverLoop<S> {
             let mut slot = self.queue.lock_worker();
             self.queue.take(&mut slot);
             let ticked = clock.poll(Instant::now(), &self.status);
-            let WorkerSlot { worker: DriverState { core, failed }, taken } = &mut *slot;
-            let worker = core.as_mut().expect("the core is present until the driver exits");
+            let WorkerSlot { worker, taken } = &mut *slot;
             match taken.stop.take() {
                 Some(Stop::Immediate) => return Ok(()),
-                _ if failed.is_some() => return failed.take().map_or(Ok(()), Err),
+                _ if worker.failed.is_some() => return worker.failed.take().map_or(Ok(()), Err),
                 Some(Stop::Graceful) => return self.stop(&mut slot),
-                None => next = worker.step(taken, ticked)?,
+                None => next = worker.core().step(taken, ticked)?,
             }
         }
     }
@@ -180,26 +179,20 @@ impl<S: ReplicatedState> DriverLoop<S> {
     fn stop(&self, slot: &mut DriverSlot<S::Ticket>) -> Result<(), Error> {
         self.queue.close(RejectReason::Stopped);
         loop {
-            let worker = slot.worker.core.as_mut().expect("the core is present until the driver exits");
+            let worker = slot.worker.core();
             let next = worker.step(&mut slot.taken, false)?;
             if next == Next::Wait || worker.is_idle() {
                 self.queue.take(slot);
                 slot.taken.stop = None;
                 if slot.taken.is_empty() {
-                    return slot
-                        .worker
-                        .core
-                        .as_mut()
-                        .expect("the core is present until the driver exits")
-                        .finish();
+                    return slot.worker.core().finish();
                 }
             }
         }
     }
 }
 
-/// Schedules ticks. Missed ticks are skipped: otherwise the node would see an election timeout during which it could
-/// not receive anything.
+/// Schedules ticks. Missed ones are skipped, or a stalled member would see a false election timeout.
 struct Ticker {
     interval: Duration,
     due: Instant,
@@ -231,24 +224,19 @@ impl Ticker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::PeerProgress;
 
     #[test]
     fn late_ticks_are_counted_and_skipped() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let status = Status::default();
-        let follower = |id| crate::status::PeerProgress {
-            id,
-            matched: 0,
-            is_learner: false,
-            is_active: true,
-            gets_snapshot: false,
-        };
+        let follower =
+            |id| PeerProgress { id, matched: 0, is_learner: false, is_active: true, gets_snapshot: false };
         status.peers_cell().extend([2, 3].map(follower));
         let mut ticks = Ticker { interval: Duration::from_millis(100), due: at(100) };
-        let poll: Vec<bool> =
-            [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.poll(at(millis), &status)).to_vec();
-        assert_eq!(poll, [false, true, false, true, true, false, true]);
+        let due = [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.poll(at(millis), &status));
+        assert_eq!(due, [false, true, false, true, true, false, true]);
         assert_eq!(status.late_heartbeats(), 2);
         assert_eq!(ticks.until_next(at(1150)), Duration::from_millis(50));
         assert!(ticks.until_next(at(9999)) > Duration::ZERO);

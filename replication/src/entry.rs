@@ -31,6 +31,9 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::FormerProposals, Self::FormerMembership, Self::Proposal, Self::Membership];
+
     /// Whether this kind belongs to log format 1, and so is never sent.
     pub fn is_format_v1(self) -> bool {
         matches!(self, EntryKind::FormerProposals | EntryKind::FormerMembership)
@@ -62,9 +65,7 @@ pub(crate) fn to_wal(entry: Entry) -> wal::Entry {
 }
 
 pub(crate) fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
-    let kinds =
-        [EntryKind::FormerProposals, EntryKind::FormerMembership, EntryKind::Proposal, EntryKind::Membership];
-    let kind = match kinds.into_iter().find(|kind| *kind as u8 == entry.kind) {
+    let kind = match EntryKind::ALL.into_iter().find(|kind| *kind as u8 == entry.kind) {
         // An empty entry is the same in both formats.
         Some(EntryKind::FormerProposals) if entry.data.is_empty() => EntryKind::Proposal,
         Some(kind) => kind,

@@ -6,8 +6,7 @@
 //!              version u8 = 1 | 24 bytes | kind u8 | member id u64 | bytes
 //! ```
 //!
-//! Numbers are little-endian. The 24 bytes matched the entry to callers in the process that wrote it, and are now
-//! ignored.
+//! Numbers are little-endian. The 24 bytes identified the entry to its callers, and are now ignored.
 
 use bytes::{Buf, Bytes};
 

@@ -294,8 +294,7 @@ impl Node {
         self.reads.begin(round);
     }
 
-    /// Applies a committed change and returns the new membership. Every member ignores a change that would leave no
-    /// voter.
+    /// Applies a committed change and returns the new membership. A change that leaves no voter is ignored.
     pub fn apply_membership(&mut self, change: &MembershipChange) -> &Membership {
         if let Some(raft_change) = to_raft_change(change) {
             match self.raw.apply_conf_change(&raft_change) {
@@ -381,11 +380,8 @@ impl Node {
     fn after_input(&mut self) {
         let raft = &mut self.raw.raft;
         let is_leader = raft.state == StateRole::Leader;
-        raft.set_randomized_election_timeout(self.jitter.timeout(
-            raft.term,
-            raft.state as u8,
-            raft.leader_id,
-        ));
+        let timeout = self.jitter.timeout(raft.term, raft.state as u8, raft.leader_id);
+        raft.set_randomized_election_timeout(timeout);
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             self.leadership = leadership;

@@ -36,8 +36,7 @@ pub enum RejectReason {
     /// The disk is full. It was not applied; retry when there is space.
     #[error("no space left for the log")]
     NoSpace,
-    /// The log is corrupt and accepts no writes. It was not applied; retry after the state is stored and the log has
-    /// restarted.
+    /// The log is corrupt. The proposal was not applied; retry after the state is stored and the log restarted.
     #[error("the log is damaged")]
     LogDamaged,
     /// Another leader replaced the entry. It was not applied.
@@ -183,8 +182,7 @@ pub trait Snapshots {
     /// Replaces the state, between two batches, with a newer state of the same log. Existing views do not change, and no
     /// caller gets a response for the skipped entries.
     ///
-    /// The new state is durable on return, and a crash leaves either the old or the new one. On failure `last_applied`
-    /// must stay unchanged.
+    /// Durable on return; a crash leaves the old or the new state. On failure `last_applied` must not change.
     fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>);
 }
 

@@ -121,8 +121,7 @@ pub enum SnapshotDelivery {
 
 /// Sends to the other members. Called on the driver's thread, so it must not block. `V` is `Snapshots::View`.
 pub trait Transport<V>: Send + 'static {
-    /// Sends messages in order. It may drop them, because raft retries. It must not duplicate them: a duplicate
-    /// `Propose` is applied twice.
+    /// Sends messages in order. Drops are safe, because raft retries. A duplicated `Propose` is applied twice.
     fn send(&mut self, messages: Vec<Message>);
 
     /// Starts sending a snapshot as the leader of `term`. The result must be reported to
@@ -140,11 +139,7 @@ pub struct NoPeers;
 impl<V> Transport<V> for NoPeers {
     fn send(&mut self, messages: Vec<Message>) {
         if let Some(message) = messages.first() {
-            tracing::warn!(
-                to = message.to,
-                count = messages.len(),
-                "messages dropped: there is no peer transport"
-            );
+            tracing::warn!(to = message.to, count = messages.len(), "messages dropped: no peer transport");
         }
     }
 

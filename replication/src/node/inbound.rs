@@ -20,8 +20,7 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
-        // A heartbeat's commit index relies on acknowledged entries. After lost writes, an older leader's entries may
-        // be back at those indexes.
+        // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
         if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
             message.commit = 0;
         }
@@ -42,8 +41,7 @@ impl Node {
         Ok(())
     }
 
-    /// Steps a snapshot from the leader of `term`. The next output says whether to install it; step nothing else before
-    /// then.
+    /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.
     pub fn step_snapshot(
         &mut self,
         from: u64,

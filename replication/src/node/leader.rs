@@ -9,8 +9,7 @@ use crate::transport::SnapshotDelivery;
 
 /// The limit for a follower that lags so far that every append message is full.
 const MAX_INFLIGHT_FULL_MESSAGES: usize = 16;
-/// The leader stops retaining entries for a follower that is silent, or makes no progress, for this many election
-/// timeouts.
+/// Election timeouts after which entries are no longer retained for a silent or a stuck follower.
 const SILENT_ELECTION_TIMEOUTS: u64 = 3;
 const STUCK_ELECTION_TIMEOUTS: u64 = 10;
 /// A live follower responds to a heartbeat within this many ticks.

@@ -280,10 +280,7 @@ mod tests {
             log.entries(low, log.last() + 1, None, GetEntriesContext::empty(for_peer)).map(|read| read.len())
         };
         for low in 11..=18 {
-            assert!(
-                matches!(read(&log, low, true), Err(raft::Error::Store(StorageError::Compacted))),
-                "{low}"
-            );
+            assert_eq!(read(&log, low, true), Err(StorageError::Compacted.into()), "{low}");
         }
         assert_eq!((read(&log, 11, false).unwrap(), read(&log, 19, true).unwrap()), (9, 1));
         // Entries that replace them can be sent.
@@ -294,13 +291,7 @@ mod tests {
 
     #[test]
     fn entries_round_trip_through_raft() {
-        let kinds = [
-            EntryKind::FormerProposals,
-            EntryKind::FormerMembership,
-            EntryKind::Proposal,
-            EntryKind::Membership,
-        ];
-        for kind in kinds {
+        for kind in EntryKind::ALL {
             let entry = Entry { index: 7, term: 3, kind, data: vec![0xff; 300].into() };
             let in_raft = to_raft(entry.clone());
             assert_eq!((shared_with_raft(&in_raft), from_raft(in_raft)), (entry.clone(), entry));

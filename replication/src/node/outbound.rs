@@ -65,8 +65,7 @@ impl Node {
 
     /// Splits messages into those sent before the write and those sent after it.
     fn split_by_durability(&mut self, mut messages: Vec<Message>, output: &mut Output) {
-        // A leader's messages need not wait for its own write, once its term is durable. Messages from before it led,
-        // such as a vote, must wait.
+        // Once its term is durable, a leader sends without waiting for its write. An earlier vote must wait.
         let leads = self.is_leader().then_some(self.term());
         let mut send_before_write = leads.is_some() && leads == self.last_led_term;
         self.last_led_term = leads;

@@ -80,27 +80,8 @@ pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
 
 /// Returns `None` for local message types, snapshots and ReadIndex messages.
 pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
-    let kind = match message.msg_type {
-        MessageType::MsgPropose => MessageKind::Propose,
-        MessageType::MsgAppend => MessageKind::Append,
-        MessageType::MsgAppendResponse => MessageKind::AppendResponse,
-        MessageType::MsgRequestVote => MessageKind::Vote,
-        MessageType::MsgRequestVoteResponse => MessageKind::VoteResponse,
-        MessageType::MsgHeartbeat => MessageKind::Heartbeat,
-        MessageType::MsgHeartbeatResponse => MessageKind::HeartbeatResponse,
-        MessageType::MsgTransferLeader => MessageKind::TransferLeader,
-        MessageType::MsgTimeoutNow => MessageKind::TimeoutNow,
-        MessageType::MsgRequestPreVote => MessageKind::PreVote,
-        MessageType::MsgRequestPreVoteResponse => MessageKind::PreVoteResponse,
-        MessageType::MsgHup
-        | MessageType::MsgBeat
-        | MessageType::MsgUnreachable
-        | MessageType::MsgSnapStatus
-        | MessageType::MsgCheckQuorum
-        | MessageType::MsgSnapshot
-        | MessageType::MsgReadIndex
-        | MessageType::MsgReadIndexResp => return None,
-    };
+    let is_read_index = matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
+    let kind = MessageKind::from_number(message.msg_type as u64).filter(|_| !is_read_index)?;
     Some(Message {
         kind,
         to: message.to,

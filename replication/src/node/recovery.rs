@@ -9,8 +9,7 @@
 //!    that a quorum without this member followed that leader after the loss.
 //! 2. It sends that leader `TimeoutNow` with a much higher term, the fence. The leader steps down and campaigns at
 //!    once. It has the longest log, so it wins in one round trip.
-//! 3. It follows only leaders from the fence on. They were elected without it and have no record of its old
-//!    acknowledgments.
+//! 3. It follows only leaders from the fence on, which were elected without it and ignore its old acknowledgments.
 //! 4. After it applies an entry of such a term, it has all earlier committed entries and votes again.
 //!
 //! Only the fact that the member is recovering is stored. After a crash it restarts at step 1.
@@ -20,7 +19,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::read_index::tracker::{ReadIndexTracker, read_message};
-use crate::transport::{Message, MessageKind};
+use crate::transport::Message;
+use crate::transport::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse, TimeoutNow};
 
 /// Terms between the leader's and the fence. A candidate that holds this member's forgotten vote is one term ahead of
 /// the leader for each election that won the pre-vote and then reached no majority. Without pre-vote there would be no
@@ -51,18 +51,14 @@ impl Recovery {
     /// Whether a validated message may be stepped into raft, which is at `own_term`.
     pub(crate) fn admits(&mut self, message: &Message, own_term: u64, reads: &mut ReadIndexTracker) -> bool {
         match message.kind {
-            MessageKind::Append | MessageKind::Heartbeat | MessageKind::ReadResponse
-                if self.trusts(message.term) =>
-            {
+            Append | Heartbeat | ReadResponse if self.trusts(message.term) => {
                 return true;
             }
-            MessageKind::ReadResponse
-                if self.fence.is_none() && self.sent_contexts.contains(&message.entries[0].data) =>
-            {
+            ReadResponse if self.fence.is_none() && self.sent_contexts.contains(&message.entries[0].data) => {
                 self.fence = Some(message.term.max(own_term) + FENCE_MARGIN);
                 self.reply(message, reads);
             }
-            MessageKind::Heartbeat if !self.contacted.contains(&message.from) => self.reply(message, reads),
+            Heartbeat if !self.contacted.contains(&message.from) => self.reply(message, reads),
             _ => {}
         }
         false
@@ -72,12 +68,12 @@ impl Recovery {
         let (from, to) = (message.to, message.from);
         self.contacted.push(to);
         self.messages.push(match self.fence {
-            Some(term) => Message { from, to, term, ..Message::empty(MessageKind::TimeoutNow) },
+            Some(term) => Message { from, to, term, ..Message::empty(TimeoutNow) },
             None => {
                 let (_, context) = reads.fresh_context();
                 self.sent_contexts.truncate(MAX_TRACKED_REQUESTS - 1);
                 self.sent_contexts.push_front(context.clone());
-                read_message(MessageKind::ReadRequest, from, to, context)
+                read_message(ReadRequest, from, to, context)
             }
         });
     }

@@ -8,7 +8,8 @@ use mutants::fault;
 
 use crate::entry::{Entry, EntryKind, Position};
 use crate::membership::{Membership, MembershipChange};
-use crate::transport::{Message, MessageKind};
+use crate::transport::Message;
+use crate::transport::MessageKind::*;
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -85,49 +86,37 @@ const MAX_CONTEXT_BYTES: usize = 256;
 pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReason> {
     validate_fields(message, view)?;
     match message.kind {
-        MessageKind::Append | MessageKind::Heartbeat if view.is_leader && message.term == view.term => {
-            Err(DropReason::Term)
-        }
-        MessageKind::Append => validate_append(message),
+        Append | Heartbeat if view.is_leader && message.term == view.term => Err(DropReason::Term),
+        Append => validate_append(message),
         // The only voter leads, so no other member can have a higher commit index.
-        MessageKind::Heartbeat if message.commit > view.last && view.is_sole_voter && view.is_leader => {
+        Heartbeat if message.commit > view.last && view.is_sole_voter && view.is_leader => {
             Err(DropReason::Index)
         }
-        MessageKind::Heartbeat if message.commit > view.last && message.term >= view.term => {
+        Heartbeat if message.commit > view.last && message.term >= view.term => {
             Err(DropReason::CommitBeyondLog)
         }
-        MessageKind::AppendResponse | MessageKind::HeartbeatResponse if !view.sender_is_member => {
-            Err(DropReason::NotMember)
-        }
-        MessageKind::AppendResponse => validate_ack(message, view),
-        MessageKind::Propose => validate_proposal(message, view),
+        AppendResponse | HeartbeatResponse if !view.sender_is_member => Err(DropReason::NotMember),
+        AppendResponse => validate_ack(message, view),
+        Propose => validate_proposal(message, view),
         // A follower would forward it with a term set, which makes raft panic.
-        MessageKind::TransferLeader if !view.is_leader || message.term != view.term => {
-            Err(DropReason::NotLeader)
-        }
+        TransferLeader if !view.is_leader || message.term != view.term => Err(DropReason::NotLeader),
         // Raft assumes that a candidate's log is persisted.
-        MessageKind::VoteResponse | MessageKind::PreVoteResponse | MessageKind::TimeoutNow
-            if view.persisted != view.last =>
-        {
+        VoteResponse | PreVoteResponse | TimeoutNow if view.persisted != view.last => {
             Err(DropReason::OutOfPlace)
         }
         // With only one voter, a non-member can neither transfer the leadership nor raise the term.
-        MessageKind::Vote | MessageKind::PreVote | MessageKind::TimeoutNow
-            if view.is_sole_voter && !view.sender_is_member =>
-        {
+        Vote | PreVote | TimeoutNow if view.is_sole_voter && !view.sender_is_member => {
             Err(DropReason::NotMember)
         }
-        MessageKind::ReadRequest if !view.is_leader || message.from == view.id => Err(DropReason::NotLeader),
-        MessageKind::ReadRequest | MessageKind::TransferLeader if !view.sender_is_member => {
-            Err(DropReason::NotMember)
-        }
+        ReadRequest if !view.is_leader || message.from == view.id => Err(DropReason::NotLeader),
+        ReadRequest | TransferLeader if !view.sender_is_member => Err(DropReason::NotMember),
         _ => Ok(()),
     }
 }
 
 fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> {
     // etcd forwards these with the original sender, which may have become the leader.
-    let is_forwarded = matches!(message.kind, MessageKind::Propose | MessageKind::ReadRequest);
+    let is_forwarded = matches!(message.kind, Propose | ReadRequest);
     let is_misaddressed = message.to != view.id;
     fault!(Mutant::OtherMembersMessages, let is_misaddressed = false);
     if is_misaddressed || message.from == 0 || (message.from == view.id && !is_forwarded) {
@@ -141,8 +130,8 @@ fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> 
         return Err(DropReason::Term);
     }
     let entries_fit = match message.kind {
-        MessageKind::Append | MessageKind::Propose => true,
-        MessageKind::ReadRequest | MessageKind::ReadResponse => {
+        Append | Propose => true,
+        ReadRequest | ReadResponse => {
             matches!(&message.entries[..], [only] if only.data.len() <= MAX_CONTEXT_BYTES)
         }
         _ => message.entries.is_empty(),
@@ -211,8 +200,7 @@ fn validate_proposal(message: &Message, view: &LogView) -> Result<(), DropReason
     message.entries.iter().try_for_each(validate_entry)
 }
 
-/// A committed entry must be applied, so an undecodable one must not enter the log. The state machine checks proposals
-/// separately.
+/// Committed entries must be applied, so keep undecodable ones out. The state machine checks proposals.
 fn validate_entry(entry: &Entry) -> Result<(), DropReason> {
     match entry.kind {
         EntryKind::Proposal => Ok(()),

@@ -117,11 +117,7 @@ mod tests {
 
     fn batch() -> ProposalBatch<usize> {
         let mut batch = ProposalBatch::new(0, VecDeque::new(), Some(7));
-        for (ticket, effect) in
-            [SpaceEffect::Needs, SpaceEffect::Frees, SpaceEffect::Needs, SpaceEffect::Frees]
-                .into_iter()
-                .enumerate()
-        {
+        for (ticket, effect) in [SpaceEffect::Needs, SpaceEffect::Frees].repeat(2).into_iter().enumerate() {
             batch.push(&vec![ticket as u8; 10 * ticket][..], ticket, effect);
         }
         batch
@@ -134,10 +130,7 @@ mod tests {
         assert!(batch.proposals().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
         let mut entries = Vec::new();
         let callers = batch.unpack(|data| entries.push(data));
-        assert_eq!(
-            entries,
-            (0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)]).collect::<Vec<_>>()
-        );
+        assert!(entries.into_iter().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
         assert!(callers.into_iter().map(|caller| caller.ticket).eq(0..4));
     }
 

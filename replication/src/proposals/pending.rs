@@ -40,25 +40,21 @@ pub(crate) struct PendingProposals<T> {
     forwarded: BTreeMap<u64, Forwarded<T>>,
 }
 
-impl<T> PendingProposals<T> {
-    pub(crate) fn new() -> PendingProposals<T> {
+impl<T> Default for PendingProposals<T> {
+    fn default() -> Self {
         PendingProposals { appended: VecDeque::new(), forwarded: BTreeMap::new() }
     }
+}
 
+impl<T> PendingProposals<T> {
     /// Records callers whose entries start at `first`.
     pub(crate) fn appended(&mut self, first: Position, callers: VecDeque<Caller<T>>, bytes: usize) {
         self.appended.push_back(AppendedBatch { next: first, count: callers.len(), callers, bytes });
     }
 
     /// Records a forwarded proposal. Returns the one that it replaces under the same ID, which the caller must reject.
-    pub(crate) fn forwarded(
-        &mut self,
-        id: u64,
-        ticket: T,
-        bytes: usize,
-        sent: SentAt,
-    ) -> Option<Forwarded<T>> {
-        self.forwarded.insert(id, Forwarded { ticket, bytes, sent })
+    pub(crate) fn forwarded(&mut self, id: u64, ticket: T, bytes: usize, at: SentAt) -> Option<Forwarded<T>> {
+        self.forwarded.insert(id, Forwarded { ticket, bytes, sent: at })
     }
 
     /// Takes the ticket of the committed entry at this position.
@@ -92,10 +88,7 @@ impl<T> PendingProposals<T> {
 
     /// Removes the forwarded proposals that have timed out.
     pub(crate) fn take_expired(&mut self, is_expired: impl Fn(SentAt) -> bool) -> Vec<Forwarded<T>> {
-        self.forwarded
-            .extract_if(.., |_, waiting| is_expired(waiting.sent))
-            .map(|(_, waiting)| waiting)
-            .collect()
+        self.forwarded.extract_if(.., |_, entry| is_expired(entry.sent)).map(|(_, entry)| entry).collect()
     }
 
     pub(crate) fn drain(&mut self) -> (VecDeque<AppendedBatch<T>>, Vec<Forwarded<T>>) {
@@ -131,7 +124,7 @@ mod tests {
 
     #[test]
     fn each_caller_is_matched_once_by_position() {
-        let mut pending = PendingProposals::new();
+        let mut pending = PendingProposals::default();
         pending.appended(at(5, 2), callers(&["a", "b", "c"]), 3);
         pending.appended(at(8, 2), callers(&["d"]), 1);
         assert_eq!(pending.take_by_position(at(4, 2)), None);
@@ -148,7 +141,7 @@ mod tests {
 
     #[test]
     fn entries_replaced_by_another_leader_are_reported_as_overwritten() {
-        let mut pending = PendingProposals::new();
+        let mut pending = PendingProposals::default();
         pending.appended(at(5, 2), callers(&["a", "b"]), 2);
         pending.appended(at(7, 2), callers(&["c"]), 1);
         // The member leads again, and its new entries reuse the old indexes.
@@ -163,7 +156,7 @@ mod tests {
 
     #[test]
     fn forwarded_proposals_are_matched_by_id_or_expire() {
-        let mut pending = PendingProposals::new();
+        let mut pending = PendingProposals::default();
         assert!(!pending.has_forwarded());
         for (id, ticket) in [(77, "a"), (78, "b")] {
             assert!(pending.forwarded(id, ticket, 1, SentAt { tick: 30, term: 1 }).is_none());

@@ -1,5 +1,4 @@
-//! The handoff from many callers to one driver. Callers add inputs under one lock, and the holder of the worker lock
-//! takes them all.
+//! The handoff from many callers to one driver. Callers add inputs; the holder of the worker lock takes them all.
 //!
 //! The `parked` flag shares the inputs' lock, so a wake-up is never lost and never sent to a running driver. Inputs can
 //! only be taken under the worker lock, which keeps them in order. The driver holds that lock while it works, but not
@@ -98,7 +97,7 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
     pub(crate) fn run_inline_or_wake<R>(
         &self,
         can_run: impl FnOnce(&G, &W) -> bool,
-        handle_ready: impl FnOnce(&mut WorkerSlot<G, W>) -> R,
+        work: impl FnOnce(&mut WorkerSlot<G, W>) -> R,
     ) -> Option<R> {
         let slot = self.slot.try_lock();
         let mut shared = self.shared();
@@ -109,7 +108,7 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
             Ok(mut slot) if can_run(&shared.inputs, &slot.worker) => {
                 mem::swap(&mut shared.inputs, &mut slot.taken);
                 drop(shared);
-                Some(handle_ready(&mut slot))
+                Some(work(&mut slot))
             }
             _ => {
                 shared.parked = false;

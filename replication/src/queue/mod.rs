@@ -21,6 +21,7 @@ use crate::membership::MembershipChange;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::queue::handoff::{Handoff, Input, Wake, WorkerSlot};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
+use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};
 use crate::state_machine::{RejectReason, SpaceEffect};
 
@@ -61,26 +62,20 @@ impl<T> Default for Inputs<T> {
 
 impl<T> Input for Inputs<T> {
     fn is_empty(&self) -> bool {
-        self.proposals.is_empty()
-            && self.changes.is_empty()
-            && self.reads.is_empty()
-            && self.inbox.is_empty()
-            && self.transfer_to.is_none()
-            && self.stop.is_none()
+        self.proposals.is_empty() && self.has_only_proposals()
     }
 }
 
 impl<T> Inputs<T> {
+    fn has_only_proposals(&self) -> bool {
+        let has_command = self.transfer_to.is_some() || self.stop.is_some();
+        !has_command && self.changes.is_empty() && self.reads.is_empty() && self.inbox.is_empty()
+    }
+
     /// The entry size, if the only input is one small proposal.
     fn single_small_proposal(&self) -> Option<usize> {
         let one = |batch: &ProposalBatch<T>| batch.count() == 1 && batch.bytes() < LARGE_PROPOSAL_BYTES;
-        let only = self.proposals.len() == 1
-            && one(&self.proposals[0])
-            && self.changes.is_empty()
-            && self.reads.is_empty()
-            && self.inbox.is_empty()
-            && self.transfer_to.is_none()
-            && self.stop.is_none();
+        let only = self.proposals.len() == 1 && one(&self.proposals[0]) && self.has_only_proposals();
         only.then(|| self.proposals[0].size())
     }
 
@@ -163,6 +158,12 @@ pub(crate) struct DriverState<T> {
     pub(crate) failed: Option<Error>,
 }
 
+impl<T> DriverState<T> {
+    pub(crate) fn core(&mut self) -> &mut dyn Worker<T> {
+        self.core.as_deref_mut().expect("the core is present until the driver exits")
+    }
+}
+
 pub(crate) type DriverSlot<T> = WorkerSlot<Inputs<T>, DriverState<T>>;
 
 /// Shared by all callers and the driver.
@@ -204,10 +205,10 @@ impl<T> Queue<T> {
         ticket: T,
         admission: impl Into<Admission>,
         wake: Wake,
-    ) -> Result<(), (T, RejectReason)> {
+    ) -> Result<(), Rejected<T>> {
         let (bytes, admission) = (proposal.remaining(), admission.into());
         if let Err(why) = self.reserve(bytes, admission.effect) {
-            return Err((ticket, why));
+            return Err(Rejected { ticket, why });
         }
         let put = if bytes < LARGE_PROPOSAL_BYTES {
             let mut unsent = Some((proposal, ticket));
@@ -229,14 +230,10 @@ impl<T> Queue<T> {
         put.map_err(|(ticket, why)| self.cancel_reservation(bytes, ticket, why))
     }
 
-    pub(crate) fn propose_membership(
-        &self,
-        change: MembershipChange,
-        ticket: T,
-    ) -> Result<(), (T, RejectReason)> {
+    pub(crate) fn propose_membership(&self, change: MembershipChange, ticket: T) -> Result<(), Rejected<T>> {
         let bytes = change.context.len();
         if let Err(why) = self.reserve(bytes, SpaceEffect::Frees) {
-            return Err((ticket, why));
+            return Err(Rejected { ticket, why });
         }
         let mut unsent = Some((change, ticket));
         let put = self.push_and_wake(|inputs| inputs.changes.extend(unsent.take()));
@@ -262,10 +259,10 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    fn cancel_reservation(&self, bytes: usize, ticket: Option<T>, why: RejectReason) -> (T, RejectReason) {
+    fn cancel_reservation(&self, bytes: usize, ticket: Option<T>, why: RejectReason) -> Rejected<T> {
         self.release(1, bytes);
         self.rejected.fetch_add(1, Ordering::Relaxed);
-        (ticket.expect("a closed queue returns the ticket"), why)
+        Rejected { ticket: ticket.expect("a closed queue returns the ticket"), why }
     }
 
     /// Releases the reservation of completed proposals.
@@ -308,16 +305,13 @@ impl<T> Queue<T> {
         let _ = self.push_and_wake(|inputs| inputs.stop = Some(stop));
     }
 
-    /// Processes a proposal queued with `Wake::Deferred` on this thread if possible, or wakes the driver. Returns
-    /// whether it ran inline.
+    /// Runs a `Wake::Deferred` proposal on this thread and returns true, or wakes the driver.
     pub(crate) fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
         let can_run = |inputs: &Inputs<T>, driver: &DriverState<T>| {
             // After a failed inline iteration the driver may still be parked. No other iteration may run.
             let worker = driver.core.as_ref().filter(|_| allow_inline && driver.failed.is_none());
-            inputs
-                .single_small_proposal()
-                .zip(worker)
-                .is_some_and(|(bytes, worker)| worker.can_step_inline(bytes))
+            let size = inputs.single_small_proposal();
+            size.zip(worker).is_some_and(|(bytes, worker)| worker.can_step_inline(bytes))
         };
         let ran_inline = self.handoff.run_inline_or_wake(can_run, |slot| {
             let Some(worker) = &mut slot.worker.core else { return Next::Continue };
@@ -408,12 +402,8 @@ mod tests {
     fn run_beside_a_parked_driver(has_space: bool, allow_inline: bool) -> (usize, Arc<Queue<u64>>) {
         let queue = Arc::new(Queue::new(Limits::default()));
         let iterations = Arc::new(AtomicUsize::new(0));
-        let failing = MockWorker {
-            queue: Arc::clone(&queue),
-            iterations: Arc::clone(&iterations),
-            has_space,
-            next: None,
-        };
+        let failing =
+            MockWorker { queue: queue.clone(), iterations: iterations.clone(), has_space, next: None };
         queue.lock_worker().worker.core = Some(Box::new(failing));
         let (ended, end) = channel::<()>();
         let parked = thread::spawn({
@@ -442,7 +432,7 @@ mod tests {
         assert_eq!(iterations, 1);
         assert!(queue.lock_worker().worker.failed.is_some());
         let rejected = queue.propose(&b"later"[..], 3, SpaceEffect::Needs, Wake::Now);
-        assert_eq!(rejected, Err((3, RejectReason::Stopped)));
+        assert!(matches!(rejected, Err(Rejected { ticket: 3, why: RejectReason::Stopped })));
     }
 
     /// The driver is parked, and only the check at the end of the inline iteration wakes it.
@@ -451,12 +441,8 @@ mod tests {
         let queue = Arc::new(Queue::new(Limits::default()));
         let iterations = Arc::new(AtomicUsize::new(0));
         let next = Some(Next::Continue);
-        let worker = MockWorker {
-            queue: Arc::clone(&queue),
-            iterations: Arc::clone(&iterations),
-            has_space: true,
-            next,
-        };
+        let worker =
+            MockWorker { queue: queue.clone(), iterations: iterations.clone(), has_space: true, next };
         queue.lock_worker().worker.core = Some(Box::new(worker));
         let (woken, wakeups) = channel();
         let driver = thread::spawn({

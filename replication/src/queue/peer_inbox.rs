@@ -10,8 +10,7 @@ use crate::transport::{Message, SnapshotDelivery};
 /// Maximum memory of the messages that wait for the driver.
 const MAX_INBOX_BYTES: usize = 64 << 20;
 
-/// Delivers input from peers to the driver. `R` is `Snapshots::Received`. Cheap to clone, thread-safe, and never
-/// blocks.
+/// Delivers peer input to the driver. `R` is `Snapshots::Received`. Cheap to clone, thread-safe, non-blocking.
 pub struct PeerInbox<R> {
     sink: Arc<dyn InboxSink>,
     snapshot: Weak<SnapshotSlot<R>>,
@@ -48,8 +47,7 @@ impl<R: Send + 'static> PeerInbox<R> {
         });
     }
 
-    /// Reports the result of [`Transport::send_snapshot`](crate::Transport::send_snapshot), with the same `to` and
-    /// `term`.
+    /// Reports the result of [`send_snapshot`](crate::Transport::send_snapshot), with the same `to` and `term`.
     pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
         self.sink.fill(&mut |inbox| inbox.deliveries.push((to, term, delivery)));
     }

@@ -21,8 +21,7 @@ pub struct Rejected<T> {
 
 /// Submits proposals to the driver. Cheap to clone, thread-safe, and never blocks.
 ///
-/// Each queued ticket is passed exactly once to `apply_proposal`, `apply_conf_change` or `reject`, unless storage
-/// fails.
+/// Unless storage fails, each queued ticket reaches `apply_proposal`, `apply_conf_change` or `reject` exactly once.
 pub struct Proposer<T> {
     queue: Arc<Queue<T>>,
 }
@@ -34,12 +33,10 @@ impl<T> Proposer<T> {
 
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
-        let put = self.queue.propose(proposal, ticket, effect, Wake::Now);
-        put.map_err(|(ticket, why)| Rejected { ticket, why })
+        self.queue.propose(proposal, ticket, effect, Wake::Now)
     }
 
-    /// Like `propose`, but never forwarded. Rejected with [`RejectReason::NotLeader`] unless this member still leads in
-    /// `term`.
+    /// Like `propose`, but never forwarded: fails with `NotLeader` unless this member still leads in `term`.
     pub fn propose_in_term(
         &self,
         proposal: impl Buf,
@@ -47,8 +44,7 @@ impl<T> Proposer<T> {
         effect: SpaceEffect,
         term: u64,
     ) -> Result<(), Rejected<T>> {
-        let put = self.queue.propose(proposal, ticket, Admission { effect, term: Some(term) }, Wake::Now);
-        put.map_err(|(ticket, why)| Rejected { ticket, why })
+        self.queue.propose(proposal, ticket, Admission { effect, term: Some(term) }, Wake::Now)
     }
 
     /// Like `propose`, but does not wake the driver. The caller must call `run_inline_or_wake` soon.
@@ -58,8 +54,7 @@ impl<T> Proposer<T> {
         ticket: T,
         effect: SpaceEffect,
     ) -> Result<(), Rejected<T>> {
-        let put = self.queue.propose(proposal, ticket, effect, Wake::Deferred);
-        put.map_err(|(ticket, why)| Rejected { ticket, why })
+        self.queue.propose(proposal, ticket, effect, Wake::Deferred)
     }
 
     /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
@@ -71,7 +66,7 @@ impl<T> Proposer<T> {
 
     /// Proposes a membership change. Changes run one at a time, in order.
     pub fn propose_membership(&self, change: MembershipChange, ticket: T) -> Result<(), Rejected<T>> {
-        self.queue.propose_membership(change, ticket).map_err(|(ticket, why)| Rejected { ticket, why })
+        self.queue.propose_membership(change, ticket)
     }
 
     /// Requests a leader transfer to `to`, if this member still leads. `Status` shows the result.

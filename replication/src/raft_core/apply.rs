@@ -81,15 +81,12 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn apply_change(&mut self, at: Position, change: MembershipChange) {
         // From now on another member may acknowledge writes.
         self.local_reads.permit(false);
-        let admitted = self.state.is_valid_conf_change(&change);
-        let membership = if admitted {
-            self.node.apply_membership(&change).clone()
-        } else {
-            self.node.membership().clone()
-        };
+        if self.state.is_valid_conf_change(&change) {
+            self.node.apply_membership(&change);
+        }
         self.members_changed = true;
         let ticket = self.take_ticket(at, |_| Some(change.id));
-        self.state.apply_conf_change(at, change, membership.encode(), ticket);
+        self.state.apply_conf_change(at, change, self.node.membership().encode(), ticket);
         self.proposals_applied += 1;
     }
 

@@ -18,10 +18,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             && self.tick >= self.next_transfer_tick
             && let Some(successor) = self.node.successor()
         {
-            tracing::warn!(
-                to = format_args!("{successor:x}"),
-                "transferring leadership: the log has no space"
-            );
+            tracing::warn!(to = format_args!("{successor:x}"), "transferring leadership: the log is full");
             self.next_transfer_tick = self.tick + self.minute_ticks;
             self.node.transfer_leader(successor);
         }

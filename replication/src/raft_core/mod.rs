@@ -152,7 +152,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             received_snapshot: Arc::new(SnapshotSlot(Mutex::new(None))),
             status: Status::default(),
             state_sender: None,
-            pending: PendingProposals::new(),
+            pending: PendingProposals::default(),
             leaderless: VecDeque::new(),
             changes: VecDeque::new(),
             reads: PendingReads::default(),
@@ -202,7 +202,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.node.campaign_if_alone();
-        self.propose(inputs.proposals.drain(..))?;
+        self.propose(&mut inputs.proposals)?;
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
             self.node.read_index(self.reads.start_request());
         }
@@ -213,10 +213,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         if self.node.recovered_at(self.applied) {
             self.markers.clear(|marker| marker == Marker::Recovering)?;
-            tracing::info!(
-                index = self.applied.index,
-                "this member has recovered all entries that it had acknowledged, and votes again"
-            );
+            tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
         }
         Ok(())
     }

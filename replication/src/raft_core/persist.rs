@@ -1,5 +1,4 @@
-//! Handles the node's outputs in order: sends messages, writes entries, applies the committed ones. The appends of the
-//! driver's hot path, and its waits for them, start here.
+//! Handles the node's outputs in order: sends messages, writes entries, applies the committed ones.
 
 use std::mem;
 
@@ -48,12 +47,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         let bytes = output.committed.iter().map(|entry| entry.data.len() as u64).sum();
         let entries = mem::take(&mut output.persist.entries);
         let (first, count) = (entries.first().map_or(0, |entry| entry.index), entries.len());
-        let should_apply_early = self.should_apply_early(&entries);
+        let applies_early = self.should_apply_early(&entries);
         if count > 0 {
             self.state.log_write_started();
         }
         let persist = Persist { entries, ..output.persist };
-        let persisted = if should_apply_early {
+        let persisted = if applies_early {
             self.apply_early(persist)
         } else if count > 0 && !self.node.is_sole_voter() && !output.changes_membership() {
             self.apply_committed_during_write(persist, &output.committed)

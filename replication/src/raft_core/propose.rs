@@ -1,5 +1,6 @@
 //! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
+use std::collections::VecDeque;
 use std::mem;
 
 use mutants::fault;
@@ -18,14 +19,11 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Stages everything that may be appended in this iteration, and proposes it in one call.
-    pub(super) fn propose(
-        &mut self,
-        new: impl Iterator<Item = ProposalBatch<S::Ticket>>,
-    ) -> Result<(), Error> {
+    pub(super) fn propose(&mut self, new: &mut VecDeque<ProposalBatch<S::Ticket>>) -> Result<(), Error> {
         if self.node.accepts_proposals() {
             self.stage_waiting()?;
         }
-        for batch in new {
+        for batch in new.drain(..) {
             let waits = !self.node.accepts_proposals() || !self.leaderless.is_empty();
             if waits && batch.term().is_none() {
                 self.leaderless.push_back((self.tick, batch));
@@ -68,13 +66,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let Some(batch) = self.admit(batch)? else { return Ok(()) };
         let bytes = batch.bytes();
-        let ids = match self.node.is_leader() {
-            true => Vec::new(),
-            false => {
-                let id = |proposal| self.state.request_id(proposal).expect("unknown proposals were rejected");
-                batch.proposals().map(id).collect()
-            }
-        };
+        let id = |proposal| self.state.request_id(proposal).expect("unknown proposals were rejected");
+        let ids = if self.node.is_leader() { Vec::new() } else { batch.proposals().map(id).collect() };
         let callers = batch.unpack(|proposal| self.node.stage(proposal));
         self.staged.push(Staged { callers, bytes, ids });
         Ok(())

@@ -16,21 +16,18 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.tick - self.last_leader_tick > 2 * self.election_ticks {
             self.reject_in_flight(RejectReason::LeaderChanged);
         }
-        // Once an entry of a later term is applied, the proposal can only arrive if the former leader forwards it,
-        // which happens at once.
+        // After a later term's entry, only the old leader can still forward the proposal, and it does so at once.
         let is_superseded =
             |sent: SentAt| sent.term < self.applied.term && sent.tick + self.election_ticks <= self.tick;
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {
             self.reject_one(lost.ticket, lost.bytes, RejectReason::LeaderChanged);
         }
-        while self.leaderless.front().is_some_and(|(arrived_at, _)| *arrived_at < before) {
-            let (_, batch) = self.leaderless.pop_front().expect("the queue is not empty");
+        while let Some((_, batch)) = self.leaderless.pop_front_if(|(arrived_at, _)| *arrived_at < before) {
             self.reject_batch(batch, RejectReason::NoLeader);
         }
         while !self.node.accepts_proposals()
-            && self.changes.front().is_some_and(|(arrived_at, ..)| *arrived_at < before)
+            && let Some((_, change, ticket)) = self.changes.pop_front_if(|(tick, ..)| *tick < before)
         {
-            let (_, change, ticket) = self.changes.pop_front().expect("the queue is not empty");
             self.reject_one(ticket, change.context.len(), RejectReason::NoLeader);
         }
     }
@@ -71,9 +68,6 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn reject_one(&mut self, ticket: S::Ticket, bytes: usize, why: RejectReason) {
-        self.dirty = true;
-        self.queue.release(1, bytes);
-        self.failed += 1;
-        self.state.reject(ticket, why);
+        self.reject_all([ticket], bytes, why);
     }
 }

@@ -40,10 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn install(&mut self, snapshot: Snapshot<S::Received>, mut output: Output) -> Result<(), Error> {
         let at = snapshot.at;
-        assert!(
-            output.install == Some(at) && output.persist.entries.is_empty(),
-            "nothing was stepped after the snapshot"
-        );
+        assert!(output.install == Some(at) && output.persist.entries.is_empty(), "the snapshot came last");
         if let Some(leadership) = output.leadership.take() {
             self.on_leadership_change(leadership);
         }

@@ -1,5 +1,4 @@
-//! Linearizable reads that wait in the driver. One ReadIndex request is in flight at a time, for all reads queued
-//! before it started.
+//! Linearizable reads that wait in the driver. One ReadIndex request at a time serves all reads queued before it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -35,7 +34,7 @@ impl PendingReads {
         }
     }
 
-    /// Moves the queued reads in flight, and returns the request's ID.
+    /// Starts a request for the queued reads, and returns its ID.
     pub(crate) fn start_request(&mut self) -> u64 {
         mem::swap(&mut self.queued, &mut self.in_flight);
         self.is_in_flight = true;
@@ -49,9 +48,7 @@ impl PendingReads {
         }
         self.is_in_flight = false;
         match result.index {
-            Ok(index) => {
-                self.confirmed.extend(self.in_flight.drain(..).map(|(callback, _)| (index, callback)))
-            }
+            Ok(index) => self.confirmed.extend(self.in_flight.drain(..).map(|(read, _)| (index, read))),
             // A leader may be elected soon.
             Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
             Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
@@ -78,8 +75,6 @@ impl PendingReads {
 
     pub(crate) fn reject_all(&mut self, why: RejectReason) {
         let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
-        waiting
-            .chain(self.confirmed.drain(..).map(|(_, callback)| callback))
-            .for_each(|callback| callback(Err(why)));
+        waiting.chain(self.confirmed.drain(..).map(|(_, read)| read)).for_each(|read| read(Err(why)));
     }
 }

@@ -16,8 +16,7 @@ use crate::read_index::ReadIndexResult;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
-/// Limits a leader's confirmations in flight, and the requests in each. Further peer requests are dropped, and the peer
-/// retries.
+/// Limits a leader's confirmations in flight, and the requests in each. Peers retry dropped requests.
 const MAX_PEER_REQUESTS: usize = 256;
 /// A follower's retry interval. It equals etcd's at the default heartbeat.
 const RETRY_TICKS: u64 = 5;
@@ -40,8 +39,7 @@ pub(crate) struct ReadIndexTracker {
     incarnation: u64,
     counter: u64,
     leadership: Leadership,
-    /// On a leader: requests for the next confirmation. It starts only after a commit in the current term, or raft
-    /// would drop it.
+    /// A leader's requests for the next confirmation. Raft would drop them before a commit in the current term.
     queued: Vec<Requester>,
     /// Requests passed to raft, by counter.
     in_raft: BTreeMap<u64, Vec<Requester>>,

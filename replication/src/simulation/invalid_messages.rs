@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::Limits;
-use crate::node::validate::DropReason;
+
 use crate::transport::SnapshotDelivery;
 
 fn number(rng: &mut ChaCha8Rng, near: u64) -> u64 {

@@ -1,5 +1,4 @@
-//! A cluster of nodes in one thread, with an in-memory network, disks that lose unsynced data in a crash, and a seeded
-//! scheduler.
+//! A single-threaded cluster: an in-memory network, disks that lose unsynced data, and a seeded scheduler.
 //!
 //! Each step verifies the invariants in `Checks`, and returns an error if one is violated.
 
@@ -18,6 +17,7 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::format_v1;
 use crate::membership::{Membership, MembershipChange, MembershipKind};
 use crate::node::ready::{HardState, Output, Persist};
+use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;
 use crate::proposals::pending::{PendingProposals, SentAt};
@@ -34,6 +34,7 @@ macro_rules! check {
         }
     };
 }
+pub(crate) use check;
 
 /// The data that survives a crash.
 #[derive(Clone, Default)]
@@ -58,6 +59,7 @@ impl Disk {
     }
 }
 
+#[derive(Default)]
 struct Member {
     id: u64,
     disk: Disk,
@@ -84,11 +86,8 @@ impl Member {
             }
             Placement::Forwarded => {
                 for ticket in tickets {
-                    assert!(
-                        self.pending
-                            .forwarded(ticket, ticket, 8, SentAt { tick: self.ticks, term: 0 })
-                            .is_none()
-                    );
+                    let sent = SentAt { tick: self.ticks, term: 0 };
+                    assert!(self.pending.forwarded(ticket, ticket, 8, sent).is_none());
                 }
             }
         }
@@ -160,20 +159,7 @@ impl Cluster {
     }
 
     fn add_member(&mut self, id: u64, disk: Disk) {
-        let member = Member {
-            id,
-            disk,
-            node: None,
-            pending: PendingProposals::new(),
-            outputs: VecDeque::new(),
-            unwritten: VecDeque::new(),
-            applied: Position::default(),
-            ticks: 0,
-            starts: 0,
-            reads: BTreeMap::new(),
-            next_read: 0,
-        };
-        self.members.push(member);
+        self.members.push(Member { id, disk, ..Member::default() });
         self.start(self.members.len() - 1);
     }
 
@@ -196,7 +182,7 @@ impl Cluster {
             membership: member.disk.membership.clone(),
         };
         member.applied = restored.applied;
-        member.pending = PendingProposals::new();
+        member.pending = PendingProposals::default();
         member.node = Some(Node::new(&config, restored).expect("the stored state is consistent"));
     }
 
@@ -284,9 +270,7 @@ impl Cluster {
         match node.step(message) {
             Ok(()) => Ok(()),
             // A healthy cluster also drops late messages.
-            Err(
-                crate::DropReason::NotLeader | crate::DropReason::NotMember | crate::DropReason::OutOfPlace,
-            ) => Ok(()),
+            Err(DropReason::NotLeader | DropReason::NotMember | DropReason::OutOfPlace) => Ok(()),
             Err(why) => Err(format!("dropped a valid message ({why}): {description}")),
         }
     }
@@ -376,10 +360,7 @@ impl Cluster {
         if let Some(ticket) = ticket {
             check!(id == Some(ticket), "ticket {ticket} is matched to entry {position:?}, which is {id:?}");
             let outcome = self.checks.outcomes.insert(ticket, Outcome::Applied(position));
-            check!(
-                outcome == Some(Outcome::Pending),
-                "ticket {ticket} applied at {position:?} after {outcome:?}"
-            );
+            check!(outcome == Some(Outcome::Pending), "{ticket} applied at {position:?} after {outcome:?}");
             self.checks.acknowledged = self.checks.acknowledged.max(position.index);
         }
         self.reject(overwritten, RejectReason::Overwritten);

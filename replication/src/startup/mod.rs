@@ -164,10 +164,7 @@ impl Log {
             return Err(Error::Metadata("its segments belong to different members".to_owned()));
         }
         if let Some(torn) = &recovered.torn_tail {
-            tracing::warn!(
-                ?torn,
-                "truncated a torn write at the end of the log; it had not been acknowledged"
-            );
+            tracing::warn!(?torn, "truncated a torn, unacknowledged write at the end of the log");
         }
         let hard_state =
             recovered.hard_state.map(|hs| HardState { term: hs.term, vote: hs.vote, commit: hs.commit });
@@ -217,13 +214,8 @@ impl Log {
         };
         self.entries = bootstrap_entries(members);
         let first = self.entries.len() as u64 + 1;
-        let proposal = |(index, data): (u64, &Bytes)| Entry {
-            index,
-            term: 1,
-            kind: EntryKind::Proposal,
-            data: data.clone(),
-        };
-        self.entries.extend((first..).zip(requests).map(proposal));
+        let proposal = |(index, data)| Entry { index, term: 1, kind: EntryKind::Proposal, data };
+        self.entries.extend((first..).zip(requests.iter().cloned()).map(proposal));
         self.hard_state = HardState { term: 1, vote: 0, commit: self.entries.len() as u64 };
         let entries: Vec<wal::Entry> = self.entries.iter().cloned().map(to_wal).collect();
         let hard_state = hard_state_to_wal(self.hard_state);

@@ -4,8 +4,7 @@
 //! only memory and never calls `run_maintenance`, so a log that is later rejected leaves the stored state and the
 //! entries untouched.
 //!
-//! The driver applies the rest: uncommitted entries, everything from the first membership change on, and everything
-//! after memory is full.
+//! The driver applies the rest: uncommitted entries, and all from the first membership change or full memory on.
 
 #[cfg(test)]
 mod tests;

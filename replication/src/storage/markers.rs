@@ -36,10 +36,7 @@ impl Marker {
             let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
             Some(Marker::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
         };
-        [Marker::Recovering, Marker::Wiped]
-            .into_iter()
-            .chain(installing())
-            .find(|marker| marker.name() == name)
+        [Self::Recovering, Self::Wiped].into_iter().chain(installing()).find(|marker| marker.name() == name)
     }
 }
 
@@ -54,11 +51,8 @@ impl Markers {
     pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
         let dir = config.wal_dir.clone();
         let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
-        Ok(Markers {
-            set: names.iter().filter_map(|name| Marker::from_name(name)).collect(),
-            dir,
-            io: Arc::clone(io),
-        })
+        let set = names.iter().filter_map(|name| Marker::from_name(name)).collect();
+        Ok(Markers { set, dir, io: Arc::clone(io) })
     }
 
     pub(crate) fn has(&self, marker: Marker) -> bool {

@@ -92,8 +92,7 @@ impl Storage {
         result
     }
 
-    /// Writes all but the last chunk of a batch. Returns the last chunk's offset and hard state, or `None` if the write
-    /// can wait.
+    /// Writes all chunks but the last. Returns that one's offset and hard state, or `None` if the write can wait.
     fn write_leading_chunks(
         &mut self,
         entries: &[wal::Entry],
@@ -128,9 +127,7 @@ impl Storage {
         let writes = self.wal.is_writing();
         if !writes {
             match self.finish() {
-                deferred_error if is_no_space_error(&deferred_error) => {
-                    self.deferred_error = deferred_error.err()
-                }
+                result if is_no_space_error(&result) => self.deferred_error = result.err(),
                 finished => finished?,
             }
         }
@@ -140,7 +137,7 @@ impl Storage {
     /// Waits for the write started by `begin`.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         let finished = match self.deferred_error.take() {
-            Some(deferred_error) => Err(deferred_error),
+            Some(error) => Err(error),
             None => self.wal.finish().map_err(Error::from),
         };
         self.restore_unwritten(finished)
@@ -276,6 +273,11 @@ mod tests {
     use super::*;
     use crate::entry::EntryKind;
 
+    fn small_segments() -> wal::Options {
+        let (upkeep, fill) = (wal::Upkeep::Inline, wal::Fill::Allocate);
+        wal::Options { segment_bytes: 8192, upkeep, fill, ..wal::Options::default() }
+    }
+
     fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {
         let index = storage.last_index() + 1;
         let entries = vec![Entry { index, term: 1, kind: EntryKind::Proposal, data: vec![7; bytes].into() }];
@@ -285,12 +287,7 @@ mod tests {
     #[test]
     fn an_idle_log_releases_its_extra_spare_segments() {
         let dir = tempfile::tempdir().unwrap();
-        let options = wal::Options {
-            segment_bytes: 8192,
-            upkeep: wal::Upkeep::Inline,
-            fill: wal::Fill::Allocate,
-            ..wal::Options::default()
-        };
+        let options = small_segments();
         let (io, kept) = (Arc::new(wal::OsIo::new()), options.spares);
         let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
         let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
@@ -321,12 +318,7 @@ mod tests {
             }
             _ => Ok(()),
         }));
-        let options = wal::Options {
-            segment_bytes: 8192,
-            upkeep: wal::Upkeep::Inline,
-            fill: wal::Fill::Allocate,
-            ..wal::Options::default()
-        };
+        let options = small_segments();
         let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
         let open = || wal::Wal::open(dir.path(), disk.clone(), options.clone()).unwrap();
         drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());

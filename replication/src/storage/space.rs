@@ -58,15 +58,14 @@ impl SpaceBudget {
         self.low_space
     }
 
-    /// Decides on a batch of `bytes`, given what raft already holds unwritten. Waits for a segment that is being
-    /// preallocated.
+    /// Decides on a batch, given the `pending` cost of unwritten entries. Waits for a segment in preallocation.
     pub(crate) fn allowed(
         &mut self,
         storage: &mut Storage,
-        unwritten_cost: u64,
+        pending: u64,
         bytes: usize,
     ) -> Result<Allowed, Error> {
-        let wanted = unwritten_cost + cost(bytes);
+        let wanted = pending + cost(bytes);
         let mut waited = false;
         loop {
             let headroom = storage.headroom();
@@ -86,20 +85,20 @@ impl SpaceBudget {
     }
 
     /// Whether the whole batch can be written without waiting for a segment.
-    pub(crate) fn has_space(&self, storage: &Storage, unwritten_cost: u64, bytes: usize) -> bool {
-        storage.headroom() >= unwritten_cost + cost(bytes) + self.reserve
+    pub(crate) fn has_space(&self, storage: &Storage, pending: u64, bytes: usize) -> bool {
+        storage.headroom() >= pending + cost(bytes) + self.reserve
     }
 
     /// Whether a leader's entries, or a membership change, can be written.
     pub(crate) fn fits_in_log(
         &mut self,
         storage: &mut Storage,
-        unwritten_cost: u64,
+        pending: u64,
         bytes: usize,
     ) -> Result<bool, Error> {
         // Anything larger takes several frames, each of which may waste the end of a segment.
-        let one_frame = unwritten_cost + cost(bytes) <= storage.append_bytes();
-        Ok(one_frame && self.allowed(storage, unwritten_cost, bytes)? != Allowed::Nothing)
+        let one_frame = pending + cost(bytes) <= storage.append_bytes();
+        Ok(one_frame && self.allowed(storage, pending, bytes)? != Allowed::Nothing)
     }
 }
 

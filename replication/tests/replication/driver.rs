@@ -1,38 +1,21 @@
 //! The driver with a real log in a temporary directory.
 
 use std::collections::HashSet;
-use std::sync::Mutex;
+
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
-use replication::{
-    Driver, Error, MembershipChange, MembershipKind, Position, ReadGate, RejectReason, SpaceEffect,
+use replication::{Driver, Error, MembershipKind, Position, ReadGate, RejectReason, SpaceEffect};
+
+use crate::support::{
+    self, Callers, IDENTITY, Recorder, Response, TIMEOUT, change, config, proposals, start,
 };
 
-use crate::support::{self, IDENTITY, Recorder, Response, TIMEOUT, Ticket, config, start};
-
-fn propose(driver: &Driver<Recorder>, caller: u64, response: &Sender<(u64, Response)>) {
-    let proposal = Bytes::from(format!("proposal {caller}"));
-    driver
-        .proposer()
-        .propose(proposal, Ticket { caller, response: response.clone() }, SpaceEffect::Needs)
-        .unwrap();
-}
-
-fn applied(responses: &Receiver<(u64, Response)>) -> (u64, Position) {
-    match responses.recv_timeout(TIMEOUT).expect("a response") {
-        (caller, Response::Applied(at)) => (caller, at),
-        rejected => panic!("{rejected:?}"),
-    }
-}
-
-/// The applied proposals, in log order.
-fn proposals(journal: &Mutex<support::Journal>) -> Vec<String> {
-    let journal = journal.lock().unwrap();
-    journal.applied.iter().map(|(_, data)| String::from_utf8(data.to_vec()).unwrap()).collect()
+fn propose(driver: &Driver<Recorder>, caller: u64, callers: &Callers) {
+    callers.propose(driver, caller, format!("proposal {caller}"));
 }
 
 #[test]
@@ -40,9 +23,9 @@ fn a_new_member_leads_at_once_and_knows_its_members() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 1), state).unwrap();
-    let (response, responses) = channel();
-    propose(&driver, 1, &response);
-    let (_, at) = applied(&responses);
+    let callers = Callers::new();
+    propose(&driver, 1, &callers);
+    let (_, at) = callers.applied();
     assert_eq!(
         at,
         Position { index: 3, term: 2 },
@@ -69,21 +52,18 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
     let driver = start(config(dir.path(), 2), state).unwrap();
     thread::scope(|scope| {
         for caller in 0..CALLERS {
-            let proposer = driver.proposer().clone();
+            let driver = &driver;
             scope.spawn(move || {
-                let (response, responses) = channel();
+                let callers = Callers::new();
                 // Half of the callers wait for each response; the others pipeline.
                 for number in 0..EACH {
-                    let ticket = Ticket { caller: number, response: response.clone() };
-                    proposer
-                        .propose(Bytes::from(format!("{caller}/{number}")), ticket, SpaceEffect::Needs)
-                        .unwrap();
+                    callers.propose(driver, number, format!("{caller}/{number}"));
                     if caller % 2 == 0 {
-                        assert_eq!(applied(&responses).0, number);
+                        assert_eq!(callers.applied().0, number);
                     }
                 }
                 if caller % 2 == 1 {
-                    (0..EACH).for_each(|number| assert_eq!(applied(&responses).0, number));
+                    (0..EACH).for_each(|number| assert_eq!(callers.applied().0, number));
                 }
             });
         }
@@ -94,7 +74,10 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
     assert_eq!(all.len() as u64, CALLERS * EACH);
     for caller in 0..CALLERS {
         let prefix = format!("{caller}/");
-        let own = all.iter().filter_map(|p| p.strip_prefix(&prefix)).map(|n| n.parse::<u64>().unwrap());
+        let own = all
+            .iter()
+            .filter_map(|p| str::from_utf8(p).unwrap().strip_prefix(&prefix))
+            .map(|n| n.parse::<u64>().unwrap());
         assert!(own.eq(0..EACH), "caller {caller}");
     }
     let positions: HashSet<u64> = journal.lock().unwrap().applied.iter().map(|(at, _)| at.index).collect();
@@ -108,25 +91,25 @@ fn a_single_caller_runs_its_proposal_inline() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 60), state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let (mut inline, mut count, started) = (0, 0, Instant::now());
     // A proposal runs inline only if the driver is parked, so continue until one has.
     while count < 300 || inline == 0 {
         assert!(started.elapsed() < TIMEOUT, "no proposal runs inline");
         let caller = count;
         count += 1;
-        let ticket = Ticket { caller, response: response.clone() };
+        let ticket = callers.ticket(caller);
         let proposal = Bytes::from(format!("proposal {caller}"));
         driver.proposer().propose_without_wake(proposal, ticket, SpaceEffect::Needs).unwrap();
         if driver.proposer().run_inline_or_wake(true) {
             inline += 1;
             assert_eq!(
-                responses.try_recv().map(|(caller, _)| caller),
+                callers.responses.try_recv().map(|(caller, _)| caller),
                 Ok(caller),
                 "the response is ready on return"
             );
         } else {
-            assert_eq!(applied(&responses).0, caller);
+            assert_eq!(callers.applied().0, caller);
         }
     }
     assert_eq!(driver.status().inline_iterations(), inline);
@@ -142,23 +125,16 @@ fn no_proposal_runs_inline_if_there_are_peers() {
     let dir = tempfile::tempdir().unwrap();
     let (state, _) = Recorder::new();
     let driver = start(config(dir.path(), 61), state).unwrap();
-    let (response, responses) = channel();
-    let ticket = |caller| Ticket { caller, response: response.clone() };
-    let change = MembershipChange {
-        id: 0,
-        kind: MembershipKind::AddLearner,
-        member_id: 9,
-        context: Bytes::from_static(b"x"),
-    };
-    driver.proposer().propose_membership(change, ticket(0)).unwrap();
-    applied(&responses);
+    let callers = Callers::new();
+    driver.proposer().propose_membership(change(MembershipKind::AddLearner, 9), callers.ticket(0)).unwrap();
+    callers.applied();
     for caller in 1..300 {
         driver
             .proposer()
-            .propose_without_wake(Bytes::from("proposal"), ticket(caller), SpaceEffect::Needs)
+            .propose_without_wake(&b"proposal"[..], callers.ticket(caller), SpaceEffect::Needs)
             .unwrap();
         assert!(!driver.proposer().run_inline_or_wake(true));
-        assert_eq!(applied(&responses).0, caller);
+        assert_eq!(callers.applied().0, caller);
     }
     driver.stop().unwrap();
 }
@@ -168,16 +144,12 @@ fn no_proposal_runs_inline_if_there_are_peers() {
 fn reads_need_read_index_if_there_is_a_learner() {
     let dir = tempfile::tempdir().unwrap();
     let driver = start(config(dir.path(), 62), Recorder::new().0).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for (kind, at_once) in [(MembershipKind::AddLearner, false), (MembershipKind::Remove, true)] {
-        let change = MembershipChange { id: 0, kind, member_id: 9, context: Bytes::from_static(b"x") };
-        driver
-            .proposer()
-            .propose_membership(change, Ticket { caller: 0, response: response.clone() })
-            .unwrap();
-        applied(&responses);
-        propose(&driver, 1, &response);
-        applied(&responses);
+        driver.proposer().propose_membership(change(kind, 9), callers.ticket(0)).unwrap();
+        callers.applied();
+        propose(&driver, 1, &callers);
+        callers.applied();
         assert_eq!(matches!(driver.reads().read_index(), ReadGate::Now), at_once, "after {kind:?}");
     }
     driver.stop().unwrap();
@@ -186,10 +158,10 @@ fn reads_need_read_index_if_there_is_a_learner() {
 /// Runs a member, applies `count` proposals, and returns its state.
 fn fill(config: replication::Config, state: Recorder, count: u64) -> Recorder {
     let driver = start(config, state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for caller in 0..count {
-        propose(&driver, caller, &response);
-        applied(&responses);
+        propose(&driver, caller, &callers);
+        callers.applied();
     }
     driver.stop().unwrap()
 }
@@ -207,9 +179,9 @@ fn a_restart_replays_exactly_the_entries_after_the_applied_index() {
         state.at = *at;
         state.conf_state = end.conf_state.clone();
         let driver = start(config(dir.path(), 100 + kept as u64), state).unwrap();
-        let (response, responses) = channel();
-        propose(&driver, 0, &response);
-        applied(&responses);
+        let callers = Callers::new();
+        propose(&driver, 0, &callers);
+        callers.applied();
         driver.stop().unwrap();
         let replayed = proposals(&journal);
         assert_eq!(replayed[..seen.len() - kept - 1], seen[kept + 1..], "state at {at:?}");
@@ -234,23 +206,21 @@ fn dropping_the_driver_loses_no_acknowledged_proposal() {
     let mut acknowledged = HashSet::new();
     for round in 0..5 {
         let driver = start(config(dir.path(), 10 + round), Recorder::new().0).unwrap();
-        let (response, responses) = channel();
-        let callers = round * 1000..round * 1000 + 300;
-        callers.clone().for_each(|caller| propose(&driver, caller, &response));
+        let callers = Callers::new();
+        (round * 1000..round * 1000 + 300).for_each(|caller| propose(&driver, caller, &callers));
         for _ in 0..100 {
-            acknowledged.insert(applied(&responses).0);
+            acknowledged.insert(callers.applied().0);
         }
         drop(driver);
-        drop(response);
-        acknowledged.extend(responses.iter().map(|(caller, _)| caller));
+        acknowledged.extend(callers.responses.try_iter().map(|(caller, _)| caller));
     }
     let (state, journal) = Recorder::new();
     start(config(dir.path(), 20), state).unwrap().stop().unwrap();
     let all = proposals(&journal);
-    let unique: HashSet<&String> = all.iter().collect();
+    let unique: HashSet<&Bytes> = all.iter().collect();
     assert_eq!(unique.len(), all.len(), "nothing is applied twice");
     for caller in acknowledged {
-        assert!(unique.contains(&format!("proposal {caller}")), "{caller} was acknowledged");
+        assert!(unique.contains(&Bytes::from(format!("proposal {caller}"))), "{caller} was acknowledged");
     }
 }
 
@@ -260,14 +230,14 @@ fn stop_completes_every_queued_proposal() {
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 6), state).unwrap();
     let proposer = driver.proposer().clone();
-    let (response, responses) = channel();
-    (0..500).for_each(|caller| propose(&driver, caller, &response));
+    let callers = Callers::new();
+    (0..500).for_each(|caller| propose(&driver, caller, &callers));
     driver.stop().unwrap();
-    let ticket = Ticket { caller: 500, response };
+    let ticket = callers.ticket(500);
     let rejected = proposer.propose(Bytes::new(), ticket, SpaceEffect::Needs).unwrap_err();
     assert_eq!(rejected.why, RejectReason::Stopped);
     drop(rejected);
-    let responses: Vec<_> = responses.try_iter().collect();
+    let responses: Vec<_> = callers.responses.try_iter().collect();
     assert_eq!(responses.len(), 500);
     assert!(responses.iter().all(|(_, response)| matches!(response, Response::Applied(_))));
     assert_eq!(proposals(&journal).len(), 500);
@@ -290,10 +260,10 @@ fn a_single_member_reads_without_read_index_and_sees_acknowledged_writes() {
             );
         }
     }
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for caller in 0..200 {
-        propose(&driver, caller, &response);
-        applied(&responses);
+        propose(&driver, caller, &callers);
+        callers.applied();
         assert!(matches!(driver.reads().read_index(), ReadGate::Now));
         assert_eq!(journal.lock().unwrap().applied.len() as u64, caller + 1);
     }
@@ -313,13 +283,10 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     config.limits.proposal_bytes = 1000;
     config.limits.pending_bytes = 3000;
     let driver = start(config, state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let try_propose = |bytes: usize| {
-        let ticket = Ticket { caller: 0, response: response.clone() };
-        driver
-            .proposer()
-            .propose(Bytes::from(vec![0; bytes]), ticket, SpaceEffect::Needs)
-            .map_err(|rejected| rejected.why)
+        let (data, ticket) = (Bytes::from(vec![0; bytes]), callers.ticket(0));
+        driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
     };
     assert_eq!(try_propose(1001), Err(RejectReason::TooLarge));
     // Responses need the journal's lock, so holding it keeps proposals pending.
@@ -328,11 +295,11 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     assert_eq!(rejected, Some(RejectReason::TooMany));
     drop(held);
     for _ in 0..3 {
-        applied(&responses);
+        callers.applied();
     }
     // The reservation is released before the response is sent.
     assert_eq!(try_propose(1000), Ok(()));
-    applied(&responses);
+    callers.applied();
     let status = driver.status().clone();
     driver.stop().unwrap();
     assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
@@ -344,15 +311,14 @@ fn unknown_proposals_never_enter_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path(), 11);
     let driver = start(config.clone(), Recorder::new().0).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let proposals: [&[u8]; 5] = [b"one", b"unknown two", b"three", b"", b"five"];
     for (caller, proposal) in proposals.into_iter().enumerate() {
-        let ticket = Ticket { caller: caller as u64, response: response.clone() };
-        driver.proposer().propose(proposal, ticket, SpaceEffect::Needs).unwrap();
+        callers.propose(&driver, caller as u64, proposal);
     }
     let mut rejected: Vec<u64> = Vec::new();
     for _ in proposals {
-        match responses.recv_timeout(TIMEOUT).expect("a response") {
+        match callers.next() {
             (caller, Response::Rejected(RejectReason::Unknown)) => rejected.push(caller),
             (_, response) => assert!(matches!(response, Response::Applied(_)), "{response:?}"),
         }
@@ -372,14 +338,13 @@ fn a_term_bound_proposal_is_applied_only_in_that_term() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 12), state).unwrap();
-    let (response, responses) = channel();
-    propose(&driver, 0, &response);
-    let term = applied(&responses).1.term;
+    let callers = Callers::new();
+    propose(&driver, 0, &callers);
+    let term = callers.applied().1.term;
     for (caller, term) in [(1, term - 1), (2, term), (3, term + 1)] {
-        let (proposal, response) = (Bytes::from(format!("proposal {caller}")), response.clone());
-        let ticket = Ticket { caller, response };
+        let (proposal, ticket) = (Bytes::from(format!("proposal {caller}")), callers.ticket(caller));
         driver.proposer().propose_in_term(proposal, ticket, SpaceEffect::Frees, term).unwrap();
-        match responses.recv_timeout(TIMEOUT).expect("a response") {
+        match callers.next() {
             (_, Response::Applied(at)) => assert_eq!((caller, at.term), (2, term)),
             (_, response) => {
                 assert_eq!((caller != 2, response), (true, Response::Rejected(RejectReason::NotLeader)))
@@ -397,14 +362,13 @@ fn proposals_larger_than_a_batch_are_applied_in_order() {
     let mut config = config(dir.path(), 9);
     config.limits.batch_bytes = 1000;
     let driver = start(config, state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let sizes = [10, 2000, 10, 400, 400, 400, 1 << 20, 1, 1];
     for (caller, size) in sizes.into_iter().enumerate() {
-        let ticket = Ticket { caller: caller as u64, response: response.clone() };
-        driver.proposer().propose(Bytes::from(vec![caller as u8; size]), ticket, SpaceEffect::Needs).unwrap();
+        callers.propose(&driver, caller as u64, vec![caller as u8; size]);
     }
     for caller in 0..sizes.len() as u64 {
-        assert_eq!(applied(&responses).0, caller);
+        assert_eq!(callers.applied().0, caller);
     }
     driver.stop().unwrap();
     let journal = journal.lock().unwrap();
@@ -416,17 +380,13 @@ fn a_learner_can_be_added_and_removed_and_the_change_survives() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 30), state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let kinds = [MembershipKind::AddLearner, MembershipKind::Update, MembershipKind::Remove];
     // Proposed together, they run one at a time.
     for kind in kinds {
-        let change = MembershipChange { id: 0, kind, member_id: 77, context: Bytes::from_static(b"it") };
-        driver
-            .proposer()
-            .propose_membership(change, Ticket { caller: 0, response: response.clone() })
-            .unwrap();
+        driver.proposer().propose_membership(change(kind, 77), callers.ticket(0)).unwrap();
     }
-    let positions: Vec<Position> = kinds.iter().map(|_| applied(&responses).1).collect();
+    let positions: Vec<Position> = kinds.iter().map(|_| callers.applied().1).collect();
     assert!(positions.is_sorted());
     let after_first = {
         let journal = journal.lock().unwrap();
@@ -493,11 +453,10 @@ fn released_entries_are_neither_replayed_nor_needed() {
     let (state, _) = Recorder::new();
     state.releases.store(true, Ordering::Relaxed);
     let driver = start(small(50), state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for caller in 0..100 {
-        let ticket = Ticket { caller, response: response.clone() };
-        driver.proposer().propose(Bytes::from(vec![1; 8 << 10]), ticket, SpaceEffect::Needs).unwrap();
-        applied(&responses);
+        callers.propose(&driver, caller, vec![1; 8 << 10]);
+        callers.applied();
     }
     let end = driver.stop().unwrap();
 

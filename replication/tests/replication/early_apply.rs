@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fake_disk::{Hooked, Operation};
-use replication::{Error, NoPeers, SpaceEffect};
+use replication::{Error, NoPeers};
 
-use crate::support::{self, Journal, Recorder, Response, TIMEOUT, Ticket, config};
+use crate::support::{self, Callers, Journal, Recorder, TIMEOUT, config};
 
 /// Large enough to be applied early.
 const INVISIBLE: &[u8] = &[b'h'; 5000];
@@ -37,8 +37,7 @@ struct Member {
     gate: Arc<Mutex<Option<WriteGate>>>,
     waits: Receiver<()>,
     results: Sender<io::Result<()>>,
-    responses: Receiver<(u64, Response)>,
-    response: Sender<(u64, Response)>,
+    callers: Callers,
     _dir: tempfile::TempDir,
 }
 
@@ -61,26 +60,25 @@ impl Member {
         let mut config = config(dir.path(), 1);
         config.tick = Duration::from_secs(3600);
         let driver = replication::start(config, Arc::new(io), state, Box::new(NoPeers)).unwrap();
-        let (response, responses) = channel();
+        let callers = Callers::new();
         let (wait_sender, waits) = channel();
         let (results, result_receiver) = channel();
-        let member = Member { driver, journal, gate, waits, results, responses, response, _dir: dir };
+        let member = Member { driver, journal, gate, waits, results, callers, _dir: dir };
         member.propose(0, b"first");
-        assert_eq!(member.responses.recv_timeout(TIMEOUT).unwrap().0, 0);
+        assert_eq!(member.callers.next().0, 0);
         *member.gate.lock().unwrap() = Some(WriteGate { waits: wait_sender, results: result_receiver });
         member
     }
 
     fn propose(&self, caller: u64, data: &'static [u8]) {
-        let ticket = Ticket { caller, response: self.response.clone() };
-        self.driver.proposer().propose(Bytes::from_static(data), ticket, SpaceEffect::Needs).unwrap();
+        self.callers.propose(&self.driver, caller, data);
     }
 
     /// The proposals applied by the time the driver waits for the write.
     fn applied_during_write(&self) -> Vec<Bytes> {
         self.waits.recv_timeout(TIMEOUT).unwrap();
-        assert_eq!(self.responses.try_recv(), Err(TryRecvError::Empty));
-        self.journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect()
+        assert_eq!(self.callers.responses.try_recv(), Err(TryRecvError::Empty));
+        support::proposals(&self.journal)
     }
 
     fn published_batches(&self) -> usize {
@@ -96,15 +94,14 @@ fn an_entry_applied_early_gets_its_response_once_it_is_durable() {
     assert_eq!(member.applied_during_write(), [&b"first"[..], INVISIBLE]);
     assert_eq!(member.published_batches(), published_batches);
     member.results.send(Ok(())).unwrap();
-    assert_eq!(member.responses.recv_timeout(TIMEOUT).unwrap().0, 1);
+    assert_eq!(member.callers.next().0, 1);
 
     // This proposal is not applied until its write completes.
     member.propose(2, VISIBLE);
     assert_eq!(member.applied_during_write(), [&b"first"[..], INVISIBLE]);
     member.results.send(Ok(())).unwrap();
-    assert_eq!(member.responses.recv_timeout(TIMEOUT).unwrap().0, 2);
-    let applied: Vec<Bytes> =
-        member.journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect();
+    assert_eq!(member.callers.next().0, 2);
+    let applied = support::proposals(&member.journal);
     assert_eq!(applied, [&b"first"[..], INVISIBLE, VISIBLE], "each once");
     *member.gate.lock().unwrap() = None;
     member.driver.stop().unwrap();
@@ -122,5 +119,5 @@ fn an_entry_applied_early_gets_no_response_if_its_write_fails() {
     let journal = member.journal.lock().unwrap();
     assert!(journal.failed.is_some());
     assert_eq!((journal.progress.len(), journal.responses_after_failure), (published_batches, 0));
-    assert_eq!(member.responses.try_recv(), Err(TryRecvError::Empty));
+    assert_eq!(member.callers.responses.try_recv(), Err(TryRecvError::Empty));
 }

@@ -12,11 +12,11 @@ use replication::MessageKind::{
     Vote, VoteResponse,
 };
 use replication::{
-    Bootstrap, Config, Entry, EntryKind, InitialMember, LogOpener, Membership, MembershipChange,
-    MembershipKind, Message, MessageKind, Position, ReadGate, Snapshot, Stepper, Transport,
+    Bootstrap, Config, Entry, EntryKind, InitialMember, LogOpener, Membership, MembershipKind, Message,
+    MessageKind, Position, ReadGate, Snapshot, Stepper, Transport,
 };
 
-use crate::support::{self, Recorder, State};
+use crate::support::{self, Callers, Recorder, State};
 
 struct ChannelTransport(Sender<Message>);
 
@@ -275,14 +275,8 @@ fn the_last_member_skips_read_index_only_after_applying_all_committed_entries() 
     // One entry per iteration.
     config.limits.committed_bytes_per_turn = 1;
     let mut leader = Member::leader(&config);
-    let (response, _answers) = channel();
-    let ticket = || support::Ticket { caller: 0, response: response.clone() };
-    let removal = |member_id| MembershipChange {
-        id: 0,
-        kind: MembershipKind::Remove,
-        member_id,
-        context: Bytes::new(),
-    };
+    let callers = Callers::new();
+    let (ticket, removal) = (|| callers.ticket(0), |id| support::change(MembershipKind::Remove, id));
     leader.stepper.proposer.propose_membership(removal(3), ticket()).unwrap();
     leader.step_with([]);
     leader.step_with([Message { index: 5, ..message(AppendResponse) }]);

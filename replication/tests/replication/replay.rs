@@ -3,19 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use replication::{
     Apply, Config, Error, Inspect, Leadership, LogOpener, Maintenance, MembershipChange, NoPeers, Position,
-    Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Progress, RejectReason, Snapshot, Snapshots,
 };
 
-use crate::support::{self, Journal, Recorder, Response, Ticket};
+use crate::support::{self, Callers, Journal, Recorder, Ticket};
 
-/// A recorder that panics on calls that a replay must not make. It uses the deprecated trait, to prove that it still
-/// works.
+/// Panics on calls that a replay must not make. Uses the deprecated trait, to prove that it still works.
 struct ReplayOnly(Recorder);
 
 #[expect(deprecated, reason = "tests the old trait")]
@@ -84,14 +82,10 @@ const PROPOSALS: u64 = 40;
 fn write_log(dir: &Path) -> (Recorder, Journal) {
     let (state, journal) = Recorder::new();
     let driver = support::start(support::config(dir, 1), state).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for caller in 0..PROPOSALS {
-        let ticket = Ticket { caller, response: response.clone() };
-        driver
-            .proposer()
-            .propose(Bytes::from(format!("proposal {caller}")), ticket, SpaceEffect::Needs)
-            .unwrap();
-        assert!(matches!(responses.recv().unwrap(), (_, Response::Applied(_))));
+        callers.propose(&driver, caller, format!("proposal {caller}"));
+        callers.applied();
     }
     let conf_state = driver.stop().unwrap().conf_state;
     let journal = journal.lock().unwrap().clone();

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,7 +12,7 @@ use replication::{Config, Driver, NoPeers, ReadGate, RejectReason, SpaceEffect};
 
 use fake_disk::{Hooked, Operation};
 
-use crate::support::{self, Journal, Recorder, Response, TIMEOUT, Ticket};
+use crate::support::{self, Callers, Journal, Recorder, Response, TIMEOUT};
 
 /// Only a deadlock waits this long.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -86,8 +85,7 @@ struct Member {
     journal: Arc<Mutex<Journal>>,
     releases: Arc<AtomicBool>,
     next: u64,
-    response: Sender<(u64, Response)>,
-    responses: Receiver<(u64, Response)>,
+    callers: Callers,
     acknowledged: HashSet<u64>,
 }
 
@@ -96,8 +94,8 @@ impl Member {
         let (state, journal) = Recorder::new();
         let releases = Arc::clone(&state.releases);
         let driver = replication::start(small(dir, 1), disk.io(), state, Box::new(NoPeers)).unwrap();
-        let (response, responses) = channel();
-        Member { driver, journal, releases, next: 0, response, responses, acknowledged: HashSet::new() }
+        let callers = Callers::new();
+        Member { driver, journal, releases, next: 0, callers, acknowledged: HashSet::new() }
     }
 
     fn propose(&mut self, effect: SpaceEffect) -> Result<(), RejectReason> {
@@ -105,9 +103,9 @@ impl Member {
         self.next += 1;
         let mut data = vec![7; PROPOSAL];
         data[..8].copy_from_slice(&caller.to_le_bytes());
-        let ticket = Ticket { caller, response: self.response.clone() };
+        let ticket = self.callers.ticket(caller);
         self.driver.proposer().propose(Bytes::from(data), ticket, effect).map_err(|rejected| rejected.why)?;
-        match self.responses.recv_timeout(TIMEOUT).expect("a response") {
+        match self.callers.next() {
             (reported, Response::Applied(_)) => {
                 assert_eq!(reported, caller);
                 self.acknowledged.insert(caller);
@@ -215,11 +213,10 @@ fn the_log_releases_spare_segments_when_the_state_needs_space() {
     let (state, _) = Recorder::new();
     let (releases, short) = (Arc::clone(&state.releases), Arc::clone(&state.short_of_space));
     let driver = replication::start(config, support::io(), state, Box::new(NoPeers)).unwrap();
-    let (response, responses) = channel();
+    let callers = Callers::new();
     let propose = || {
-        let ticket = Ticket { caller: 0, response: response.clone() };
-        driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Needs).unwrap();
-        responses.recv_timeout(TIMEOUT).unwrap();
+        callers.propose(&driver, 0, vec![7; PROPOSAL]);
+        callers.next();
         let names = std::fs::read_dir(dir.path().join("wal")).unwrap().map(|file| file.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().ends_with(".spare")).count()
     };
@@ -257,8 +254,7 @@ fn a_member_starts_and_stops_while_the_disk_is_full() {
     }
 }
 
-/// The member waits only for lack of space. A device error stops it when it needs the next segment, even after the disk
-/// was full.
+/// A device error stops the member when it needs the next segment, even after the disk was full.
 #[test]
 fn waits_for_space_but_stops_on_a_device_error() {
     for first in [None, Some(ENOSPC), Some(EDQUOT)] {
@@ -274,10 +270,10 @@ fn waits_for_space_but_stops_on_a_device_error() {
         let started = Instant::now();
         let failed = loop {
             // A proposal in flight when the member stops gets no response.
-            let ticket = Ticket { caller: u64::MAX, response: member.response.clone() };
+            let ticket = member.callers.ticket(u64::MAX);
             let _ =
                 member.driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Frees);
-            let _ = member.responses.recv_timeout(Duration::from_millis(20));
+            let _ = member.callers.responses.recv_timeout(Duration::from_millis(20));
             if let Some(failed) = member.journal.lock().unwrap().failed.clone() {
                 break failed;
             }
@@ -301,13 +297,13 @@ fn an_inline_caller_does_not_wait_for_a_segment() {
     let mut inline = 0;
     let mut waited = false;
     for caller in 0..400 {
-        let ticket = Ticket { caller, response: member.response.clone() };
+        let ticket = member.callers.ticket(caller);
         proposer.propose_without_wake(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Needs).unwrap();
         // The first proposals fit into the last segment, so a slow response only means a busy machine.
         let timeout = if caller < 32 { TIMEOUT } else { Duration::from_millis(300) };
         if proposer.run_inline_or_wake(true) {
             inline += 1;
-        } else if member.responses.recv_timeout(timeout).is_ok() {
+        } else if member.callers.responses.recv_timeout(timeout).is_ok() {
             if inline == 0 {
                 // Back off, so that the driver gets to park.
                 std::thread::sleep(Duration::from_millis(caller * caller));
@@ -318,7 +314,7 @@ fn an_inline_caller_does_not_wait_for_a_segment() {
             waited = true;
             disk.set_held(false);
         }
-        let (reported, response) = member.responses.recv_timeout(TIMEOUT).expect("a response");
+        let (reported, response) = member.callers.next();
         assert!(reported == caller && matches!(response, Response::Applied(_)), "{reported}: {response:?}");
         if waited {
             break;
@@ -349,9 +345,9 @@ fn an_append_that_finds_no_space_is_retried() {
         let (state, journal) = Recorder::new();
         let driver =
             replication::start(small(dir.path(), 1), disk.clone(), state, Box::new(NoPeers)).unwrap();
-        let (response, responses) = channel();
+        let callers = Callers::new();
         let propose = |caller: u64, bytes: usize| {
-            let ticket = Ticket { caller, response: response.clone() };
+            let ticket = callers.ticket(caller);
             driver.proposer().propose(Bytes::from(vec![7; bytes]), ticket, SpaceEffect::Needs)
         };
         let mut in_log = 0;
@@ -365,7 +361,7 @@ fn an_append_that_finds_no_space_is_retried() {
                     assert!(started.elapsed() < TIMEOUT, "{:?}", rejected.why);
                     std::thread::yield_now();
                 }
-                assert!(matches!(responses.recv_timeout(TIMEOUT).unwrap(), (_, Response::Applied(_))));
+                callers.applied();
                 in_log = journal.lock().unwrap().applied.len();
                 full.store(true, Ordering::SeqCst);
                 let published = journal.lock().unwrap().progress.last().cloned();
@@ -376,9 +372,9 @@ fn an_append_that_finds_no_space_is_retried() {
                     while reported.is_none() && rejected.load(Ordering::SeqCst) < before + 8 {
                         assert!(started.elapsed() < TIMEOUT, "the append is retried");
                         std::thread::yield_now();
-                        reported = responses.try_recv().ok();
+                        reported = callers.responses.try_recv().ok();
                     }
-                    match reported.or_else(|| responses.try_recv().ok()) {
+                    match reported.or_else(|| callers.responses.try_recv().ok()) {
                         None => break published,
                         Some((_, Response::Rejected(_))) => {}
                         reported => panic!("expected no response, got {reported:?}"),
@@ -394,7 +390,7 @@ fn an_append_that_finds_no_space_is_retried() {
                 break;
             }
             full.store(false, Ordering::SeqCst);
-            assert!(matches!(responses.recv_timeout(TIMEOUT).unwrap(), (_, Response::Applied(_))));
+            callers.applied();
         }
         if stops {
             // Early apply happens only if the kernel supports asynchronous writes.
@@ -404,7 +400,7 @@ fn an_append_that_finds_no_space_is_retried() {
                 is_ahead,
                 "stop must fail if more is applied than is in the log"
             );
-            assert!(!matches!(responses.try_recv(), Ok((_, Response::Applied(_)))));
+            assert!(!matches!(callers.responses.try_recv(), Ok((_, Response::Applied(_)))));
         } else {
             driver.stop().unwrap();
         }

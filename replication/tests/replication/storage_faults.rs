@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fake_disk::{Hooked, Operation, Outcome};
 use replication::{Config, NoPeers, RejectReason, SpaceEffect};
 
-use crate::support::{self, Recorder, Response, TIMEOUT, Ticket, config};
+use crate::support::{self, Callers, Recorder, Response, TIMEOUT, config};
 
 /// Real files on which every modification fails after the first `operations`.
 fn failing_after(operations: i64) -> Hooked {
@@ -69,11 +69,11 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
             check_nothing_lost(dir.path(), &HashSet::new()).unwrap();
             continue;
         };
-        let (response, responses) = channel();
+        let callers = Callers::new();
         let mut acknowledged = HashSet::new();
         let mut reason = None;
         for caller in 0..100 {
-            let ticket = Ticket { caller, response: response.clone() };
+            let ticket = callers.ticket(caller);
             let mut data = caller.to_le_bytes().to_vec();
             // Some are large enough to be applied early.
             data.resize(if caller % 3 == 0 { 8 } else { 5000 }, 0);
@@ -90,7 +90,7 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
             }
             // Wait for a response, or for the failure, which drops the ticket.
             loop {
-                match responses.recv_timeout(Duration::from_millis(1)) {
+                match callers.responses.recv_timeout(Duration::from_millis(1)) {
                     Ok((caller, Response::Applied(_))) => {
                         acknowledged.insert(caller);
                         break;
@@ -112,7 +112,7 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
             assert_eq!(journal.failed.as_ref(), Some(&reported));
             assert_eq!(journal.responses_after_failure, 0);
         }
-        assert!(responses.try_iter().next().is_none(), "no response follows the failure");
+        assert!(callers.responses.try_iter().next().is_none(), "no response follows the failure");
         check_nothing_lost(dir.path(), &acknowledged).unwrap();
     }
     assert!(failed_at_start > 2 && failed_later > 10, "{failed_at_start} at start, {failed_later} later");
@@ -132,18 +132,14 @@ fn detects_a_disk_that_acknowledges_before_it_writes() {
         let (state, _) = Recorder::new();
         let driver =
             replication::start(quiet_config(dir.path(), 1), Arc::new(io), state, Box::new(NoPeers)).unwrap();
-        let (response, responses) = channel();
+        let callers = Callers::new();
         let mut acknowledged = HashSet::new();
         for caller in 0..20u64 {
             if caller == 10 {
                 is_lying.store(lies, Ordering::Relaxed);
             }
-            let ticket = Ticket { caller, response: response.clone() };
-            driver
-                .proposer()
-                .propose(Bytes::from(caller.to_le_bytes().to_vec()), ticket, SpaceEffect::Needs)
-                .unwrap();
-            acknowledged.insert(responses.recv_timeout(TIMEOUT).unwrap().0);
+            callers.propose(&driver, caller, caller.to_le_bytes());
+            acknowledged.insert(callers.next().0);
         }
         drop(driver);
         let checked = check_nothing_lost(dir.path(), &acknowledged);

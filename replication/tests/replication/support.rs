@@ -4,13 +4,14 @@ use std::fs;
 use std::hash::{Hash as _, Hasher as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex};
 
 use bytes::Bytes;
 use replication::{
     Apply, Bootstrap, Config, Driver, Error, Identity, InitialMember, Inspect, Leadership, Maintain,
-    Maintenance, MembershipChange, NoPeers, Position, Progress, RejectReason, Snapshot, Snapshots,
+    Maintenance, MembershipChange, MembershipKind, NoPeers, Position, Progress, RejectReason, Snapshot,
+    Snapshots, SpaceEffect,
 };
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
@@ -249,14 +250,8 @@ pub(crate) fn config(dir: &Path, seed: u64) -> Config {
     let members = vec![InitialMember { id: IDENTITY.member_id, context: Bytes::from_static(b"me") }];
     let fail_stop = Arc::new(|_: &Error| {});
     let mut config = Config::new(IDENTITY, Bootstrap::New(members), dir.join("wal"), seed, fail_stop);
-    use_small_segments(&mut config.wal);
+    (config.wal.segment_bytes, config.wal.fill) = (8 << 20, wal::Fill::Allocate);
     config
-}
-
-/// Small segments without zero-filling.
-pub(crate) fn use_small_segments(options: &mut wal::Options) {
-    options.segment_bytes = 8 << 20;
-    options.fill = wal::Fill::Allocate;
 }
 
 pub(crate) fn io() -> Arc<dyn wal::Io> {
@@ -275,4 +270,46 @@ pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) {
         assert!(started.elapsed() < TIMEOUT, "timed out");
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
+}
+
+/// Creates tickets and receives their responses.
+pub(crate) struct Callers {
+    sender: Sender<(u64, Response)>,
+    pub(crate) responses: Receiver<(u64, Response)>,
+}
+
+impl Callers {
+    pub(crate) fn new() -> Callers {
+        let (sender, responses) = channel();
+        Callers { sender, responses }
+    }
+
+    pub(crate) fn ticket(&self, caller: u64) -> Ticket {
+        Ticket { caller, response: self.sender.clone() }
+    }
+
+    pub(crate) fn propose(&self, driver: &Driver<Recorder>, caller: u64, data: impl AsRef<[u8]>) {
+        driver.proposer().propose(data.as_ref(), self.ticket(caller), SpaceEffect::Needs).unwrap();
+    }
+
+    pub(crate) fn next(&self) -> (u64, Response) {
+        self.responses.recv_timeout(TIMEOUT).expect("a response")
+    }
+
+    /// The next response, which must be a success.
+    pub(crate) fn applied(&self) -> (u64, Position) {
+        match self.next() {
+            (caller, Response::Applied(at)) => (caller, at),
+            rejected => panic!("{rejected:?}"),
+        }
+    }
+}
+
+/// The applied proposals, in log order.
+pub(crate) fn proposals(journal: &Mutex<Journal>) -> Vec<Bytes> {
+    journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect()
+}
+
+pub(crate) fn change(kind: MembershipKind, member_id: u64) -> MembershipChange {
+    MembershipChange { id: 0, kind, member_id, context: Bytes::from_static(b"x") }
 }

@@ -12,7 +12,9 @@ use replication::{
     RejectReason, Snapshot, SpaceEffect, Transport,
 };
 
-use crate::support::{self, Journal, Recorder, Response, State, TIMEOUT, Ticket, config};
+use crate::support::{
+    self, Callers, Journal, LogHealth, Recorder, Response, State, TIMEOUT, config, proposals,
+};
 
 type Inboxes = Arc<Mutex<BTreeMap<u64, PeerInbox<State>>>>;
 
@@ -44,30 +46,30 @@ struct Running {
     id: u64,
     driver: Driver<Recorder>,
     journal: Arc<Mutex<Journal>>,
+    health: Arc<LogHealth>,
     member_ids: Arc<Mutex<Vec<u64>>>,
 }
 
-fn start(dir: &Path, id: u64, inboxes: &Inboxes) -> Running {
+fn start(dir: &Path, id: u64, tick: Duration, inboxes: &Inboxes) -> Running {
     let mut config = config(&dir.join(id.to_string()), id);
     config.identity.member_id = id;
     config.bootstrap =
         Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
-    config.tick = Duration::from_millis(10);
+    config.tick = tick;
     let (state, journal) = Recorder::new();
-    let member_ids = Arc::default();
+    let (member_ids, health) = (Arc::default(), Arc::clone(&state.health));
     let transport = InMemory { inboxes: Arc::clone(inboxes), member_ids: Arc::clone(&member_ids) };
     let driver = replication::start(config, support::io(), state, Box::new(transport)).unwrap();
     inboxes.lock().unwrap().insert(id, driver.peers().clone());
-    Running { id, driver, journal, member_ids }
+    Running { id, driver, journal, health, member_ids }
 }
 
 /// Retries until the proposal is applied. A retried proposal may be in the log twice.
 fn propose_until_applied(member: &Running, what: &str) {
-    let (response, responses) = channel();
+    let callers = Callers::new();
     loop {
-        let ticket = Ticket { caller: 0, response: response.clone() };
-        member.driver.proposer().propose(Bytes::from(what.to_owned()), ticket, SpaceEffect::Needs).unwrap();
-        match responses.recv_timeout(TIMEOUT).expect("a response") {
+        callers.propose(&member.driver, 0, what);
+        match callers.next() {
             (_, Response::Applied(_)) => return,
             (_, Response::Rejected(_)) => {}
         }
@@ -81,10 +83,6 @@ fn await_leader(members: &[Running]) -> &Running {
         leader.is_some()
     });
     leader.unwrap()
-}
-
-fn proposals(journal: &Mutex<Journal>) -> Vec<Bytes> {
-    journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect()
 }
 
 /// Does a linearizable read on this member, and returns its state.
@@ -105,12 +103,12 @@ fn read(member: &Running) -> Vec<Bytes> {
 
 /// A member that does not lead in the required term rejects the proposal instead of forwarding it.
 fn check_term_bound_proposals_are_not_forwarded(members: &[Running]) {
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for member in members.iter().filter(|member| !member.driver.status().is_leader()) {
-        let ticket = Ticket { caller: 0, response: response.clone() };
+        let ticket = callers.ticket(0);
         let term = member.driver.status().term();
         member.driver.proposer().propose_in_term(&b"bound"[..], ticket, SpaceEffect::Needs, term).unwrap();
-        let (_, response) = responses.recv_timeout(TIMEOUT).expect("a response");
+        let (_, response) = callers.next();
         if !member.driver.status().is_leader() {
             assert_eq!(response, Response::Rejected(RejectReason::NotLeader));
         }
@@ -119,12 +117,12 @@ fn check_term_bound_proposals_are_not_forwarded(members: &[Running]) {
 
 /// Messages to peers are sent only from the driver's thread.
 fn check_no_proposal_runs_inline(members: &[Running]) {
-    let (response, responses) = channel();
+    let callers = Callers::new();
     for member in members.iter().cycle().take(300) {
-        let (ticket, proposer) = (Ticket { caller: 0, response: response.clone() }, member.driver.proposer());
+        let (ticket, proposer) = (callers.ticket(0), member.driver.proposer());
         proposer.propose_without_wake(Bytes::from_static(b"alone"), ticket, SpaceEffect::Needs).unwrap();
         assert!(!proposer.run_inline_or_wake(true));
-        responses.recv_timeout(TIMEOUT).expect("a response");
+        callers.next();
     }
 }
 
@@ -144,8 +142,8 @@ fn check_unknown_forwarded_proposals_are_dropped(members: &[Running]) {
 #[test]
 fn every_member_serves_and_the_cluster_survives_a_leader_failure() {
     let dir = tempfile::tempdir().unwrap();
-    let inboxes = Inboxes::default();
-    let mut members: Vec<Running> = (1..=3).map(|id| start(dir.path(), id, &inboxes)).collect();
+    let (inboxes, tick) = (Inboxes::default(), Duration::from_millis(10));
+    let mut members: Vec<Running> = (1..=3).map(|id| start(dir.path(), id, tick, &inboxes)).collect();
     for number in 0..30 {
         propose_until_applied(&members[number % 3], &format!("early {number}"));
         let seen = read(&members[(number + 1) % 3]);
@@ -168,16 +166,48 @@ fn every_member_serves_and_the_cluster_survives_a_leader_failure() {
     assert!(seen.contains(&Bytes::from("early 29")) && seen.contains(&Bytes::from("late 19")));
 
     // The old leader restarts with its log and an empty state, and catches up.
-    let back = start(dir.path(), leader, &inboxes);
+    let back = start(dir.path(), leader, tick, &inboxes);
     propose_until_applied(&back, "back");
-    let restarted_state = read(&back);
+    let restarted = read(&back);
     let others = read(&members[0]);
-    let common = restarted_state.len().min(others.len());
-    assert_eq!(restarted_state[..common], others[..common], "both logs have the same order");
-    assert!(
-        restarted_state.contains(&Bytes::from("late 0")) && restarted_state.contains(&Bytes::from("back"))
-    );
+    let common = restarted.len().min(others.len());
+    assert_eq!(restarted[..common], others[..common], "both logs have the same order");
+    assert!(restarted.contains(&Bytes::from("late 0")) && restarted.contains(&Bytes::from("back")));
     for member in members.into_iter().chain([back]) {
         member.driver.stop().unwrap();
+    }
+}
+
+#[test]
+fn a_follower_with_a_corrupt_log_drops_entries_and_the_leader_resends_them() {
+    let dir = tempfile::tempdir().unwrap();
+    // Long enough to keep the leader stable on a busy machine.
+    let tick = Duration::from_millis(100);
+    let inboxes = Inboxes::default();
+    let members: Vec<Running> = (1..=3).map(|id| start(dir.path(), id, tick, &inboxes)).collect();
+    propose_until_applied(&members[0], "before");
+    let leader = members[0].driver.status().leader();
+    let (corrupt, others): (Vec<_>, Vec<_>) =
+        members.iter().partition(|member| member.id == if leader == 1 { 2 } else { 1 });
+    let corrupt = corrupt[0];
+    propose_until_applied(corrupt, "here too");
+    corrupt.health.report_corruption();
+    let dropped = corrupt.driver.status().messages_dropped();
+    // The other two are a quorum, whichever member leads.
+    for _ in 0..5 {
+        propose_until_applied(others[0], "during");
+    }
+    support::wait_until(|| corrupt.driver.status().messages_dropped() > dropped);
+    assert!(
+        !proposals(&corrupt.journal).iter().any(|data| data == "during"),
+        "nothing was written after the corruption"
+    );
+    corrupt.health.report_stored();
+    propose_until_applied(corrupt, "after");
+    let applied = proposals(&corrupt.journal);
+    assert!(applied.iter().any(|data| data == "during"), "the dropped entries were resent");
+    for member in members {
+        member.driver.stop().unwrap();
+        assert!(member.journal.lock().unwrap().failed.is_none());
     }
 }

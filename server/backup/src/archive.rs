@@ -4,7 +4,7 @@ use engine::Store;
 use snapshot::Compacted;
 
 use crate::catalog::{Catalog, Listed, histories};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::head::Head;
 use crate::key::Key;
 use crate::location::Location;
@@ -54,11 +54,11 @@ struct History {
 
 impl Archive {
     /// Lists all histories, or only the named one.
-    pub fn open(location: Location, key: Option<Key>, only: Option<&str>) -> Result<Archive, Error> {
+    pub fn open(location: Location, key: Option<Key>, only: Option<&str>) -> Result<Archive> {
         let remote = Remote::new(location, key)?;
         let names = histories(&remote)?;
         let chosen = names.iter().filter(|name| only.is_none_or(|only| only == *name));
-        let histories = chosen.map(|name| History::read(&remote, name)).collect::<Result<Vec<_>, _>>()?;
+        let histories = chosen.map(|name| History::read(&remote, name)).collect::<Result<Vec<_>>>()?;
         match (only, &remote.location) {
             (_, location) if names.is_empty() => Err(Error::NotCovered(format!(
                 "{location} holds no backup: if it is the directory of one history, give its parent and --history"
@@ -79,18 +79,14 @@ impl Archive {
     /// Describes unreadable heads, and histories without a complete checkpoint.
     pub fn faults(&self) -> impl Iterator<Item = String> {
         self.histories.iter().flat_map(|history| {
-            let no_checkpoint = history
-                .catalog
-                .complete()
-                .next()
-                .is_none()
-                .then(|| history.explain_no_checkpoint(Target::Newest));
+            let has_none = history.catalog.complete().next().is_none();
+            let no_checkpoint = has_none.then(|| history.explain_no_checkpoint(Target::Newest));
             history.head.clone().err().into_iter().chain(no_checkpoint)
         })
     }
 
     /// Selects the objects for `target`. Rejects a target that is in several histories.
-    pub fn plan(&self, target: Target) -> Result<Plan<'_>, Error> {
+    pub fn plan(&self, target: Target) -> Result<Plan<'_>> {
         let contains_target = |history: &&History| {
             self.histories.len() == 1
                 || history.ranges().iter().any(|range| target.is_within(range.from, range.to))
@@ -126,7 +122,7 @@ impl Plan<'_> {
     }
 
     /// Restores the target into an empty store, durably. Discard the store after an error.
-    pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored, Error> {
+    pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored> {
         let (mut replay, mut left) = (Replay::new(store, self.target), &self.objects[..]);
         while !left.is_empty() {
             let fitting =
@@ -134,7 +130,7 @@ impl Plan<'_> {
                     budget.checked_sub(*bytes).map(|rest| *budget = rest)
                 });
             let (now, later) = left.split_at(fitting.count().max(1));
-            let names: Vec<String> = now.iter().map(|(name, _)| name.object_name(self.history)).collect();
+            let names: Vec<String> = now.iter().map(|(name, _)| name.path(self.history)).collect();
             for ((name, _), contents) in now.iter().zip(self.remote.get_all(&names)) {
                 replay.apply_object(self.history, *name, &contents?)?;
             }
@@ -145,7 +141,7 @@ impl Plan<'_> {
 }
 
 impl History {
-    fn read(remote: &Remote, name: &str) -> Result<History, Error> {
+    fn read(remote: &Remote, name: &str) -> Result<History> {
         // Read the head first, so that the listing includes every object that it refers to, even during writes.
         let head = match Head::read(remote, name) {
             Err(fault @ Error::Piece { .. }) => Err(fault.to_string()),
@@ -162,23 +158,15 @@ impl History {
 
     /// Extends the last state's time to that of the head.
     fn extend_to_head(&self, point: Point) -> Point {
-        self.head
-            .as_ref()
-            .ok()
-            .filter(|head| head.end.is_same(point))
-            .map_or(point, |head| head.end.max(point))
+        let head = self.head.as_ref().ok().filter(|head| head.end.is_same(point));
+        head.map_or(point, |head| head.end.max(point))
     }
 
     fn ranges(&self) -> Vec<HistoryRange> {
         let (restorable_ranges, mut ranges) = (self.catalog.restorable_ranges(), Vec::new());
+        let (history, is_locked) = (&self.catalog.history, self.is_locked);
         let mut add = |from, to, is_gap| {
-            ranges.push(HistoryRange {
-                history: self.catalog.history.clone(),
-                from,
-                to,
-                is_gap,
-                is_locked: self.is_locked,
-            })
+            ranges.push(HistoryRange { history: history.clone(), from, to, is_gap, is_locked })
         };
         for (number, &(from, to)) in restorable_ranges.iter().enumerate() {
             add(from, self.extend_to_head(to), false);
@@ -223,7 +211,7 @@ impl History {
     fn explain_no_checkpoint(&self, target: Target) -> String {
         let Catalog { history, checkpoints, .. } = &self.catalog;
         match checkpoints.iter().rfind(|one| !target.precedes(one.at)).and_then(|one| one.missing()) {
-            Some(part) => format!("object {} is missing", part.object_name(history)),
+            Some(part) => format!("object {} is missing", part.path(history)),
             None if checkpoints.is_empty() => {
                 format!("{history}/checkpoint/* is missing, or not written yet")
             }

@@ -1,7 +1,6 @@
 //! Buffers the effects of recent entries until they are known to be stored.
 //!
-//! This is the only backup code on the apply thread. It costs one clock read per entry, a copy of its records, and one
-//! short lock per batch.
+//! The only backup code on the apply thread: a clock read and a copy per entry, and a short lock per batch.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,13 +21,13 @@ const CHUNK_BYTES: usize = 32 << 10;
 pub struct ChangeBuffer {
     pub(crate) reader: Reader,
     pub(crate) max_bytes: usize,
-    recent: Arc<Mutex<BufferedEntries>>,
+    recent: Arc<Mutex<Entries>>,
     is_live: Arc<AtomicBool>,
 }
 
 /// Consecutive entries. Clones share their bytes.
 #[derive(Clone, Default)]
-pub(crate) struct BufferedEntries {
+pub(crate) struct Entries {
     /// The state before the first entry.
     pub(crate) base: Point,
     /// The non-record effects of `base`, if the buffer started at that state.
@@ -51,13 +50,8 @@ struct Recorder {
 impl ChangeBuffer {
     /// Call it before the log is replayed, to capture entries that a crash kept out of the backup.
     pub fn attach(store: &mut Store, max_bytes: usize) -> ChangeBuffer {
-        let max_bytes = max_bytes.min(MAX_BUFFER_BYTES);
-        let buffer = ChangeBuffer {
-            reader: store.reader(),
-            max_bytes,
-            recent: Arc::default(),
-            is_live: Arc::default(),
-        };
+        let (reader, max_bytes) = (store.reader(), max_bytes.min(MAX_BUFFER_BYTES));
+        let buffer = ChangeBuffer { reader, max_bytes, recent: Arc::default(), is_live: Arc::default() };
         let mut recorder = Recorder {
             buffer: buffer.clone(),
             point: Point::default(),
@@ -75,7 +69,7 @@ impl ChangeBuffer {
     }
 
     /// The apply thread blocks while this lock is held.
-    pub(crate) fn recent(&self) -> MutexGuard<'_, BufferedEntries> {
+    pub(crate) fn recent(&self) -> MutexGuard<'_, Entries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -87,7 +81,7 @@ impl ChangeBuffer {
     }
 }
 
-impl BufferedEntries {
+impl Entries {
     pub(crate) fn end(&self) -> Point {
         self.chunks.back().map_or(self.base, |(end, _)| *end)
     }
@@ -103,11 +97,8 @@ impl BufferedEntries {
 
     /// Whether the store has had this state since `base`.
     pub(crate) fn has(&self, point: Point) -> bool {
-        self.base.is_same(point)
-            || self
-                .after(point.index.saturating_sub(1))
-                .next()
-                .is_some_and(|entry| entry.point.is_same(point))
+        let first = || self.after(point.index.saturating_sub(1)).next();
+        self.base.is_same(point) || first().is_some_and(|entry| entry.point.is_same(point))
     }
 
     fn push(&mut self, end: Point, entries: &[u8]) {
@@ -165,8 +156,7 @@ impl Recorder {
         let base_effects =
             (read.is_ok() && effects.len() <= self.buffer.max_bytes).then(|| Arc::new(effects));
         self.point = Point::from_view(view);
-        *self.buffer.recent() =
-            BufferedEntries { base: self.point, base_effects, ..BufferedEntries::default() };
+        *self.buffer.recent() = Entries { base: self.point, base_effects, ..Entries::default() };
         self.reset();
     }
 
@@ -194,7 +184,7 @@ impl Recorder {
         self.close_entry();
         let mut recent = self.buffer.recent();
         if self.overflows() {
-            *recent = BufferedEntries { base: self.point, ..BufferedEntries::default() };
+            *recent = Entries { base: self.point, ..Entries::default() };
         } else {
             while recent.bytes + self.batch.len() > self.buffer.max_bytes {
                 recent.pop_until(u64::MAX);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::Error;
+use crate::error::Result;
 use crate::object;
 use crate::point::{Point, Time};
 use crate::remote::Remote;
@@ -32,7 +32,7 @@ pub(crate) struct Checkpoint {
 }
 
 /// A unique history name, such as `20260131T140500Z-1f2e3d4c`.
-pub(crate) fn new_history() -> Result<String, Error> {
+pub(crate) fn new_history() -> Result<String> {
     let [a, b, c, d, ..] = object::random()?;
     Ok(format!("{}-{:08x}", Time::now().date().format("%Y%m%dT%H%M%SZ"), u32::from_be_bytes([a, b, c, d])))
 }
@@ -42,7 +42,7 @@ pub(crate) fn is_history(name: &str) -> bool {
 }
 
 /// Oldest first.
-pub(crate) fn histories(remote: &Remote) -> Result<Vec<String>, Error> {
+pub(crate) fn histories(remote: &Remote) -> Result<Vec<String>> {
     let mut names = remote.directories()?;
     names.retain(|name| is_history(name));
     names.sort_unstable();
@@ -50,14 +50,11 @@ pub(crate) fn histories(remote: &Remote) -> Result<Vec<String>, Error> {
 }
 
 impl Name {
-    pub(crate) fn object_name(self, history: &str) -> String {
+    pub(crate) fn path(self, history: &str) -> String {
         match self {
             Name::Part { at, number, is_last } => {
-                format!(
-                    "{history}/checkpoint/{}_{number:06}{}",
-                    at.name(),
-                    if is_last { "-last" } else { "" }
-                )
+                let suffix = if is_last { "-last" } else { "" };
+                format!("{history}/checkpoint/{}_{number:06}{suffix}", at.name())
             }
             Name::Log { from, to } => format!("{history}/log/{}_{}", from.name(), to.name()),
         }
@@ -76,7 +73,7 @@ impl Name {
                 is_last: second.contains('-'),
             },
         };
-        (name.object_name(history) == text).then_some(name)
+        (name.path(history) == text).then_some(name)
     }
 
     /// The state after this object is applied.
@@ -90,14 +87,9 @@ impl Checkpoint {
     /// The first missing part.
     pub(crate) fn missing(&self) -> Option<Name> {
         let part = |number, is_last| Name::Part { at: self.at, number, is_last };
-        let contiguous = self
-            .parts
-            .iter()
-            .enumerate()
-            .take_while(|(number, (name, _))| *name == part(*number, false))
-            .count();
-        (!matches!(self.parts[contiguous..], [(name, _)] if name == part(contiguous, true)))
-            .then(|| part(contiguous, false))
+        let numbered = self.parts.iter().enumerate();
+        let next = numbered.take_while(|(number, (name, _))| *name == part(*number, false)).count();
+        (!matches!(self.parts[next..], [(name, _)] if name == part(next, true))).then(|| part(next, false))
     }
 
     fn was_finished(&self) -> bool {
@@ -106,7 +98,7 @@ impl Checkpoint {
 }
 
 impl Catalog {
-    pub(crate) fn read(remote: &Remote, history: &str) -> Result<Catalog, Error> {
+    pub(crate) fn read(remote: &Remote, history: &str) -> Result<Catalog> {
         let mut log = remote.list(history, |name, bytes| Some((Name::parse(name)?, bytes)))?;
         log.sort_unstable();
         let parts: Vec<Listed> = log.extract_if(.., |(name, _)| matches!(name, Name::Part { .. })).collect();
@@ -159,15 +151,9 @@ impl Catalog {
     pub(crate) fn obsolete(&self, retention: Duration, term: u64) -> Vec<String> {
         let oldest = self.complete().rfind(|checkpoint| checkpoint.at.time.age() >= retention);
         let oldest = oldest.map_or_else(Point::default, |checkpoint| checkpoint.at);
-        let checkpoints = self
-            .checkpoints
-            .iter()
-            .filter(|one| one.at < oldest || !one.was_finished() && one.at.term <= term);
+        let is_obsolete = |one: &&Checkpoint| one.at < oldest || !one.was_finished() && one.at.term <= term;
+        let checkpoints = self.checkpoints.iter().filter(is_obsolete);
         let log = self.log.iter().filter(|(name, _)| name.end().index <= oldest.index);
-        checkpoints
-            .flat_map(|one| &one.parts)
-            .chain(log)
-            .map(|(name, _)| name.object_name(&self.history))
-            .collect()
+        checkpoints.flat_map(|one| &one.parts).chain(log).map(|(name, _)| name.path(&self.history)).collect()
     }
 }

@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use engine::{SystemBucket, View};
 
-use crate::buffer::{BufferedEntries, ChangeBuffer};
+use crate::buffer::{ChangeBuffer, Entries};
 use crate::catalog::Name;
 use crate::effects::{Effect, Entry, Source, non_record_effects};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::object::TARGET_OBJECT_BYTES;
 use crate::point::Point;
 
 /// Passes the newest state to `put` in parts. Holds one view until the last part is stored or `put` fails.
-pub(crate) fn write(
-    buffer: &ChangeBuffer,
-    mut put: impl FnMut(Name, &[u8]) -> Result<(), Error>,
-) -> Result<Point, Error> {
+pub(crate) fn write(buffer: &ChangeBuffer, mut put: impl FnMut(Name, &[u8]) -> Result<()>) -> Result<Point> {
     let (view, at) = between_entries(buffer);
     let (mut part, mut number) = (Vec::new(), 0);
     let mut add = |effect: Effect<'_>| {
@@ -52,11 +49,7 @@ fn between_entries(buffer: &ChangeBuffer) -> (View, Point) {
 
 /// Builds one entry that leads from `from` to the start of the change buffer. `None` if those revisions are compacted
 /// or exceed the buffer's size.
-pub(crate) fn reconstruct(
-    buffer: &ChangeBuffer,
-    from: Point,
-    recent: &BufferedEntries,
-) -> Result<Option<Vec<u8>>, Error> {
+pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) -> Result<Option<Vec<u8>>> {
     let view = buffer.reader.view();
     let is_uncompacted = view.compact_revision() <= from.revision || from.revision == recent.base.revision;
     let Some(at_end) = recent.base_effects.as_deref().filter(|_| is_uncompacted) else { return Ok(None) };

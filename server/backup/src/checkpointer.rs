@@ -1,7 +1,6 @@
 //! Writes checkpoints and deletes expired objects.
 //!
-//! The writer lists its history periodically. It writes a checkpoint if none reaches the end of the log, or if the last
-//! one is too old.
+//! The writer lists its history periodically, and writes a checkpoint if none reaches the log's end or is recent.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use tracing::info;
 
 use crate::catalog::{Catalog, Listed};
 use crate::checkpoint;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::remote::Remote;
 use crate::shared::{Shared, Task, WriterSession};
 
@@ -50,7 +49,7 @@ impl Checkpointer {
     }
 
     /// Returns the time until the next round.
-    pub(crate) fn round(&self, session: &WriterSession) -> Result<Duration, Error> {
+    pub(crate) fn round(&self, session: &WriterSession) -> Result<Duration> {
         let options = &self.shared.options;
         let interval = options.checkpoint_interval.min(options.retention);
         let catalog = Catalog::read(&self.remote, &session.history)?;
@@ -71,10 +70,10 @@ impl Checkpointer {
         deleted.map(|()| left.min(MAX_ROUND_INTERVAL))
     }
 
-    fn write_checkpoint(&self, session: &WriterSession) -> Result<(), Error> {
+    fn write_checkpoint(&self, session: &WriterSession) -> Result<()> {
         let (started, history) = (Instant::now(), &session.history);
         let at = checkpoint::write(&self.shared.buffer, |name, part| {
-            let name = name.object_name(history);
+            let name = name.path(history);
             match self.shared.session() {
                 Some(now) if now.history == *history => self.shared.put(&self.remote, &name, part),
                 _ => Err(Error::object(&name, "was abandoned: this member no longer writes that history")),

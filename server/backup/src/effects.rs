@@ -13,8 +13,7 @@ use engine::{ChangeKind, EtcdRecord, Revision, SystemBucket, View};
 
 use crate::point::{Point, Time};
 
-/// The buckets backed up besides the keys, in the order of their numbers in the format. The membership is not backed
-/// up.
+/// The buckets backed up besides the keys, indexed by their number in the format. The membership is left out.
 pub(crate) const BUCKETS: [SystemBucket; 5] = [
     SystemBucket::Lease,
     SystemBucket::Alarm,

@@ -1,5 +1,7 @@
 //! Errors of writing and restoring a backup.
 
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
 /// Why a backup cannot be written or restored. No message contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

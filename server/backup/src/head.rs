@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::point::{Point, Time};
 use crate::remote::Remote;
 
@@ -31,14 +31,14 @@ impl Head {
         format!("{history}/head")
     }
 
-    pub(crate) fn read(remote: &Remote, history: &str) -> Result<Head, Error> {
+    pub(crate) fn read(remote: &Remote, history: &str) -> Result<Head> {
         let name = Head::name(history);
         let json = remote.get(&name)?.ok_or_else(|| Error::object(&name, "is missing"))?;
         serde_json::from_slice(&json).map_err(|error| Error::object(&name, format!("is garbled: {error}")))
     }
 
     /// `None` if the head is missing, corrupt or encrypted with another key.
-    pub(crate) fn read_if_valid(remote: &Remote, history: &str) -> Result<Option<Head>, Error> {
+    pub(crate) fn read_if_valid(remote: &Remote, history: &str) -> Result<Option<Head>> {
         match Head::read(remote, history) {
             Err(Error::Piece { .. }) => Ok(None),
             other => other.map(Some),

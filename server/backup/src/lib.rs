@@ -18,8 +18,7 @@
 //! - Only committed, durable entries leave the buffer. Two members that both believe they lead write objects that
 //!   overlap and agree, and a restore skips duplicates. No lock or conditional write is needed.
 //! - An object appears atomically, and a checkpoint counts only when all its parts exist.
-//! - The head is written after the objects that it refers to. A stale head only makes the next writer repeat some
-//!   entries.
+//! - The head is written after the objects that it refers to. A stale head only causes repeated entries.
 //! - Changes that the buffer lacks after a restart or a peer's snapshot are reconstructed from the store's revisions.
 //!   If that fails, the history has a gap, and a new checkpoint is written.
 

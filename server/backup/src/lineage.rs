@@ -1,5 +1,4 @@
-//! Finds this member's history. Choosing a wrong one would mix two clusters' entries; missing the right one costs a
-//! checkpoint.
+//! Finds this member's history. A wrong match would mix two clusters' entries; a missed one costs a checkpoint.
 //!
 //! A member stores its history's name in its data directory, which a restored member does not inherit. It adopts a
 //! history when it sees a running peer record a state that it has had itself.
@@ -12,7 +11,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::buffer::ChangeBuffer;
 use crate::catalog::{histories, is_history};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::head::{Head, Writer};
 use crate::remote::Remote;
 
@@ -43,7 +42,7 @@ impl Lineage {
         self.known.as_deref()
     }
 
-    pub(crate) fn find(&mut self, remote: &Remote, me: Writer) -> Result<Lookup, Error> {
+    pub(crate) fn find(&mut self, remote: &Remote, me: Writer) -> Result<Lookup> {
         let mut found = Lookup::NotFound;
         if let Some(history) = self.known.clone()
             && let Some(head) = Head::read_if_valid(remote, &history)?
@@ -69,12 +68,12 @@ impl Lineage {
     }
 
     /// A directory that has lost all its histories is probably the mount point of an unmounted volume.
-    pub(crate) fn reject_empty_directory(&self, remote: &Remote) -> Result<(), Error> {
+    pub(crate) fn reject_empty_directory(&self, remote: &Remote) -> Result<()> {
         if remote.location.directory().is_none() || !self.file.exists() || !histories(remote)?.is_empty() {
             return Ok(());
         }
         Err(Error::Setting(format!(
-            "{} holds no backup, though this member has had one: mount its volume, or delete {} to begin anew there",
+            "{} holds no backup, though this member has had one: mount its volume, or delete {} to start a new one there",
             remote.location,
             self.file.display()
         )))
@@ -88,14 +87,14 @@ impl Lineage {
         }
     }
 
-    fn has_witnessed(&self, head: &Head, me: Writer) -> Result<bool, Error> {
+    fn has_witnessed(&self, head: &Head, me: Writer) -> Result<bool> {
         let is_peer_now = head.writer.member_id != me.member_id && head.end.time >= me.started;
         let recent = self.buffer.recent().clone();
         Ok(is_peer_now && recent.has(head.end) && self.is_past(head, me)?)
     }
 
     /// Whether this member has had the head's state. False for a copied data directory whose original has moved on.
-    fn is_past(&self, head: &Head, me: Writer) -> Result<bool, Error> {
+    fn is_past(&self, head: &Head, me: Writer) -> Result<bool> {
         let (recent, end) = (self.buffer.recent().clone(), head.end);
         let base = recent.base;
         let is_before = end.index < base.index && end.term <= base.term && end.revision <= base.revision;
@@ -107,7 +106,7 @@ impl Lineage {
 }
 
 /// Keeps a missing key flag from writing a plaintext copy next to an encrypted backup.
-pub(crate) fn reject_missing_key(remote: &Remote) -> Result<(), Error> {
+pub(crate) fn reject_missing_key(remote: &Remote) -> Result<()> {
     if !remote.has_key()
         && let Some(newest) = histories(remote)?.last()
         && remote.is_of_other_key(&Head::name(newest))?
@@ -120,7 +119,7 @@ pub(crate) fn reject_missing_key(remote: &Remote) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>, Error> {
+pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>> {
     if revision <= view.compact_revision() {
         return Ok(None);
     }

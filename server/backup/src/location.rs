@@ -9,8 +9,7 @@ use reqwest::Url;
 
 use crate::error::Error;
 
-/// A directory, `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`. Contains no
-/// secret.
+/// A directory, `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`; no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
     text: String,
@@ -58,7 +57,7 @@ impl fmt::Display for Location {
 
 fn parse_backend(text: &str) -> Result<Backend, &'static str> {
     const FORMS: &str =
-        "expected a folder, file:///folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
+        "expected a directory, file:///dir, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
     if text.contains(char::is_control) || text.trim() != text {
         return Err("has a control character, or a space at one end");
     }
@@ -78,9 +77,7 @@ fn parse_backend(text: &str) -> Result<Backend, &'static str> {
         "file" => {
             let directory =
                 Url::parse(text).ok().filter(|_| rest.len() > 1).and_then(|url| url.to_file_path().ok());
-            return directory
-                .map(Backend::Directory)
-                .ok_or("a file URL needs an absolute path: file:///folder");
+            return directory.map(Backend::Directory).ok_or("a file URL needs an absolute path: file:///dir");
         }
         _ => return Err(FORMS),
     };

@@ -56,17 +56,16 @@ pub(crate) fn seal(name: &str, contents: &[u8], key: Option<&Key>) -> Result<Vec
 
 /// Verifies and decodes the object stored under `name`.
 pub(crate) fn open(name: &str, object: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
-    let checksummed = object.split_last_chunk::<SHA256_OUTPUT_LEN>();
-    let checksummed =
-        checksummed.filter(|(checksummed, checksum)| digest(&SHA256, checksummed).as_ref() == *checksum);
-    let (checksummed, _) =
-        checksummed.ok_or_else(|| Error::object(name, "is damaged: its checksum does not match"))?;
-    decode_unchecked(name, checksummed, key).map_err(|fault| Error::object(name, fault))
+    let covered = object.split_last_chunk::<SHA256_OUTPUT_LEN>();
+    let covered = covered.filter(|(covered, checksum)| digest(&SHA256, covered).as_ref() == *checksum);
+    let (covered, _) =
+        covered.ok_or_else(|| Error::object(name, "is damaged: its checksum does not match"))?;
+    decode(name, covered, key).map_err(|fault| Error::object(name, fault))
 }
 
 /// Like `open`, for an object without its checksum.
-pub(crate) fn decode_unchecked(name: &str, checksummed: &[u8], key: Option<&Key>) -> Result<Vec<u8>, String> {
-    let mut body = match checksummed.strip_prefix(MAGIC) {
+pub(crate) fn decode(name: &str, covered: &[u8], key: Option<&Key>) -> Result<Vec<u8>, String> {
+    let mut body = match covered.strip_prefix(MAGIC) {
         Some([FORMAT, rest @ ..]) => rest,
         Some([format, ..]) => return Err(format!("has format {format}; this version reads format {FORMAT}")),
         _ => return Err("is not a backup object".into()),
@@ -84,7 +83,7 @@ pub(crate) fn decode_unchecked(name: &str, checksummed: &[u8], key: Option<&Key>
             key.id()
         )),
         (_, Some(key)) => {
-            let (before, mut body) = (&checksummed[..checksummed.len() - body.len()], body.to_vec());
+            let (before, mut body) = (&covered[..covered.len() - body.len()], body.to_vec());
             let opened = key.derive(header.salt).open_in_place(nonce(), Aad::from(before), &mut body);
             decompress(opened.map_err(|_| "was changed after it was encrypted")?)
         }

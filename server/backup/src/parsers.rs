@@ -23,7 +23,7 @@ pub fn examples() -> Vec<Vec<u8>> {
         [None, Key::parse(&KEY)].into_iter().flat_map(|key| object::seal("name", &entry, key.as_ref()));
     let mut all: Vec<Vec<u8>> = sealed.map(|object| object[..object.len() - 32].to_vec()).collect();
     let names = [Name::Log { from: point, to: point }, Name::Part { at: point, number: 3, is_last: true }];
-    all.extend(names.map(|name| name.object_name("history").into_bytes()));
+    all.extend(names.map(|name| name.path("history").into_bytes()));
     all.extend(["s3://bucket/a/b", "file:///a%20b", "2026-01-31T15:05:00,5+01:00"].map(Vec::from));
     all.extend([entry, KEY.to_vec()]);
     all
@@ -35,7 +35,7 @@ pub fn examples() -> Vec<Vec<u8>> {
 /// If a decoded effect encodes to different bytes.
 pub fn feed(bytes: &[u8]) {
     for key in [None, Key::parse(&KEY)] {
-        let _ = object::decode_unchecked("name", bytes, key.as_ref());
+        let _ = object::decode("name", bytes, key.as_ref());
     }
     let text = String::from_utf8_lossy(bytes);
     let _ = (Key::parse(bytes), Name::parse(&text), text.parse::<Location>(), text.parse::<Time>());

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-const NAME_TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.6fZ";
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.6fZ";
 
 /// Microseconds since the Unix epoch, parsed and printed as RFC 3339.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,27 +77,18 @@ impl Point {
     }
 
     pub(crate) fn name(self) -> String {
-        format!(
-            "{:012}-t{}-r{}-{}",
-            self.index,
-            self.term,
-            self.revision,
-            self.time.date().format(NAME_TIME_FORMAT)
-        )
+        let Point { index, term, revision, time } = self;
+        format!("{index:012}-t{term}-r{revision}-{}", time.date().format(TIME_FORMAT))
     }
 
     pub(crate) fn from_name(name: &str) -> Option<Point> {
         let mut parts = name.splitn(4, '-');
+        let parse_time = |text| NaiveDateTime::parse_from_str(text, TIME_FORMAT).ok();
         let point = Point {
             index: parts.next()?.parse().ok()?,
             term: parts.next()?.strip_prefix('t')?.parse().ok()?,
             revision: parts.next()?.strip_prefix('r')?.parse().ok()?,
-            time: Time(
-                NaiveDateTime::parse_from_str(parts.next()?, NAME_TIME_FORMAT)
-                    .ok()?
-                    .and_utc()
-                    .timestamp_micros(),
-            ),
+            time: Time(parse_time(parts.next()?)?.and_utc().timestamp_micros()),
         };
         (point.name() == name).then_some(point)
     }

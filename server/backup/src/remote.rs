@@ -12,7 +12,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::key::Key;
 use crate::location::{Backend, Location};
 use crate::object;
@@ -32,7 +32,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     /// Does no I/O on the location.
-    pub(crate) fn new(location: Location, key: Option<Key>) -> Result<Remote, Error> {
+    pub(crate) fn new(location: Location, key: Option<Key>) -> Result<Remote> {
         let (settings, store, prefix) = match &location.backend {
             Backend::Directory(directory) => {
                 let store: Box<dyn ObjectStore> = Box::new(LocalFileSystem::new().with_fsync(true));
@@ -53,21 +53,19 @@ impl Remote {
     }
 
     /// Creates the directory with owner-only permissions. The operator must create buckets.
-    pub(crate) fn create_directory(&self) -> Result<(), Error> {
+    pub(crate) fn create_directory(&self) -> Result<()> {
         let make = |directory| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
         self.location.directory().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
     }
 
     /// Returns the stored size.
-    pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64, Error> {
+    pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
         let sealed = Bytes::from(object::seal(name, contents, self.key.as_ref())?);
-        self.request_blocking("write", name, async || {
-            self.store.put(&name.into(), sealed.clone().into()).await
-        })?;
+        self.request("write", name, async || self.store.put(&name.into(), sealed.clone().into()).await)?;
         Ok(sealed.len() as u64)
     }
 
-    pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let sealed = self.runtime.block_on(self.fetch(name))?;
         sealed.map(|sealed| object::open(name, &sealed, self.key.as_ref())).transpose()
     }
@@ -77,13 +75,13 @@ impl Remote {
     }
 
     /// Whether the object exists and was written with a different key. Having no key counts as a key.
-    pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool, Error> {
+    pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool> {
         let id = self.runtime.block_on(self.fetch(name))?.and_then(|sealed| object::key_id(&sealed));
         Ok(id.is_some_and(|id| id != self.key.as_ref().map_or(0, Key::id)))
     }
 
     /// Fetches concurrently, and decodes one object at a time.
-    pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>, Error>> {
+    pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>>> {
         let fetched = self.runtime.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));
         names.iter().zip(fetched).map(|(name, sealed)| {
             object::open(name, &sealed?.ok_or_else(|| Error::object(name, "is missing"))?, self.key.as_ref())
@@ -91,19 +89,14 @@ impl Remote {
     }
 
     /// The directories directly under the location.
-    pub(crate) fn directories(&self) -> Result<Vec<String>, Error> {
-        let listed =
-            self.request_blocking("list", "", async || self.store.list_with_delimiter(None).await)?;
+    pub(crate) fn directories(&self) -> Result<Vec<String>> {
+        let listed = self.request("list", "", async || self.store.list_with_delimiter(None).await)?;
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())
     }
 
     /// Maps the name and size of every object under `directory` through `read`.
-    pub(crate) fn list<T>(
-        &self,
-        directory: &str,
-        read: impl Fn(&str, u64) -> Option<T>,
-    ) -> Result<Vec<T>, Error> {
-        self.request_blocking("list", directory, async || {
+    pub(crate) fn list<T>(&self, directory: &str, read: impl Fn(&str, u64) -> Option<T>) -> Result<Vec<T>> {
+        self.request("list", directory, async || {
             let objects = self.store.list(Some(&directory.into()));
             objects
                 .try_filter_map(|object| future::ok(read(object.location.as_ref(), object.size)))
@@ -112,9 +105,9 @@ impl Remote {
         })
     }
 
-    pub(crate) fn delete(&self, names: &[String]) -> Result<(), Error> {
+    pub(crate) fn delete(&self, names: &[String]) -> Result<()> {
         let Some(first) = names.first() else { return Ok(()) };
-        self.request_blocking("delete", first, async || {
+        self.request("delete", first, async || {
             let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(name.as_str()))).collect();
             let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
             while let Some(result) = deleted.next().await {
@@ -124,7 +117,7 @@ impl Remote {
         })
     }
 
-    async fn fetch(&self, name: &str) -> Result<Option<Bytes>, Error> {
+    async fn fetch(&self, name: &str) -> Result<Option<Bytes>> {
         let request = async || match if_found(self.store.get(&name.into()).await)? {
             None => Ok(Ok(None)),
             Some(found) if found.meta.size > object::MAX_OBJECT_BYTES => {
@@ -135,12 +128,12 @@ impl Remote {
         self.with_retries("read", name, request).await?
     }
 
-    fn request_blocking<T>(
+    fn request<T>(
         &self,
         action: &'static str,
         name: &str,
         request: impl AsyncFn() -> object_store::Result<T>,
-    ) -> Result<T, Error> {
+    ) -> Result<T> {
         self.runtime.block_on(self.with_retries(action, name, request))
     }
 
@@ -149,7 +142,7 @@ impl Remote {
         action: &'static str,
         name: &str,
         request: impl AsyncFn() -> object_store::Result<T>,
-    ) -> Result<T, Error> {
+    ) -> Result<T> {
         let mut backoffs = RETRY_BACKOFFS.into_iter();
         loop {
             // If the volume is unmounted, the library would recreate the directory on the underlying disk.
@@ -165,11 +158,8 @@ impl Remote {
     }
 
     fn failed(&self, action: &'static str, name: &str, error: &dyn std::error::Error) -> Error {
-        Error::Remote {
-            action,
-            name: format!("{}/{name}", self.location),
-            reason: self.settings.describe(error),
-        }
+        let name = format!("{}/{name}", self.location);
+        Error::Remote { action, name, reason: self.settings.describe(error) }
     }
 }
 

@@ -9,7 +9,7 @@ use snapshot::Compacted;
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::point::{Point, Target};
 
 /// For a lease granted and revoked within a reconstructed range, whose real TTL is unknown.
@@ -41,13 +41,8 @@ impl<'s> Replay<'s> {
         Replay { store, target, at: Point::default(), last_record: None, is_done: false, name: String::new() }
     }
 
-    pub(crate) fn apply_object(
-        &mut self,
-        history: &str,
-        name: Name,
-        mut contents: &[u8],
-    ) -> Result<(), Error> {
-        self.name = name.object_name(history);
+    pub(crate) fn apply_object(&mut self, history: &str, name: Name, mut contents: &[u8]) -> Result<()> {
+        self.name = name.path(history);
         match name {
             Name::Part { at, is_last, .. } => {
                 self.apply_effects(contents, at.revision)?;
@@ -68,7 +63,7 @@ impl<'s> Replay<'s> {
         Ok(snapshot::keep_if_many(self.store)?)
     }
 
-    pub(crate) fn finish(self, compacted: Compacted) -> Result<Restored, Error> {
+    pub(crate) fn finish(self, compacted: Compacted) -> Result<Restored> {
         let revision = self.store.revision();
         snapshot::compact(self.store, self.store.compact_revision(), compacted)?;
         self.store.store_all()?;
@@ -76,7 +71,7 @@ impl<'s> Replay<'s> {
     }
 
     /// `from` is the start of the entry's object.
-    fn apply_entry(&mut self, entry: Entry<'_>, from: Point) -> Result<(), Error> {
+    fn apply_entry(&mut self, entry: Entry<'_>, from: Point) -> Result<()> {
         let Entry { point, source, effects } = entry;
         if point.index <= self.at.index {
             return self.check_overlap(point);
@@ -104,17 +99,15 @@ impl<'s> Replay<'s> {
     }
 
     /// Checks that adjacent or overlapping objects agree on the current state.
-    fn check_overlap(&self, point: Point) -> Result<(), Error> {
+    fn check_overlap(&self, point: Point) -> Result<()> {
         match point.index != self.at.index || point.is_same(self.at) {
             true => Ok(()),
-            false => {
-                Err(Error::object(&self.name, format!("contradicts the previous object at {}", self.at)))
-            }
+            false => Err(Error::object(&self.name, format!("contradicts its predecessor at {}", self.at))),
         }
     }
 
     /// Applies a reconstructed entry up to `revision`, and creates any lease that a key refers to but that is missing.
-    fn stop_within(&mut self, mut effects: &[u8], revision: i64) -> Result<(), Error> {
+    fn stop_within(&mut self, mut effects: &[u8], revision: i64) -> Result<()> {
         let mut leases = BTreeSet::new();
         loop {
             let effect = Effect::decode(&mut effects).ok_or_else(|| self.malformed())?;
@@ -139,7 +132,7 @@ impl<'s> Replay<'s> {
         Ok(())
     }
 
-    fn apply_effects(&mut self, mut effects: &[u8], newest: i64) -> Result<(), Error> {
+    fn apply_effects(&mut self, mut effects: &[u8], newest: i64) -> Result<()> {
         while !effects.is_empty() {
             let effect = Effect::decode(&mut effects).ok_or_else(|| self.malformed())?;
             self.apply_effect(effect, newest)?;
@@ -148,7 +141,7 @@ impl<'s> Replay<'s> {
     }
 
     /// Rejects an effect with a revision after `newest`.
-    fn apply_effect(&mut self, effect: Effect<'_>, newest: i64) -> Result<(), Error> {
+    fn apply_effect(&mut self, effect: Effect<'_>, newest: i64) -> Result<()> {
         match effect {
             // A checkpoint may be inside a reconstructed range.
             Effect::Record(record) if record.revision.main <= self.at.revision => {}

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use crate::buffer::BufferedEntries;
+use crate::buffer::Entries;
 use crate::catalog::{Name, new_history};
 use crate::checkpoint;
-use crate::error::Error;
+use crate::error::Result;
 use crate::head::{Head, Writer};
 use crate::lineage::{Lineage, Lookup, fingerprint, reject_missing_key};
 use crate::object::TARGET_OBJECT_BYTES;
@@ -68,9 +68,8 @@ impl Shipper {
         }
     }
 
-    /// The last round of a stopping member. All members may be stopping, so a follower also uploads its entries, but
-    /// does not write the head.
-    pub(crate) fn finish(&mut self) -> Result<(), Error> {
+    /// The last round. All members may be stopping, so a follower uploads its entries too, but not the head.
+    pub(crate) fn finish(&mut self) -> Result<()> {
         let Role { term, leads } = self.role();
         if leads {
             return self.round();
@@ -87,7 +86,7 @@ impl Shipper {
         }
     }
 
-    pub(crate) fn round(&mut self) -> Result<(), Error> {
+    pub(crate) fn round(&mut self) -> Result<()> {
         let Role { term, leads } = self.role();
         let me = self.writer(term);
         self.shared.state().session.take_if(|session| !leads || session.term != term);
@@ -134,7 +133,7 @@ impl Shipper {
     }
 
     /// `None` while this member may have been deposed without knowing it.
-    fn take_over(&mut self, me: Writer) -> Result<Option<WriterSession>, Error> {
+    fn take_over(&mut self, me: Writer) -> Result<Option<WriterSession>> {
         let doubt = self.shared.member.doubt;
         let (history, head) = match self.lineage.find(&self.remote, me)? {
             Lookup::Own(history, head) if may_overwrite(me, &head) => {
@@ -153,7 +152,7 @@ impl Shipper {
         Ok(Some(self.begin_session(history, me, stored)))
     }
 
-    fn begin_history(&mut self, me: Writer) -> Result<(String, Head), Error> {
+    fn begin_history(&mut self, me: Writer) -> Result<(String, Head)> {
         reject_missing_key(&self.remote)?;
         self.lineage.reject_empty_directory(&self.remote)?;
         let (history, end) = (new_history()?, self.shared.buffer.recent().end());
@@ -175,7 +174,7 @@ impl Shipper {
         self.shared.state().session.insert(WriterSession::new(history, me.term, stored)).clone()
     }
 
-    fn ship(&mut self, mut session: WriterSession, me: Writer) -> Result<(), Error> {
+    fn ship(&mut self, mut session: WriterSession, me: Writer) -> Result<()> {
         // Read the clock first, so that every write acknowledged by then is in the buffer.
         let time = Time::now();
         let recent = self.shared.buffer.recent().clone();
@@ -194,7 +193,7 @@ impl Shipper {
     }
 
     /// Continues after a gap. The new session triggers a checkpoint.
-    fn skip(&self, session: WriterSession, me: Writer, to: Point) -> Result<WriterSession, Error> {
+    fn skip(&self, session: WriterSession, me: Writer, to: Point) -> Result<WriterSession> {
         let WriterSession { history, stored, .. } = session;
         self.put_head(&history, me, to, self.shared.health().restorable)?;
         warn!(
@@ -209,7 +208,7 @@ impl Shipper {
         Ok(self.begin_session(history, me, to))
     }
 
-    fn put_recent(&self, session: &mut WriterSession, recent: &BufferedEntries) -> Result<(), Error> {
+    fn put_recent(&self, session: &mut WriterSession, recent: &Entries) -> Result<()> {
         let mut entries = Vec::new();
         for entry in recent.after(session.stored.index) {
             entry.encode(&mut entries);
@@ -221,25 +220,16 @@ impl Shipper {
         Ok(())
     }
 
-    fn put_log(&self, session: &mut WriterSession, to: Point, entries: &[u8]) -> Result<(), Error> {
-        self.shared.put(
-            &self.remote,
-            &Name::Log { from: session.stored, to }.object_name(&session.history),
-            entries,
-        )?;
+    fn put_log(&self, session: &mut WriterSession, to: Point, entries: &[u8]) -> Result<()> {
+        let name = Name::Log { from: session.stored, to }.path(&session.history);
+        self.shared.put(&self.remote, &name, entries)?;
         session.stored = to;
         self.shared.update_session(session, |session| session.stored = to);
         self.shared.buffer.release(to.index);
         Ok(())
     }
 
-    fn put_head(
-        &self,
-        history: &str,
-        writer: Writer,
-        end: Point,
-        restorable: Option<Point>,
-    ) -> Result<Head, Error> {
+    fn put_head(&self, history: &str, writer: Writer, end: Point, restorable: Option<Point>) -> Result<Head> {
         let fingerprint = fingerprint(&self.shared.buffer.reader.view(), end.revision)?;
         let head = Head { writer, end, fingerprint, restorable };
         self.shared.put(&self.remote, &Head::name(history), &head.encode())?;

@@ -29,7 +29,7 @@ pub(crate) fn check_message(shared: &Shared, peer: &Peer, message: Message) -> R
     if message.from != peer.id && (!is_forwarded || lock(&shared.membership).is_removed(message.from)) {
         return Err(Rejection::Sender);
     }
-    match (peer.peer_kind, message.kind) {
+    match (peer.kind, message.kind) {
         (PeerKind::Member, Heartbeat) => lock(&shared.membership).record_heartbeat(),
         (PeerKind::Member, _) | (_, Append | Heartbeat | PreVote | Vote | ReadResponse) => {}
         (PeerKind::Unknown, _) => return Err(Rejection::Unknown),

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::{Body, Frame, Incoming};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time;
 
 use crate::codec::check_size;
 use crate::error::Error;
@@ -38,25 +38,25 @@ impl Body for ChunkStream {
 }
 
 /// The next chunk; `None` at the end.
-pub(crate) async fn next(body: &mut Incoming, time_limit: Duration) -> Result<Option<Bytes>, Error> {
-    let frame = timeout(time_limit, body.frame()).await?.transpose()?;
+pub(crate) async fn next(body: &mut Incoming, timeout: Duration) -> Result<Option<Bytes>, Error> {
+    let frame = time::timeout(timeout, body.frame()).await?.transpose()?;
     Ok(frame.and_then(|frame| frame.into_data().ok()))
 }
 
-/// Reads a whole body of at most `max_bytes` within `time_limit`.
+/// Reads a whole body of at most `max_bytes` within `timeout`.
 pub(crate) async fn read_all(
     mut body: Incoming,
     max_bytes: usize,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Bytes, Error> {
     check_size(body.size_hint().lower(), max_bytes)?;
     let read = async {
         let mut all = BytesMut::new();
-        while let Some(data) = next(&mut body, time_limit).await? {
+        while let Some(data) = next(&mut body, timeout).await? {
             check_size((all.len() + data.len()) as u64, max_bytes)?;
             all.extend_from_slice(&data);
         }
         Ok(all.freeze())
     };
-    timeout(time_limit, read).await?
+    time::timeout(timeout, read).await?
 }

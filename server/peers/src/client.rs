@@ -12,11 +12,11 @@ use hyper::body::Incoming;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time;
 
 use crate::body::{self, Outgoing};
 use crate::dial::{Connection, DialOptions, Dialer};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::url::Url;
 use crate::{headers, lock};
@@ -74,7 +74,7 @@ impl Request {
             .header(headers::URLS, &options.peer_urls.join(","))
     }
 
-    pub(crate) fn to(self, url: &Url) -> Result<http::Request<Outgoing>, Error> {
+    pub(crate) fn to(self, url: &Url) -> Result<http::Request<Outgoing>> {
         let head =
             http::Request::builder().method(self.method).uri(self.path).header("host", url.authority());
         let head = self.headers.into_iter().fold(head, |head, (name, value)| head.header(name, value));
@@ -103,12 +103,9 @@ impl Response {
         headers::id(&self.headers, headers::CLUSTER)
     }
 
-    pub(crate) async fn read(
-        response: http::Response<Incoming>,
-        time_limit: Duration,
-    ) -> Result<Response, Error> {
+    pub(crate) async fn read(response: http::Response<Incoming>, timeout: Duration) -> Result<Response> {
         let (head, body) = response.into_parts();
-        let body = body::read_all(body, MAX_RESPONSE_BYTES, time_limit).await?;
+        let body = body::read_all(body, MAX_RESPONSE_BYTES, timeout).await?;
         Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
     }
 
@@ -145,7 +142,7 @@ impl Pool {
 
 impl Client {
     /// Starts the thread.
-    pub fn start(dial_options: DialOptions) -> io::Result<Client> {
+    pub fn start(options: DialOptions) -> io::Result<Client> {
         let runtime =
             Builder::new_current_thread().enable_io().enable_time().thread_name("graven-peer-io").build()?;
         let (handle, (_running, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
@@ -153,44 +150,25 @@ impl Client {
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
         })?;
-        Ok(Client(Arc::new(Inner {
-            runtime: handle,
-            dialer: Dialer::new(dial_options),
-            pools: Mutex::default(),
-            _running,
-        })))
+        let dialer = Dialer::new(options);
+        Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), _running })))
     }
 
-    /// Sends one request, from any runtime, without retries. `time_limit` includes dialing.
-    pub async fn request(
-        &self,
-        url: &str,
-        request: Request,
-        time_limit: Duration,
-    ) -> Result<Response, Error> {
-        self.request_at(Url::parse(url)?, request, time_limit).await
+    /// Sends one request, from any runtime, without retries. `timeout` includes dialing.
+    pub async fn request(&self, url: &str, request: Request, timeout: Duration) -> Result<Response> {
+        self.request_at(Url::parse(url)?, request, timeout).await
     }
 
-    pub(crate) async fn request_at(
-        &self,
-        url: Url,
-        request: Request,
-        time_limit: Duration,
-    ) -> Result<Response, Error> {
+    pub(crate) async fn request_at(&self, url: Url, request: Request, timeout: Duration) -> Result<Response> {
         // The set aborts the task if the caller drops this future.
         let mut task = JoinSet::new();
-        task.spawn_on(self.clone().send_limited(url, request, time_limit), self.runtime());
-        task.join_next().await.and_then(Result::ok).ok_or(Error::Stopped)?
+        task.spawn_on(self.clone().send_limited(url, request, timeout), self.runtime());
+        task.join_next().await.and_then(|joined| joined.ok()).ok_or(Error::Stopped)?
     }
 
     /// The blocking form of [`Client::request`].
-    pub fn request_blocking(
-        &self,
-        url: &str,
-        request: Request,
-        time_limit: Duration,
-    ) -> Result<Response, Error> {
-        self.wait_for(self.clone().send_limited(Url::parse(url)?, request, time_limit))?
+    pub fn request_blocking(&self, url: &str, request: Request, timeout: Duration) -> Result<Response> {
+        self.wait_for(self.clone().send_limited(Url::parse(url)?, request, timeout))?
     }
 
     /// Runs a task on the thread that carries raft messages. The task must never block.
@@ -205,24 +183,24 @@ impl Client {
     pub(crate) fn wait_for<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, Error> {
+    ) -> Result<T> {
         let (sender, receiver) = std::sync::mpsc::channel();
         self.spawn(async move { sender.send(task.await).is_ok() });
         receiver.recv().map_err(|_| Error::Stopped)
     }
 
     /// Opens a connection outside the pool.
-    pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
+    pub(crate) async fn dial(&self, url: &Url) -> Result<Connection> {
         self.0.dialer.dial(url).await
     }
 
-    async fn send_limited(self, url: Url, request: Request, time_limit: Duration) -> Result<Response, Error> {
+    async fn send_limited(self, url: Url, request: Request, timeout: Duration) -> Result<Response> {
         let pool = self.pool(&url);
         let task = async {
             let _permit = pool.permits.acquire().await;
-            self.send_unlimited(&url, request, time_limit).await
+            self.send_unlimited(&url, request, timeout).await
         };
-        timeout(time_limit, task).await?
+        time::timeout(timeout, task).await?
     }
 
     /// Sends a request regardless of the limit on requests in flight.
@@ -230,8 +208,8 @@ impl Client {
         &self,
         url: &Url,
         request: Request,
-        time_limit: Duration,
-    ) -> Result<Response, Error> {
+        timeout: Duration,
+    ) -> Result<Response> {
         let (request, pool) = (request.to(url)?, self.pool(url));
         let idle = lock(&pool.idle).pop();
         let task = async {
@@ -239,14 +217,13 @@ impl Client {
                 Some((_, connection)) => connection,
                 None => self.dial(url).await?,
             };
-            let response =
-                Response::read(connection.requests.send_request(request).await?, time_limit).await?;
+            let response = Response::read(connection.requests.send_request(request).await?, timeout).await?;
             if connection.requests.ready().await.is_ok() {
                 lock(&pool.idle).push((Instant::now(), connection));
             }
             Ok(response)
         };
-        timeout(time_limit, task).await?
+        time::timeout(timeout, task).await?
     }
 
     fn pool(&self, url: &Url) -> Arc<Pool> {

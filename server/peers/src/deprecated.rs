@@ -1,5 +1,4 @@
 //! Names from earlier releases, kept so that programs that use them still compile.
-
 #![expect(missing_docs, reason = "each item is documented under its new name")]
 
 use std::time::Duration;

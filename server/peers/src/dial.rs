@@ -73,20 +73,16 @@ impl Drop for Connection {
 }
 
 pub(crate) struct Dialer {
-    dial_options: DialOptions,
+    options: DialOptions,
     tls: Arc<Connector>,
 }
 
 impl Dialer {
-    pub(crate) fn new(dial_options: DialOptions) -> Dialer {
-        let (cert, key) = dial_options.identity.clone().unzip();
-        let cacert = dial_options.authorities.clone();
-        let files =
-            tls::Settings { cacert, cert, key, skip_verify: !dial_options.verify, trusts_nobody: false };
-        Dialer {
-            tls: Arc::new(Connector::new(files, dial_options.suites.clone(), dial_options.versions)),
-            dial_options,
-        }
+    pub(crate) fn new(options: DialOptions) -> Dialer {
+        let (cert, key) = options.identity.clone().unzip();
+        let cacert = options.authorities.clone();
+        let files = tls::Settings { cacert, cert, key, skip_verify: !options.verify, trusts_nobody: false };
+        Dialer { tls: Arc::new(Connector::new(files, options.suites.clone(), options.versions)), options }
     }
 
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
@@ -99,14 +95,14 @@ impl Dialer {
 
     async fn wire(&self, url: &Url) -> io::Result<Wire> {
         let wire = match url.unix {
-            true => Wire::Unix(timeout(self.dial_options.timeout, UnixStream::connect(&url.address)).await??),
+            true => Wire::Unix(timeout(self.options.timeout, UnixStream::connect(&url.address)).await??),
             false => self.any_address(&url.address).await?,
         };
         if !url.secure {
             return Ok(wire);
         }
-        let host = self.dial_options.server_name.as_deref().unwrap_or(url.host());
-        timeout(HANDSHAKE_TIMEOUT, Arc::clone(&self.tls).connect(wire, host, &self.dial_options.allowed))
+        let host = self.options.server_name.as_deref().unwrap_or(url.host());
+        timeout(HANDSHAKE_TIMEOUT, Arc::clone(&self.tls).connect(wire, host, &self.options.allowed))
             .await?
             .map_err(io::Error::other)
     }
@@ -126,10 +122,10 @@ impl Dialer {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // The ephemeral port must not keep a member on this machine from listening on it.
         socket.set_reuseaddr(true)?;
-        if let Some(local) = self.dial_options.local_address {
+        if let Some(local) = self.options.local_address {
             socket.bind(SocketAddr::new(local, 0))?;
         }
-        let stream = timeout(self.dial_options.timeout, socket.connect(address)).await??;
+        let stream = timeout(self.options.timeout, socket.connect(address)).await??;
         // Repeatedly dialing a closed local port can get that same ephemeral port, and connect the socket to itself.
         if stream.local_addr()? == address {
             return Err(io::ErrorKind::ConnectionRefused.into());

@@ -4,6 +4,8 @@ use std::io;
 
 use crate::codec::DecodeError;
 
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
 /// A request to a peer failed. Unless the variant says otherwise, the peer may have executed it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -26,7 +26,6 @@ pub type HttpFuture = Pin<Box<dyn Future<Output = HttpAnswer> + Send>>;
 
 /// Handles all requests to the peer URLs outside `/raft`.
 pub trait HttpHandler: Send + Sync {
-    /// Handles one request, on the thread that carries raft messages, so it must never block. The future is dropped if
-    /// the client disconnects.
+    /// Must not block, because it runs on the raft message thread. The future is dropped if the client disconnects.
     fn page(&self, request: HttpRequest) -> HttpFuture;
 }

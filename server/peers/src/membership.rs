@@ -33,6 +33,7 @@ impl Membership {
         removed: &[u64],
         start_peer: impl Fn(u64, Vec<Url>) -> Arc<Peer>,
     ) {
+        let local_member_id = hex(local_id);
         self.removed.extend(removed);
         for (id, urls) in members {
             let urls = urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
@@ -40,16 +41,12 @@ impl Membership {
                 peer.set_urls(urls);
             } else if id != local_id && !self.removed.contains(&id) {
                 self.members.insert(id, start_peer(id, urls));
-                info!(local_member_id = hex(local_id), remote_peer_id = hex(id), "added remote peer");
+                info!(local_member_id, remote_peer_id = hex(id), "added remote peer");
             }
         }
         for peer in removed.iter().filter_map(|id| self.members.remove(id)) {
             peer.stop();
-            info!(
-                local_member_id = hex(local_id),
-                removed_remote_peer_id = peer.label,
-                "removed remote peer"
-            );
+            info!(local_member_id, removed_remote_peer_id = peer.label, "removed remote peer");
         }
         self.unknown_peers.retain(|peer| {
             let is_known = self.members.contains_key(&peer.id) || self.removed.contains(&peer.id);

@@ -32,7 +32,7 @@ pub(crate) enum PeerKind {
 
 pub(crate) struct Peer {
     pub(crate) id: u64,
-    pub(crate) peer_kind: PeerKind,
+    pub(crate) kind: PeerKind,
     pub(crate) label: String,
     local_label: String,
     metrics: Metrics,
@@ -62,15 +62,15 @@ impl Peer {
     pub(crate) fn new(
         id: u64,
         urls: Vec<Url>,
-        peer_kind: PeerKind,
+        kind: PeerKind,
         local_label: &str,
         metrics: &Metrics,
     ) -> (Arc<Peer>, mpsc::Receiver<Message>) {
-        let label = if peer_kind == PeerKind::Member { hex(id) } else { UNKNOWN_LABEL.to_owned() };
+        let label = if kind == PeerKind::Member { hex(id) } else { UNKNOWN_LABEL.to_owned() };
         let (pipeline, queued) = mpsc::channel(MAX_PIPELINE_MESSAGES);
         let peer = Arc::new(Peer {
             id,
-            peer_kind,
+            kind,
             sent_bytes: metrics.sent_bytes.with_label_values(&[&label]),
             sent_failures: metrics.sent_failures.with_label_values(&[&label]),
             received_bytes: metrics.received_bytes.with_label_values(&[&label]),

@@ -90,10 +90,8 @@ impl LogLimiter {
     fn is_due_at(&self, topic: Topic, id: u64, now: Instant) -> bool {
         let mut last_logged = lock(&self.0);
         last_logged.retain(|_, when| now.duration_since(*when) < LOG_INTERVAL);
-        let key = (
-            topic,
-            if topic == Topic::RejectedUnknown && last_logged.len() >= MAX_UNKNOWN_IDS { 0 } else { id },
-        );
+        let is_over_limit = topic == Topic::RejectedUnknown && last_logged.len() >= MAX_UNKNOWN_IDS;
+        let key = (topic, if is_over_limit { 0 } else { id });
         !last_logged.contains_key(&key) && last_logged.insert(key, now).is_none()
     }
 }

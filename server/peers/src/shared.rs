@@ -65,9 +65,8 @@ impl Shared {
     /// Counts and logs the rejection of a caller that claims to be `from`.
     pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection) {
         let peer = lock(&self.membership).member(from);
-        let (label, topic) = peer
-            .as_ref()
-            .map_or((UNKNOWN_LABEL, Topic::RejectedUnknown), |peer| (&peer.label, Topic::Rejected));
+        let label = peer.as_ref().map_or(UNKNOWN_LABEL, |peer| &peer.label);
+        let topic = if peer.is_some() { Topic::Rejected } else { Topic::RejectedUnknown };
         self.metrics.received_failures.with_label_values(&[label]).inc();
         if self.log_limiter.is_due(topic, from) {
             tracing::warn!(

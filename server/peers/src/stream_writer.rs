@@ -15,7 +15,7 @@ use bytes::{Buf, BytesMut};
 use front::Wire;
 use replication::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::timeout;
+use tokio::time;
 
 use crate::codec::{Encoder, StreamKind};
 use crate::error::Error;
@@ -46,7 +46,7 @@ pub(crate) enum Compression {
 }
 
 pub(crate) struct StreamWriter {
-    pub(crate) accepted_compression: Compression,
+    pub(crate) compression: Compression,
     state: Mutex<State>,
 }
 
@@ -64,7 +64,7 @@ impl StreamWriter {
     pub(crate) fn new(
         wire: Wire,
         kind: StreamKind,
-        accepted_compression: Compression,
+        compression: Compression,
         options: &Options,
     ) -> StreamWriter {
         let head = format!(
@@ -73,7 +73,7 @@ impl StreamWriter {
         );
         let (encoder, unsent, task) = (Encoder::new(kind), head.as_str().into(), Waker::noop().clone());
         StreamWriter {
-            accepted_compression,
+            compression,
             state: Mutex::new(State { wire, encoder, unsent, progress: Instant::now(), task, ended: None }),
         }
     }
@@ -104,10 +104,10 @@ impl StreamWriter {
     }
 
     /// Runs the stream until it ends, and returns the reason.
-    pub(crate) async fn run(&self, time_limit: Duration) -> Error {
+    pub(crate) async fn run(&self, timeout: Duration) -> Error {
         loop {
             if let Ok(why) =
-                timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
+                time::timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
             {
                 return why;
             }
@@ -116,7 +116,7 @@ impl StreamWriter {
                 // Release the memory of a burst.
                 state.unsent = BytesMut::new();
                 state.chunk(Encoder::link_heartbeat);
-            } else if state.progress.elapsed() > time_limit {
+            } else if state.progress.elapsed() > timeout {
                 return Error::Timeout;
             }
         }

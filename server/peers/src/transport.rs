@@ -83,10 +83,10 @@ impl Peers {
         self.0.options.member_id
     }
 
-    /// Sends a request to the member's last working URL, then to its others. `time_limit` applies to each attempt.
-    pub async fn request(&self, id: u64, request: &Request, time_limit: Duration) -> Result<Response, Error> {
+    /// Sends a request to the member's last working URL, then to its others. `timeout` applies to each attempt.
+    pub async fn request(&self, id: u64, request: &Request, timeout: Duration) -> Result<Response, Error> {
         let peer = lock(&self.0.membership).member(id).ok_or(Error::Stopped)?;
-        let attempt = || peer.at_url(|url| self.0.client.request_at(url, request.clone(), time_limit));
+        let attempt = || peer.at_url(|url| self.0.client.request_at(url, request.clone(), timeout));
         for _ in 1..peer.urls().len() {
             if let Ok(response) = attempt().await {
                 return Ok(response);

@@ -16,19 +16,12 @@ use crate::entry::{EntryKind, Position, to_wal};
 use crate::error::Error;
 use crate::format_v1::{BatchV1, writer};
 use crate::membership::{Membership, MembershipChange, MembershipKind};
+use crate::simulation::check;
 use crate::startup::{LogOpener, bootstrap_entries};
 use crate::state_machine::{
     Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, Snapshot, Snapshots,
 };
 use crate::transport::NoPeers;
-
-macro_rules! check {
-    ($condition:expr, $($why:tt)+) => {
-        if !$condition {
-            return Err(format!($($why)+));
-        }
-    };
-}
 
 const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
 /// Upper bound on the size of a generated entry.
@@ -111,11 +104,8 @@ impl Snapshots for State {
     type Received = Vec<(Position, Call)>;
 
     fn take_snapshot(&self) -> Snapshot<Self::View> {
-        Snapshot {
-            at: self.at,
-            conf_state: self.stored_conf_state(),
-            state: self.calls.lock().unwrap().clone(),
-        }
+        let state = self.calls.lock().unwrap().clone();
+        Snapshot { at: self.at, conf_state: self.stored_conf_state(), state }
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>) {

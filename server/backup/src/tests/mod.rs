@@ -62,13 +62,8 @@ struct Contents {
 
 impl Site {
     fn new() -> Site {
-        Site {
-            dir: tempdir().unwrap(),
-            key: None,
-            buffer_bytes: 64 << 20,
-            checkpoint_interval: LONG,
-            doubt: LONG,
-        }
+        let dir = tempdir().unwrap();
+        Site { dir, key: None, buffer_bytes: 64 << 20, checkpoint_interval: LONG, doubt: LONG }
     }
 
     fn directory(&self) -> PathBuf {
@@ -98,13 +93,8 @@ impl Site {
         let shared =
             Arc::new(Shared::new(options, member, ChangeBuffer::attach(&mut data.store, self.buffer_bytes)));
         let shipper = Shipper::new(Arc::clone(&shared), self.remote());
-        Running {
-            data,
-            role,
-            shipper,
-            checkpointer: Checkpointer::new(Arc::clone(&shared), self.remote()),
-            shared,
-        }
+        let checkpointer = Checkpointer::new(Arc::clone(&shared), self.remote());
+        Running { data, role, shipper, checkpointer, shared }
     }
 
     /// Starts a single member and runs its first rounds.
@@ -138,11 +128,8 @@ impl Site {
 
     /// The first and last revision of each range, and whether it is a gap.
     fn ranges(&self) -> Vec<(i64, i64, bool)> {
-        self.archive(None)
-            .ranges()
-            .iter()
-            .map(|one| (one.from.revision, one.to.revision, one.is_gap))
-            .collect()
+        let ranges = self.archive(None).ranges();
+        ranges.iter().map(|one| (one.from.revision, one.to.revision, one.is_gap)).collect()
     }
 
     fn names(&self, with: &str) -> Vec<String> {

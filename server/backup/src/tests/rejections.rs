@@ -36,10 +36,8 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
 fn an_object_needs_the_right_key_and_every_byte_is_verified() {
     let (key, other) = (Key::parse(&[b'a'; 64]), Key::parse(&[b'b'; 64]));
     let [plain, sealed] = [&None, &key].map(|key| object::seal("n", b"secret", key.as_ref()).unwrap());
-    assert_eq!(
-        [&plain, &sealed].map(|object| object.windows(6).any(|bytes| bytes == b"secret")),
-        [true, false]
-    );
+    let leaks = |object: &[u8]| object.windows(6).any(|bytes| bytes == b"secret");
+    assert!(leaks(&plain) && !leaks(&sealed));
     assert_eq!(object::open("n", &sealed, key.as_ref()).unwrap(), b"secret");
     for (object, key, expected) in
         [(&sealed, &other, "another key"), (&sealed, &None, "name its key"), (&plain, &key, "not encrypted")]
@@ -48,15 +46,8 @@ fn an_object_needs_the_right_key_and_every_byte_is_verified() {
     }
     let changed = |object: &[u8], at: usize| [&object[..at], &[object[at] ^ 1], &object[at + 1..]].concat();
     assert!((0..plain.len()).all(|at| object::open("n", &changed(&plain, at), None).is_err()));
-    let checksummed = &sealed[..sealed.len() - 32];
-    assert!(
-        (0..checksummed.len()).all(|at| object::decode_unchecked(
-            "n",
-            &changed(checksummed, at),
-            key.as_ref()
-        )
-        .is_err())
-    );
+    let covered = &sealed[..sealed.len() - 32];
+    assert!((0..covered.len()).all(|at| object::decode("n", &changed(covered, at), key.as_ref()).is_err()));
 }
 
 #[test]
@@ -94,11 +85,8 @@ fn parses_urls_and_times() {
     {
         assert_eq!(same.parse::<Time>().unwrap().to_string(), "2026-01-31T14:05:00.500000Z");
     }
-    assert!(
-        ["", "yesterday", "2026-01-31T14:05:00", "2026-02-30T00:00:00Z"]
-            .iter()
-            .all(|bad| bad.parse::<Time>().is_err())
-    );
+    let invalid = ["", "yesterday", "2026-01-31T14:05:00", "2026-02-30T00:00:00Z"];
+    assert!(invalid.iter().all(|bad| bad.parse::<Time>().is_err()));
 }
 
 #[test]

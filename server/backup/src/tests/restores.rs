@@ -28,11 +28,8 @@ fn restores_every_revision_and_time_across_compactions_and_checkpoints() {
     site.assert_rejects(Target::Time(distinct_time()), "the backup ends before it");
     site.assert_rejects(Target::Time(Time(1)), "the backup begins after it");
     let mut raised = Data::new();
-    site.archive(None)
-        .plan(Target::Revision(5))
-        .unwrap()
-        .restore(&mut raised.store, Compacted::AfterRaisingBy(100))
-        .unwrap();
+    let (archive, bumped) = (site.archive(None), Compacted::AfterRaisingBy(100));
+    archive.plan(Target::Revision(5)).unwrap().restore(&mut raised.store, bumped).unwrap();
     assert_eq!((raised.store.revision(), raised.store.compact_revision()), (105, 105));
 }
 
@@ -166,8 +163,8 @@ fn retention_keeps_the_checkpoint_that_the_oldest_state_needs() {
     let (remote, now) = (site.remote(), Time::now().0);
     let point =
         |index, hours: i64| crate::Point { index, term: index, revision: 1, time: Time(now - hours * hour) };
-    let part = |at, is_last| Name::Part { at, number: 0, is_last }.object_name("h");
-    let log = |from, to| Name::Log { from, to }.object_name("h");
+    let part = |at, is_last| Name::Part { at, number: 0, is_last }.path("h");
+    let log = |from, to| Name::Log { from, to }.path("h");
     let [a, b, c, d] = [point(1, 50), point(2, 30), point(3, 25), point(4, 1)];
     let obsolete = [part(a, true), part(c, false), log(a, b)];
     let kept =

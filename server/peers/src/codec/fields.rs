@@ -1,5 +1,4 @@
-//! Protobuf fields one at a time, so that repeated fields can be counted before they are stored. Written tags are below
-//! 16.
+//! Protobuf fields one at a time, so that repeated ones are counted before being stored. Written tags are below 16.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};

@@ -124,21 +124,14 @@ impl Decoder {
         !self.buffer.is_empty() || self.partial.is_some()
     }
 
-    /// The next message, or `None` if more bytes are needed. Only after [`DecodeError::MessageKind`] can the stream
-    /// continue.
+    /// The next message, or `None` if incomplete. The only recoverable error is [`DecodeError::MessageKind`].
     pub fn decode(&mut self) -> Result<Option<Message>, DecodeError> {
         if self.kind == StreamKind::Appends {
             let decoded = self.append().inspect_err(|_| self.continuation = None)?;
             if let Some(message) = &decoded {
                 let (Position { index, term }, from, to) = (end_of(message), message.from, message.to);
-                self.continuation = Some(Message {
-                    from,
-                    to,
-                    term,
-                    log_term: term,
-                    index,
-                    ..Message::empty(MessageKind::Append)
-                });
+                let empty = Message::empty(MessageKind::Append);
+                self.continuation = Some(Message { from, to, term, log_term: term, index, ..empty });
             }
             return Ok(decoded);
         }
@@ -162,10 +155,8 @@ impl Decoder {
                 Some(&CONTINUED) => {
                     let Some(count) = number_at(&self.buffer, 1) else { return Ok(None) };
                     let count = check_size(count, MAX_ENTRIES)?;
-                    let message = self
-                        .continuation
-                        .take()
-                        .ok_or(DecodeError::Contradiction("a continuation frame without a previous frame"))?;
+                    let orphan = DecodeError::Contradiction("a continuation without a previous frame");
+                    let message = self.continuation.take().ok_or(orphan)?;
                     self.buffer.advance(1 + U64_BYTES);
                     self.partial = Some(PartialFrame { message, count, bytes_left: self.max_bytes });
                 }

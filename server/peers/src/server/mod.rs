@@ -68,8 +68,7 @@ impl Server {
         }
     }
 
-    /// The last quarter of the connections is reserved for raft, because an etcd follower opens one for each lease
-    /// renewal that it forwards.
+    /// The last quarter of the connections is reserved for raft: etcd opens one per forwarded lease renewal.
     pub(crate) fn is_low_on_connections(&self) -> bool {
         self.connections.available_permits()
             < self.shared.options.max_connections.min(Semaphore::MAX_PERMITS) / 4
@@ -84,15 +83,11 @@ impl Server {
         {
             return;
         }
-        if let Some((wire, Stream { peer, kind, accepted_compression })) =
+        if let Some((wire, Stream { peer, kind, compression })) =
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
-            peer.serve(
-                kind,
-                StreamWriter::new(wire, kind, accepted_compression, options),
-                options.write_timeout,
-            )
-            .await;
+            let writer = StreamWriter::new(wire, kind, compression, options);
+            peer.serve(kind, writer, options.write_timeout).await;
             self.shared.unreachable(peer.id);
         }
     }
@@ -132,9 +127,6 @@ fn to_http(response: HttpAnswer) -> http::Result<Response<Full<Bytes>>> {
     if !response.content_type.is_empty() && !response.body.is_empty() {
         head = head.header("Content-Type", &*response.content_type);
     }
-    response
-        .headers
-        .into_iter()
-        .fold(head, |head, (name, value)| head.header(name, value))
-        .body(Full::new(response.body))
+    let head = response.headers.into_iter().fold(head, |head, (name, value)| head.header(name, value));
+    head.body(Full::new(response.body))
 }

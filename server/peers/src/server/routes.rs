@@ -34,7 +34,7 @@ pub(crate) struct Caller {
 pub(crate) struct Stream {
     pub(crate) peer: Arc<Peer>,
     pub(crate) kind: StreamKind,
-    pub(crate) accepted_compression: Compression,
+    pub(crate) compression: Compression,
 }
 
 pub(crate) enum Outcome {
@@ -93,7 +93,7 @@ impl Server {
         if headers::id(&head.headers, headers::TO) != Some(self.shared.options.member_id) {
             return Err(Rejection::Receiver);
         }
-        Ok(Stream { peer, kind, accepted_compression: compression(head, headers::ACCEPT_COMPRESSION) })
+        Ok(Stream { peer, kind, compression: compression(head, headers::ACCEPT_COMPRESSION) })
     }
 
     /// Receives a posted message or snapshot.
@@ -128,15 +128,12 @@ impl Server {
                 return response;
             }
         };
-        let headers = head
-            .headers
-            .iter()
-            .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
+        let copy = |value: &http::HeaderValue| Bytes::copy_from_slice(value.as_bytes());
         let request = HttpRequest {
             method: head.method.to_string(),
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
-            headers: headers.collect(),
+            headers: head.headers.iter().map(|(name, value)| (name.to_string(), copy(value))).collect(),
             body,
             secure: caller.secure,
             ..HttpRequest::default()

@@ -48,8 +48,7 @@ impl TimeBudget {
     }
 
     fn earn(&mut self, bytes: usize) {
-        self.left = self
-            .max
-            .min(self.left.saturating_add(Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND)));
+        let earned = Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND);
+        self.left = self.max.min(self.left.saturating_add(earned));
     }
 }

@@ -73,11 +73,11 @@ fn decompress(body: BodyReader, compression: Compression) -> io::Result<Box<dyn 
 
 fn store(
     raft: &dyn Raft,
-    (from, to): (u64, u64),
+    ids: (u64, u64),
     history: Range<u64>,
     body: &mut dyn Read,
 ) -> Result<(), Rejection> {
-    let (mut length, mut head) = ([0; 8], Vec::new());
+    let ((from, to), mut length, mut head) = (ids, [0; 8], Vec::new());
     body.read_exact(&mut length).map_err(|_| DecodeError::Garbled)?;
     let length = check_size(u64::from_be_bytes(length), MAX_HEADER_BYTES)?;
     if body.take(length as u64).read_to_end(&mut head).ok() != Some(length) {

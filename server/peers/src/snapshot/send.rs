@@ -33,7 +33,7 @@ pub(crate) fn send(
     database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<(), Error> {
     let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
-    let compression = peer.writer().map_or(Compression::None, |writer| writer.accepted_compression);
+    let compression = peer.writer().map_or(Compression::None, |writer| writer.compression);
     let sent = shared.metrics.snapshots_sent.count(&peer.label, || {
         let ((chunks, produced), (sender, receiver)) =
             (mpsc::channel(MAX_BUFFERED_CHUNKS), oneshot::channel());
@@ -144,8 +144,7 @@ async fn feed_body(
     }
     produced.close();
     let (sent, active_since) = (Instant::now(), peer.active_since());
-    // If the receiver's stream broke, it is down or partitioned. Stop waiting, because raft sends it nothing until
-    // then.
+    // A broken stream means that the receiver is down or partitioned. Give up, so that raft can send again.
     while sent.elapsed() < STORE_TIMEOUT && (active_since.is_none() || peer.active_since() == active_since) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -12,14 +12,13 @@ use crate::shared::Shared;
 use crate::url::Url;
 
 /// Creates a peer and starts its tasks.
-pub(crate) fn start_peer(shared: &Arc<Shared>, id: u64, urls: Vec<Url>, peer_kind: PeerKind) -> Arc<Peer> {
-    let (peer, queued) = Peer::new(id, urls, peer_kind, &shared.label, &shared.metrics);
+pub(crate) fn start_peer(shared: &Arc<Shared>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
+    let (peer, queued) = Peer::new(id, urls, kind, &shared.label, &shared.metrics);
     let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone(), queued))];
-    if peer_kind == PeerKind::Member {
+    if kind == PeerKind::Member {
         tasks.push(shared.spawn(probe::run(shared.clone(), peer.clone())));
-        tasks.extend(
-            StreamKind::ALL.map(|kind| shared.spawn(reader::run(shared.clone(), peer.clone(), kind))),
-        );
+        let read = |stream| shared.spawn(reader::run(shared.clone(), peer.clone(), stream));
+        tasks.extend(StreamKind::ALL.map(read));
     }
     peer.set_tasks(tasks.into_iter().flatten().collect());
     peer

@@ -23,13 +23,8 @@ fn messages_round_trip_with_any_chunk_size() {
         Message { term: 6, ..append(3, 1, 1) },
     ];
     appends[2].entries[1].kind = EntryKind::Membership;
-    let every = |kind| Message {
-        kind,
-        reject: true,
-        reject_hint: u64::MAX,
-        context: "ctx".into(),
-        ..append(9, 1, 8)
-    };
+    let rejected = Message { reject: true, reject_hint: u64::MAX, ..append(9, 1, 8) };
+    let every = |kind| Message { kind, context: "ctx".into(), ..rejected.clone() };
     let others: Vec<_> = (0..64).filter_map(MessageKind::from_number).map(every).collect();
     for (kind, messages) in [(StreamKind::Appends, appends), (StreamKind::Messages, others)] {
         let bytes = framed(kind, &messages);
@@ -43,22 +38,16 @@ fn messages_round_trip_with_any_chunk_size() {
 fn consecutive_appends_use_etcds_short_frame() {
     let whole = b"\x08\x03\x10\x02\x18\x01\x20\x05\x28\x05\x30\x07\x40\x07\x50\x00\x58\x00";
     let entry = b"\x08\x00\x10\x05\x18\x08\x22\x01v";
-    let expected = [
-        &[0, 2][..],
-        &length_prefixed(whole),
-        &[0, 1],
-        &1u64.to_be_bytes(),
-        &length_prefixed(entry),
-        &7u64.to_be_bytes(),
-    ];
+    let (whole, entry) = (length_prefixed(whole), length_prefixed(entry));
+    let expected = [&[0, 2][..], &whole, &[0, 1], &1u64.to_be_bytes(), &entry, &7u64.to_be_bytes()];
     assert_eq!(framed(StreamKind::Appends, &[append(7, 0, 0), append(7, 1, 1)]), expected.concat());
 }
 
 #[test]
 fn each_protocol_violation_has_its_own_error() {
     use StreamKind::{Appends, Messages};
-    let partial = framed(Appends, &[append(1, 1, 1)]);
-    let continued = |count: u64, rest: &[u8]| [&partial[..], &[1], &count.to_be_bytes(), rest].concat();
+    let first = framed(Appends, &[append(1, 1, 1)]);
+    let continued = |count: u64, rest: &[u8]| [&first[..], &[1], &count.to_be_bytes(), rest].concat();
     let half = length_prefixed(&[&b"\x22\x80\x80\x20"[..], &[0; 1 << 19]].concat());
     for (kind, bytes, why) in [
         (Messages, vec![0xff; 8], "exceeds the limit of 1048576"),

@@ -72,25 +72,14 @@ impl Member {
         Member::on((socket.into(), url), Security::Plain, dial_options(), options)
     }
 
-    fn on(
-        (socket, url): (Bound, String),
-        security: Security,
-        dial_options: DialOptions,
-        options: Options,
-    ) -> Member {
+    fn on((socket, url): (Bound, String), security: Security, dial: DialOptions, options: Options) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
-        let peers = Peers::new(Client::start(dial_options).unwrap(), options, metrics.clone());
-        let (messages, unreachable, snapshots) = (channel(), channel(), channel());
-        let recorder = Arc::new(Recorder(messages.0, unreachable.0, snapshots.0));
+        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
+        let ((deliver, messages), (report, unreachable), (store, snapshots)) =
+            (channel(), channel(), channel());
+        let recorder = Arc::new(Recorder(deliver, report, store));
         peers.serve(vec![Listener { socket, serves: Serves::HTTP, security }], recorder.clone(), recorder);
-        Member {
-            peers,
-            url,
-            metrics,
-            messages: messages.1,
-            unreachable: unreachable.1,
-            snapshots: snapshots.1,
-        }
+        Member { peers, url, metrics, messages, unreachable, snapshots }
     }
 
     fn add_peer(&self, id: u64, url: &str) {
@@ -122,8 +111,7 @@ impl Member {
         (response.status, response.text())
     }
 
-    /// Sends request headers as member 2, without a body, and reads the response headers. `first_headers` take
-    /// precedence.
+    /// Sends only headers, as member 2, and reads the response headers. `first_headers` take precedence.
     fn raw_request(&self, line: &str, first_headers: &str) -> (http::Response, http::Connection) {
         let mut connection = http::Connection::open(self.url.trim_start_matches("http://")).unwrap();
         let usual = "X-Server-From: 2\r\nX-Raft-To: 1\r\nX-Server-Version: 3.5.0\r\nX-Etcd-Cluster-ID: c1";
@@ -215,19 +203,9 @@ fn message(kind: MessageKind, from: u64, to: u64) -> Message {
 /// An append from 1 to 2 with `count` entries of `bytes` each, after `index`.
 fn append(index: u64, count: u64, bytes: usize) -> Message {
     let data = Bytes::from(vec![b'v'; bytes]);
-    let entries = (1..=count).map(|n| Entry {
-        index: index + n,
-        term: 5,
-        kind: EntryKind::Proposal,
-        data: data.clone(),
-    });
-    Message {
-        index,
-        log_term: 5,
-        commit: index,
-        entries: entries.collect(),
-        ..message(MessageKind::Append, 1, 2)
-    }
+    let entry = |index| Entry { index, term: 5, kind: EntryKind::Proposal, data: data.clone() };
+    let entries = (index + 1..=index + count).map(entry).collect();
+    Message { index, log_term: 5, commit: index, entries, ..message(MessageKind::Append, 1, 2) }
 }
 
 fn from(id: u64, request: Request) -> Request {

@@ -35,12 +35,9 @@ impl Files {
         self.0.path().join(name)
     }
 
-    fn dial_options(&self, name: &str) -> DialOptions {
-        DialOptions {
-            identity: Some((self.path(name), self.path(name))),
-            authorities: Some(self.path("ours")),
-            ..dial_options()
-        }
+    fn dial_as(&self, name: &str) -> DialOptions {
+        let identity = Some((self.path(name), self.path(name)));
+        DialOptions { identity, authorities: Some(self.path("ours")), ..dial_options() }
     }
 
     fn member(&self, options: Options) -> Member {
@@ -56,12 +53,7 @@ impl Files {
         let tls =
             Tls::open(Settings { endpoint: Endpoint::Peer, certificate, key, callers, suites, versions });
         let (socket, url) = listen("https");
-        Member::on(
-            (socket.into(), url),
-            Security::Tls(Arc::new(tls.unwrap())),
-            self.dial_options("good"),
-            options,
-        )
+        Member::on((socket.into(), url), Security::Tls(Arc::new(tls.unwrap())), self.dial_as("good"), options)
     }
 }
 
@@ -75,17 +67,14 @@ fn s12_the_peer_listener_enforces_every_certificate_check() {
     let files = Files::new();
     let one = files.member(options(1));
     one.add_peer_without_url(2);
-    let without = DialOptions { identity: None, ..files.dial_options("good") };
-    for dial_options in ["foreign", "client", "elsewhere", "revoked"]
-        .map(|name| files.dial_options(name))
-        .into_iter()
-        .chain([without])
-    {
-        let result = vote(&Client::start(dial_options.clone()).unwrap(), &one);
-        assert!(matches!(result, Err(Error::Broken(_))), "{dial_options:?}: {result:?}");
+    let without = DialOptions { identity: None, ..files.dial_as("good") };
+    let invalid = ["foreign", "client", "elsewhere", "revoked"].map(|name| files.dial_as(name));
+    for dial in invalid.into_iter().chain([without]) {
+        let result = vote(&Client::start(dial.clone()).unwrap(), &one);
+        assert!(matches!(result, Err(Error::Broken(_))), "{dial:?}: {result:?}");
     }
     assert!(one.messages.try_recv().is_err());
-    assert_eq!(vote(&Client::start(files.dial_options("hostless")).unwrap(), &one).unwrap(), 204);
+    assert_eq!(vote(&Client::start(files.dial_as("hostless")).unwrap(), &one).unwrap(), 204);
 }
 
 #[test]
@@ -97,21 +86,21 @@ fn s09_a_member_id_can_be_bound_to_the_certificate() {
         one.peers.send(vec![append(1, 1, bytes)]);
         assert!(two.next_message() == append(1, 1, bytes));
     }
-    assert_eq!(vote(&Client::start(files.dial_options("hostless")).unwrap(), &one).unwrap(), 412);
+    assert_eq!(vote(&Client::start(files.dial_as("hostless")).unwrap(), &one).unwrap(), 412);
     assert!(one.messages.try_recv().is_err());
 }
 
 #[test]
 fn a_dialed_peer_must_have_a_certificate_for_its_url() {
     let files = Files::new();
-    let (one, good) = (files.member(options(1)), files.dial_options("good"));
-    for (dial_options, why) in [
+    let (one, good) = (files.member(options(1)), files.dial_as("good"));
+    for (dial, why) in [
         (DialOptions { authorities: Some(files.path("others")), ..good.clone() }, "unknown authority"),
         (DialOptions { server_name: Some("127.0.0.2".to_owned()), ..good.clone() }, "not 127.0.0.2"),
     ] {
-        let text = vote(&Client::start(dial_options.clone()).unwrap(), &one).unwrap_err().to_string();
+        let text = vote(&Client::start(dial.clone()).unwrap(), &one).unwrap_err().to_string();
         assert!(text.contains(why), "{text}");
-        vote(&Client::start(DialOptions { verify: false, ..dial_options }).unwrap(), &one).unwrap();
+        vote(&Client::start(DialOptions { verify: false, ..dial }).unwrap(), &one).unwrap();
     }
 }
 
@@ -125,8 +114,7 @@ fn a_dialed_peer_must_have_an_allowed_name() {
         (Allowed::Hostnames(vec!["127.0.0.1".to_owned()]), true),
         (Allowed::Hostnames(vec!["other".to_owned()]), false),
     ] {
-        let result =
-            vote(&Client::start(DialOptions { allowed, ..files.dial_options("good") }).unwrap(), &one);
+        let result = vote(&Client::start(DialOptions { allowed, ..files.dial_as("good") }).unwrap(), &one);
         assert_eq!(result.is_ok(), is_accepted, "{result:?}");
     }
 }
@@ -134,7 +122,7 @@ fn a_dialed_peer_must_have_an_allowed_name() {
 #[test]
 fn the_next_connection_uses_a_rotated_certificate_unless_it_is_invalid() {
     let files = Files::new();
-    let (one, client) = (files.member(options(1)), Client::start(files.dial_options("revoked")).unwrap());
+    let (one, client) = (files.member(options(1)), Client::start(files.dial_as("revoked")).unwrap());
     vote(&client, &one).unwrap_err();
     fs::copy(files.path("good"), files.path("revoked")).unwrap();
     vote(&client, &one).unwrap();

@@ -17,12 +17,12 @@ fn head() -> SnapshotHeader {
     }
 }
 
-/// If `offers` is set, the second member has requested a stream and so accepts compression.
-fn pair(offers: bool) -> (Member, Member) {
+/// If `compresses` is set, the second member has requested a stream and so accepts compression.
+fn pair(compresses: bool) -> (Member, Member) {
     let (one, two) = (Member::start(1), Member::start(2));
     one.add_peer(2, &two.url);
     two.add_peer_without_url(1);
-    if offers {
+    if compresses {
         one.connect_to(&two);
     }
     (one, two)
@@ -31,12 +31,15 @@ fn pair(offers: bool) -> (Member, Member) {
 #[test]
 fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
     let database = b"a page ".repeat(400_000);
-    for offers in [true, false] {
-        let (one, two) = pair(offers);
-        let _etcd_style_stream = (!offers).then(|| one.raw_request("GET /raft/stream/message/2", ""));
+    for compresses in [true, false] {
+        let (one, two) = pair(compresses);
+        let _etcd_style_stream = (!compresses).then(|| one.raw_request("GET /raft/stream/message/2", ""));
         one.peers.send_snapshot(&head(), |out| out.write_all(&database)).unwrap();
         assert!(two.snapshots.try_recv().unwrap() == (head(), Some(database.clone())));
-        assert_eq!(one.metrics.sent_bytes.with_label_values(&["2"]).get() < database.len() as u64, offers);
+        assert_eq!(
+            one.metrics.sent_bytes.with_label_values(&["2"]).get() < database.len() as u64,
+            compresses
+        );
         assert_eq!(one.metrics.snapshots_sent.successes.with_label_values(&["2"]).get(), 1);
         assert_eq!(two.metrics.snapshots_received.successes.with_label_values(&["1"]).get(), 1);
     }
@@ -44,8 +47,8 @@ fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
 
 #[test]
 fn an_interrupted_snapshot_is_not_accepted_as_complete() {
-    for offers in [true, false] {
-        let (one, two) = pair(offers);
+    for compresses in [true, false] {
+        let (one, two) = pair(compresses);
         let received = &two.metrics.snapshots_received;
         let sent = one.peers.send_snapshot(&head(), |out| {
             out.write_all(&[7; 100_000])?;

@@ -74,10 +74,8 @@ fn an_idle_stream_sends_link_heartbeats() {
 #[test]
 fn other_requests_reach_the_handler_within_the_body_limit() {
     let one = Member::start(1);
-    assert_eq!(
-        one.call(Request::get("/members/hashkv").body("{}")),
-        (200, "GET /members/hashkv {}".to_owned())
-    );
+    let request = Request::get("/members/hashkv").body("{}");
+    assert_eq!(one.call(request), (200, "GET /members/hashkv {}".to_owned()));
     assert_eq!(one.call(Request::get("/raft")).0, 405);
     assert_eq!(one.raw_request("POST /leases", "Content-Length: 65537\r\n").0.status, 413);
 }
@@ -99,9 +97,9 @@ fn requests_use_the_url_that_last_worked() {
     let (_unresponsive, dead) = listen("http");
     two.add_peer_without_url(1);
     one.peers.set_members(vec![(2, vec![dead, two.url.clone()])], &[]);
-    let get = |time_limit| {
+    let get = |limit| {
         let (peers, request) = (one.peers.clone(), Request::get("/version"));
-        let task = async move { tokio::time::timeout(TIMEOUT, peers.request(2, &request, time_limit)).await };
+        let task = async move { tokio::time::timeout(TIMEOUT, peers.request(2, &request, limit)).await };
         one.peers.client().wait_for(task).unwrap().expect("the dead URL is skipped")
     };
     wait_until(|| get(Duration::from_millis(200)).is_ok());
