@@ -9,6 +9,8 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
 use std::{fs, thread};
 
+use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+
 /// The links between members, which are identified by their numbers. Clients are never cut off.
 #[derive(Debug, Default)]
 pub struct Network(Arc<Shared>);
@@ -134,50 +136,89 @@ impl Shared {
         let mut buffer = vec![0; 64 << 10];
         loop {
             let length = from.read(&mut buffer)?;
-            drop(self.healed.wait_while(self.state(), |state| state.is_blocked(link, direction)));
+            self.wait_while_cut(link, direction);
             if length == 0 {
                 return to.shutdown(Shutdown::Write);
             }
             to.write_all(&buffer[..length])?;
         }
     }
+
+    fn wait_while_cut(&self, link: &Link, direction: Direction) {
+        let mut state = self.state();
+        if link.caller.get().is_none() && state.is_blocked(link, direction) {
+            // The lookup can be slow on a busy machine. Under the lock it would also stall the links that are not cut.
+            let pids = state.pids.clone();
+            drop(state);
+            link.caller.get_or_init(|| link.find_caller(&pids));
+            state = self.state();
+        }
+        drop(self.healed.wait_while(state, |state| state.is_blocked(link, direction)));
+    }
 }
 
 impl State {
+    /// An unknown caller may be any member.
     fn is_blocked(&self, link: &Link, direction: Direction) -> bool {
         self.cuts.iter().any(|&(from, to)| {
             let (caller, callee) = match direction {
                 Direction::Request => (from, to),
                 Direction::Response => (to, from),
             };
-            callee == link.callee
-                && link.caller.get_or_init(|| self.caller_of(&link.accepted)).is_none_or(|own| own == caller)
+            callee == link.callee && link.caller.get().copied().flatten().is_none_or(|own| own == caller)
         })
     }
+}
 
+impl Link {
     /// The member whose process owns the other end of a connection.
-    fn caller_of(&self, accepted: &TcpStream) -> Option<usize> {
-        let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
-        let (theirs, ours) = (accepted.peer_addr().ok()?.port(), accepted.local_addr().ok()?.port());
-        let ends = format!("{host:08X}:{theirs:04X} {host:08X}:{ours:04X}");
-        // A read of the table can miss a row while other connections open and close.
-        let socket = (0..3).find_map(|_| {
-            let table = fs::read_to_string("/proc/net/tcp").ok()?;
-            let inode = table.lines().find(|row| row.contains(&ends))?.split_whitespace().nth(9)?;
-            Some(format!("socket:[{inode}]"))
-        })?;
-        self.pids.iter().find_map(|(member, pid)| {
+    fn find_caller(&self, pids: &BTreeMap<usize, u32>) -> Option<usize> {
+        let (theirs, ours) =
+            (self.accepted.peer_addr().ok()?.port(), self.accepted.local_addr().ok()?.port());
+        let inode = query_inode(theirs, ours).or_else(|| scan_for_inode(theirs, ours))?;
+        let socket = format!("socket:[{inode}]");
+        pids.iter().find_map(|(member, pid)| {
             let mut files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
             files
                 .any(|file| fs::read_link(file.path()).is_ok_and(|to| to.as_os_str() == &*socket))
                 .then_some(*member)
         })
     }
-}
 
-impl Link {
     fn close(&self) {
         _ = self.accepted.shutdown(Shutdown::Both);
         _ = self.upstream.shutdown(Shutdown::Both);
     }
+}
+
+/// The inode of the loopback TCP socket with these ports, from sock_diag(7).
+fn query_inode(source: u16, destination: u16) -> Option<u32> {
+    // A `nlmsghdr` (length, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST) and an `inet_diag_req_v2` (IPv4, TCP, any state or cookie).
+    let mut request =
+        [&72_u32.to_ne_bytes()[..], &20_u16.to_ne_bytes(), &1_u16.to_ne_bytes(), &[0; 8]].concat();
+    request.extend([[2, 6, 0, 0], [0xff; 4]].concat());
+    request.extend([source.to_be_bytes(), destination.to_be_bytes()].concat());
+    request.extend([&Ipv4Addr::LOCALHOST.octets()[..], &[0; 12]].concat().repeat(2));
+    request.extend([[0; 4], [0xff; 4], [0xff; 4]].concat());
+    let socket = socket_with(
+        AddressFamily::NETLINK,
+        SocketType::DGRAM,
+        SocketFlags::CLOEXEC,
+        Some(netlink::SOCK_DIAG),
+    );
+    let (mut socket, mut reply) = (fs::File::from(socket.ok()?), [0; 512]);
+    socket.write_all(&request).and_then(|()| socket.read(&mut reply)).ok()?;
+    // An error has another message type. Otherwise the inode is the last field of the `inet_diag_msg`.
+    (reply[4..6] == request[4..6]).then(|| u32::from_ne_bytes([reply[84], reply[85], reply[86], reply[87]]))
+}
+
+/// The fallback for kernels without sock_diag. It takes seconds while other tests hold thousands of connections.
+fn scan_for_inode(source: u16, destination: u16) -> Option<u32> {
+    let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
+    let ends = format!("{host:08X}:{source:04X} {host:08X}:{destination:04X}");
+    // A read of the table can miss a row while other connections open and close.
+    (0..3).find_map(|_| {
+        let table = fs::read_to_string("/proc/net/tcp").ok()?;
+        table.lines().find(|row| row.contains(&ends))?.split_whitespace().nth(9)?.parse().ok()
+    })
 }
