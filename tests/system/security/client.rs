@@ -181,5 +181,5 @@ pub(crate) async fn tls_connect(
 }
 
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
-    timeout(TIMEOUT, future).await.expect("no timeout")
+    timeout(TIMEOUT, future).await.expect("the operation finishes in time")
 }
