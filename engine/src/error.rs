@@ -21,7 +21,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Corruption: the bytes in the file differ from what was written.
-    #[error("page {page} (byte {}) of {file} is damaged: {reason}", .page.saturating_mul(PAGE_BYTES as u64))]
+    #[error("page {page} (byte {}) of {file} is corrupt: {reason}", .page.saturating_mul(PAGE_BYTES as u64))]
     Damaged {
         /// The file's path, or "the database" if that is unknown.
         file: String,
@@ -31,7 +31,7 @@ pub enum Error {
         reason: String,
     },
     /// All pages are intact, but their contents are inconsistent.
-    #[error("{file} contradicts itself: {reason}")]
+    #[error("{file} is inconsistent: {reason}")]
     Inconsistent {
         /// The file's path, or "the database" if that is unknown.
         file: String,

@@ -37,7 +37,7 @@ pub enum RejectReason {
     #[error("no space left for the log")]
     NoSpace,
     /// The log is corrupt. The proposal was not applied; retry after the state is stored and the log restarted.
-    #[error("the log is damaged")]
+    #[error("the log is corrupt")]
     LogDamaged,
     /// Another leader replaced the entry. It was not applied.
     #[error("overwritten by a new leader")]

@@ -59,7 +59,7 @@ pub enum DataDirError {
         owner: &'static str,
     },
     /// The marker file is corrupt.
-    #[error("{file} is damaged: {reason}")]
+    #[error("{file} is corrupt: {reason}")]
     DamagedMarker {
         /// The marker's path.
         file: PathBuf,
@@ -386,12 +386,12 @@ mod tests {
                 |d| fs::write(d.join("GRAVEN"), "graven data directory\nformat 3\n").unwrap(),
                 "has format 3",
             ),
-            ("junk", |d| fs::write(d.join("GRAVEN"), "hello\n").unwrap(), "is damaged: the first line"),
-            ("binary", |d| fs::write(d.join("GRAVEN"), [0xff, 0xfe]).unwrap(), "is damaged: not text"),
+            ("junk", |d| fs::write(d.join("GRAVEN"), "hello\n").unwrap(), "is corrupt: the first line"),
+            ("binary", |d| fs::write(d.join("GRAVEN"), [0xff, 0xfe]).unwrap(), "is corrupt: not text"),
             (
                 "no format",
                 |d| fs::write(d.join("GRAVEN"), "graven data directory\n").unwrap(),
-                "is damaged: the second line",
+                "is corrupt: the second line",
             ),
         ];
         for (name, prepare, text) in cases {

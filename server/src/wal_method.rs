@@ -34,7 +34,7 @@ pub(crate) fn choose(
         .and_then(|(text, device_and_kernel)| parse_cache(text, device_and_kernel));
     if let Some(picked) = cached {
         info!(
-            method = picked.word(),
+            method = picked.name(),
             path = %cache_file.display(),
             "took the durable-write method of the log that was measured before"
         );
@@ -44,9 +44,9 @@ pub(crate) fn choose(
     for row in &rows {
         match &row.outcome {
             Ok(timing) => {
-                medians.with_label_values(&[row.method.word()]).set(timing.median.as_secs_f64());
+                medians.with_label_values(&[row.method.name()]).set(timing.median.as_secs_f64());
                 info!(
-                    method = row.method.word(),
+                    method = row.method.name(),
                     writes = timing.writes,
                     median = ?timing.median,
                     p99 = ?timing.p99,
@@ -54,14 +54,14 @@ pub(crate) fn choose(
                 );
             }
             Err(reason) => {
-                warn!(method = row.method.word(), reason, "a durable-write method of the log can't be used");
+                warn!(method = row.method.name(), reason, "a durable-write method of the log can't be used");
             }
         }
     }
-    info!(method = picked.word(), "chose the durable-write method of the log");
+    info!(method = picked.name(), "chose the durable-write method of the log");
     if let Some(device_and_kernel) = device_and_kernel.filter(|_| picked != Method::Auto)
         && let Err(error) =
-            write_cache(cache_file, &format!("{device_and_kernel}{METHOD}{}\n", picked.word()))
+            write_cache(cache_file, &format!("{device_and_kernel}{METHOD}{}\n", picked.name()))
     {
         warn!(%error, path = %cache_file.display(), "can't remember the durable-write method of the log");
     }
@@ -95,7 +95,7 @@ fn parse_cache(text: &str, device_and_kernel: &str) -> Option<Method> {
 
 /// Parses any method but `auto`.
 fn method(word: &str) -> Option<Method> {
-    Method::of_word(word).filter(|&method| method != Method::Auto)
+    Method::from_name(word).filter(|&method| method != Method::Auto)
 }
 
 #[cfg(test)]
@@ -108,9 +108,9 @@ mod tests {
         let cache_file = dir.path().join("memory");
         let medians = GaugeVec::new(prometheus::Opts::new("m", "h"), &["method"]).unwrap();
         let io = wal::OsIo::new();
-        for (word, method) in Method::WORDS.into_iter().filter(|(_, method)| *method != Method::Auto) {
+        for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
             assert_eq!(choose(word, dir.path(), &cache_file, &io, &medians), method);
-            assert_eq!(method.word(), word);
+            assert_eq!(method.name(), word);
         }
         assert!(
             prometheus::core::Collector::collect(&medians)[0].get_metric().is_empty(),
@@ -137,7 +137,7 @@ mod tests {
         let measured = || medians.with_label_values(&["fdatasync"]).get() > 0.0;
         let io = wal::OsIo::new();
         let here = device_and_kernel(dir.path()).unwrap();
-        for (word, method) in Method::WORDS.into_iter().filter(|(_, method)| *method != Method::Auto) {
+        for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
             fs::write(&cache_file, format!("{here}method {word}\n")).unwrap();
             assert_eq!(choose("auto", dir.path(), &cache_file, &io, &medians), automatic(method));
         }

@@ -40,12 +40,12 @@ fn h2_is_used_only_in_the_http2_directory() {
 
 #[test]
 fn state_and_rules_do_not_depend_on_rpcs() {
-    let is_rpc = |word| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
+    let is_rpc = |word: &str| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
     for module in ["apply", "auth", "cluster", "kv", "lease", "watch"] {
         let sources = with_tests(&format!("server/src/{module}"));
         assert!(!sources.is_empty(), "{module}");
         for (path, text) in &sources {
-            assert_eq!(words(text).find(|word| is_rpc(*word)), None, "{}", relative(path));
+            assert_eq!(words(text).find(|word| is_rpc(word)), None, "{}", relative(path));
         }
     }
 }

@@ -138,7 +138,7 @@ impl Error {
 
 /// The location of corrupt data, and the evidence that it was once durable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{path} is damaged at offset {offset}: expected {expected}, found {found} ({evidence})")]
+#[error("{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})")]
 pub struct Corruption {
     /// The file.
     pub path: PathBuf,

@@ -87,7 +87,7 @@ impl SavedReport {
 pub fn read_text(path: &Path) -> Result<String> {
     let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| rejected(format!("cannot be read: {error}")))?;
-    let text = Encoding::of(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
+    let text = Encoding::detect(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
     text.ok_or_else(|| rejected("is neither in UTF-8 nor in UTF-16: save it as UTF-8".to_owned()))
 }
 

@@ -17,7 +17,7 @@ impl From<Method> for WalMethod {
 impl WalMethod {
     /// The name on the command line.
     pub fn name(self) -> String {
-        self.0.word().to_owned()
+        self.0.name().to_owned()
     }
 
     /// The method to pass to the WAL.
@@ -28,11 +28,11 @@ impl WalMethod {
 
 impl ValueEnum for WalMethod {
     fn value_variants<'a>() -> &'a [WalMethod] {
-        const ALL: [WalMethod; Method::WORDS.len()] = {
-            let mut all = [WalMethod(Method::Auto); Method::WORDS.len()];
+        const ALL: [WalMethod; Method::NAMES.len()] = {
+            let mut all = [WalMethod(Method::Auto); Method::NAMES.len()];
             let mut at = 0;
             while at < all.len() {
-                all[at] = WalMethod(Method::WORDS[at].1);
+                all[at] = WalMethod(Method::NAMES[at].1);
                 at += 1;
             }
             all
@@ -48,6 +48,6 @@ impl ValueEnum for WalMethod {
             Method::Dsync => "RWF_DSYNC through the page cache",
             Method::Fdatasync => "write, then fdatasync",
         };
-        Some(PossibleValue::new(self.0.word()).help(help))
+        Some(PossibleValue::new(self.0.name()).help(help))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use engine::{CheckpointPolicy, Given, Keeper, Load, Store, Taken, Turn as Kept, WARM_BYTES, Work, Writer};
+use engine::{CheckpointPolicy, MaintenanceInput, Maintainer, MemoryPressure, Store, BackgroundWriteOutcome, MaintenanceOutput, READ_AHEAD_BYTES, SliceKind, BackgroundWriter};
 use measure::cpu;
 
 use super::prefetcher::Prefetcher;
@@ -42,8 +42,8 @@ impl MaxSliceTime {
 }
 
 pub(crate) struct Maintenance {
-    keeper: Keeper,
-    writer: Writer,
+    keeper: Maintainer,
+    writer: BackgroundWriter,
     prefetcher: Prefetcher,
     counters: Counters,
 }
@@ -58,12 +58,12 @@ pub(crate) struct Iteration {
 
 impl Maintenance {
     pub(crate) fn start(policy: CheckpointPolicy) -> Result<Maintenance> {
-        let keeper = Keeper::new(policy, None, Instant::now());
+        let keeper = Maintainer::new(policy, None, Instant::now());
         let prepare = || {
             // A failure is harmless, because the writes are rate-limited anyway.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
         };
-        let writer = Writer::start("checkpoint", keeper.rate(), prepare, |_| ())
+        let writer = BackgroundWriter::start("checkpoint", keeper.rate(), prepare, |_| ())
             .map_err(|error| Error::Runtime(format!("cannot start the checkpoint thread: {error}")))?;
         Ok(Maintenance { keeper, writer, prefetcher: Prefetcher::start()?, counters: Counters::default() })
     }
@@ -80,7 +80,7 @@ impl Maintenance {
     /// Runs one iteration, which takes about a millisecond at most.
     pub(crate) fn run_once(&mut self, store: &mut Store) -> Result<Iteration> {
         let given =
-            Given { written: self.writer.finished(), read: self.prefetcher.finished()?, ..Given::default() };
+            MaintenanceInput { written: self.writer.finished(), read: self.prefetcher.finished()?, ..MaintenanceInput::default() };
         // The thread's CPU time at each clock reading.
         let mut readings = Vec::new();
         let mut clock = || {
@@ -88,29 +88,29 @@ impl Maintenance {
             readings.push((now, cpu::of_thread()));
             now
         };
-        let kept = self.keeper.turn(store, given, &mut clock)?;
-        self.count_slices(&kept, &readings);
-        if let Some(writing) = kept.write {
+        let output = self.keeper.step(store, given, &mut clock)?;
+        self.count_slices(&output, &readings);
+        if let Some(writing) = output.write {
             self.writer.begin(writing);
         }
-        if let Some(ahead) = kept.read {
+        if let Some(ahead) = output.read {
             self.prefetcher.read(ahead, store.reader())?;
         }
-        let stored = self.count_taken(kept.taken)?;
-        Ok(Iteration { again: kept.again, release_before: stored.then(|| store.durable_applied().index + 1) })
+        let stored = self.count_taken(output.taken)?;
+        Ok(Iteration { again: output.again, release_before: stored.then(|| store.durable_applied().index + 1) })
     }
 
-    fn count_slices(&mut self, kept: &Kept, readings: &[(Instant, Duration)]) {
-        self.counters.dropped += kept.compacted.map_or(0, |slice| slice.removed as u64);
+    fn count_slices(&mut self, output: &MaintenanceOutput, readings: &[(Instant, Duration)]) {
+        self.counters.dropped += output.compacted.map_or(0, |slice| slice.removed as u64);
         let cpu_at = |time| {
             readings.iter().find(|reading| reading.0 == time).map_or(Duration::ZERO, |reading| reading.1)
         };
-        for slice in &kept.slices {
+        for slice in &output.slices {
             let longest = match slice.work {
-                Work::Swap => &mut self.counters.swap,
-                Work::Compact => &mut self.counters.compact,
-                Work::Defragment => &mut self.counters.defragment,
-                Work::Release => continue,
+                SliceKind::Swap => &mut self.counters.swap,
+                SliceKind::Compact => &mut self.counters.compact,
+                SliceKind::Defragment => &mut self.counters.defragment,
+                SliceKind::Release => continue,
             };
             longest
                 .record(slice.ended - slice.began, cpu_at(slice.ended).saturating_sub(cpu_at(slice.began)));
@@ -118,20 +118,20 @@ impl Maintenance {
     }
 
     /// Counts a finished write, and returns whether it was a checkpoint. A full disk stops the measurement.
-    fn count_taken(&mut self, taken: Option<Taken>) -> Result<bool> {
+    fn count_taken(&mut self, taken: Option<BackgroundWriteOutcome>) -> Result<bool> {
         match taken {
-            Some(Taken::Checkpoint { .. }) => {
+            Some(BackgroundWriteOutcome::Checkpoint { .. }) => {
                 self.counters.checkpoints += 1;
                 Ok(true)
             }
-            Some(Taken::NoSpace { error, .. }) => Err(error.into()),
-            Some(Taken::Extents | Taken::NoRoom) | None => Ok(false),
+            Some(BackgroundWriteOutcome::NoSpace { error, .. }) => Err(error.into()),
+            Some(BackgroundWriteOutcome::Extents | BackgroundWriteOutcome::NoRoom) | None => Ok(false),
         }
     }
 
     /// So many changes are in memory that the server would reject requests.
     pub(crate) fn is_backpressured(&self, store: &Store) -> bool {
-        self.keeper.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX)) >= Load::Full
+        self.keeper.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX)) >= MemoryPressure::Full
     }
 
     /// Writes a full checkpoint, installs it and releases its memory. Returns the first index that the WAL must keep.
@@ -162,9 +162,9 @@ impl Maintenance {
     /// Runs all remaining compaction slices.
     pub(crate) fn compact(&mut self, store: &mut Store) -> Result<()> {
         while store.compaction_pending() {
-            if let Some(ahead) = store.compaction_ahead() {
-                let read = ahead.read(&store.reader().view(), WARM_BYTES)?;
-                store.warmed(read);
+            if let Some(ahead) = store.compaction_read_ahead() {
+                let read = ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?;
+                store.finish_read_ahead(read);
             }
             self.counters.dropped += store.compact_slice(SLICE_RECORDS)?.removed as u64;
             store.publish();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, OsFile, Reader, Sizes, Store};
-use wal::{Entry, HardState, Metadata, OsIo, Passage, Start, Wal};
+use wal::{Entry, HardState, Metadata, OsIo, RecoveredBatch, Start, Wal};
 
 use super::entry::Batch;
 use super::maintenance::{Counters, Maintenance};
@@ -84,9 +84,9 @@ impl Member {
         let engine = begun.elapsed();
         let after = store.applied().index;
         let mut replay = Replay::new(&mut store);
-        let show = &mut |passage: Passage| replay.follow(&passage);
+        let show = &mut |passage: RecoveredBatch| replay.follow(&passage);
         let io = Arc::new(OsIo::new());
-        let (wal, recovered) = Wal::open_following(&dir.join("wal"), io, options.wal, after, show)?;
+        let (wal, recovered) = Wal::open_streaming(&dir.join("wal"), io, options.wal, after, show)?;
         let (changes, applying) = replay.finish(&recovered.entries)?;
         let tail = begun.elapsed() - engine;
         let index = wal.last_index();

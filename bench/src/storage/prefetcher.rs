@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 
-use engine::{ReadAhead, Reader, WARM_BYTES};
+use engine::{ReadAhead, Reader, READ_AHEAD_BYTES};
 
 use crate::error::{Error, Result};
 
@@ -26,7 +26,7 @@ impl Prefetcher {
                 // A failure is harmless.
                 let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
                 for (ahead, reader) in work {
-                    if report.send(ahead.read(&reader.view(), WARM_BYTES)).is_err() {
+                    if report.send(ahead.read(&reader.view(), READ_AHEAD_BYTES)).is_err() {
                         break;
                     }
                 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use engine::{Applied, Store};
-use wal::{Entry, Passage};
+use wal::{Entry, RecoveredBatch};
 
 use super::entry::{self, Change};
 use crate::error::Result;
@@ -37,7 +37,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Applies the entries validated so far. In a single-member cluster they are never overwritten.
-    pub(super) fn follow(&mut self, passage: &Passage) {
+    pub(super) fn follow(&mut self, passage: &RecoveredBatch) {
         if self.failed.is_ok() {
             self.failed = self.entries(&passage.entries);
         }

@@ -49,7 +49,7 @@ pub enum DropReason {
     #[error("no space left for the log")]
     NoSpace,
     /// The log is corrupt, and accepts no entries until it has restarted.
-    #[error("the log is damaged")]
+    #[error("the log is corrupt")]
     LogDamaged,
     /// Backpressure: too much data in memory waits to be stored or proposed.
     #[error("too much data is pending in memory")]

@@ -132,7 +132,7 @@ impl LogOpener {
         let applied = state.last_applied();
         let mut replay = Replay::new(state);
         let on_batch = &mut |passage| replay.on_batch(passage);
-        let (wal, recovered) = wal::Wal::open_following(
+        let (wal, recovered) = wal::Wal::open_streaming(
             &config.wal_dir,
             Arc::clone(&io),
             config.wal.clone(),
@@ -194,7 +194,7 @@ impl Log {
         self.hard_state = HardState { term, vote, commit: at.index };
         (self.before, self.entries) = (at, Vec::new());
         let start = wal::Start { index: at.index, term: at.term };
-        Ok(self.wal.begin_anew(start, &[], hard_state_to_wal(self.hard_state))?)
+        Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
     }
 
     /// Writes a hard state, so that the next start knows that the log is empty on purpose.

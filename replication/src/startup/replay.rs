@@ -59,7 +59,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
     }
 
-    pub(crate) fn on_batch(&mut self, passage: wal::Passage) {
+    pub(crate) fn on_batch(&mut self, passage: wal::RecoveredBatch) {
         if !matches!(self.phase, Phase::Running) {
             return;
         }

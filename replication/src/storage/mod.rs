@@ -164,7 +164,7 @@ impl Storage {
 
     /// Releases the log's extra spare segments.
     pub(crate) fn release_spares(&mut self) {
-        self.wal.rest();
+        self.wal.trim_spares();
     }
 
     /// Persists the commit index and seals the log. Returns false if there is no space; no caller depends on it.
@@ -211,7 +211,7 @@ impl Storage {
         hard_state: HardState,
     ) -> Result<(), Error> {
         let start = wal::Start { index: after.index, term: after.term };
-        self.wal.begin_anew(start, &into_wal(entries), hard_state_to_wal(hard_state))?;
+        self.wal.reset(start, &into_wal(entries), hard_state_to_wal(hard_state))?;
         (self.unwritten, self.written_since_tick) = (None, true);
         Ok(())
     }
@@ -274,7 +274,7 @@ mod tests {
     use crate::entry::EntryKind;
 
     fn small_segments() -> wal::Options {
-        let (upkeep, fill) = (wal::Upkeep::Inline, wal::Fill::Allocate);
+        let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);
         wal::Options { segment_bytes: 8192, upkeep, fill, ..wal::Options::default() }
     }
 

@@ -42,7 +42,7 @@ fn config(dir: &Path) -> Config {
     config.identity.member_id = 1;
     config.bootstrap =
         Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
-    (config.wal.upkeep, config.limits.catch_up_entries) = (wal::Upkeep::Inline, 5);
+    (config.wal.upkeep, config.limits.catch_up_entries) = (wal::Maintenance::Inline, 5);
     config
 }
 

@@ -27,7 +27,7 @@ fn failing_after(operations: i64) -> Hooked {
 fn quiet_config(dir: &Path, seed: u64) -> Config {
     let mut config = config(dir, seed);
     // No background I/O, so that a fault always hits the same operation.
-    config.wal.upkeep = wal::Upkeep::Inline;
+    config.wal.upkeep = wal::Maintenance::Inline;
     config.tick = Duration::from_secs(3600);
     config
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::{Observed, Reader, Store, View};
+use engine::{StoreEvent, Reader, Store, View};
 
 use crate::effects::{Effect, Entry, Source, non_record_effects};
 use crate::point::{Point, Time};
@@ -124,24 +124,24 @@ impl Entries {
 }
 
 impl Recorder {
-    fn observe(&mut self, observed: Observed<'_>) {
+    fn observe(&mut self, observed: StoreEvent<'_>) {
         match observed {
-            Observed::State(view) => self.begin(view),
+            StoreEvent::State(view) => self.begin(view),
             // In log format 1 an entry has many proposals.
-            Observed::Entry(at) if at.index == self.point.index => {}
-            Observed::Entry(at) => {
+            StoreEvent::Entry(at) if at.index == self.point.index => {}
+            StoreEvent::Entry(at) => {
                 self.close_entry();
                 self.point = Point { index: at.index, term: at.term, time: Time::now(), ..self.point };
                 self.is_open = true;
             }
-            Observed::Change(change) => {
+            StoreEvent::Change(change) => {
                 self.point.revision = change.revision.main;
                 self.add(Effect::change(change.revision, change.kind, &change.record));
             }
-            Observed::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
-            Observed::Compaction(revision) => self.add(Effect::Compact(revision)),
-            Observed::BatchEnd if self.is_open => self.close_batch(),
-            Observed::BatchEnd => {}
+            StoreEvent::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
+            StoreEvent::Compaction(revision) => self.add(Effect::Compact(revision)),
+            StoreEvent::BatchEnd if self.is_open => self.close_batch(),
+            StoreEvent::BatchEnd => {}
         }
     }
 

@@ -30,7 +30,7 @@ impl Key {
     }
 
     pub(crate) fn parse(saved: &[u8]) -> Option<Key> {
-        let text = Encoding::of(saved).decode(saved)?;
+        let text = Encoding::detect(saved).decode(saved)?;
         let (pairs, []) = text.trim_ascii().as_chunks::<2>() else { return None };
         let digit = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
         let bytes: Option<Vec<u8>> =

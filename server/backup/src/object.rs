@@ -59,7 +59,7 @@ pub(crate) fn open(name: &str, object: &[u8], key: Option<&Key>) -> Result<Vec<u
     let covered = object.split_last_chunk::<SHA256_OUTPUT_LEN>();
     let covered = covered.filter(|(covered, checksum)| digest(&SHA256, covered).as_ref() == *checksum);
     let (covered, _) =
-        covered.ok_or_else(|| Error::object(name, "is damaged: its checksum does not match"))?;
+        covered.ok_or_else(|| Error::object(name, "is corrupt: its checksum does not match"))?;
     decode(name, covered, key).map_err(|fault| Error::object(name, fault))
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn decode(name: &str, covered: &[u8], key: Option<&Key>) -> Result<Ve
         Some([format, ..]) => return Err(format!("has format {format}; this version reads format {FORMAT}")),
         _ => return Err("is not a backup object".into()),
     };
-    let header = take_header(&mut body).ok_or("is damaged: its header is truncated")?;
+    let header = take_header(&mut body).ok_or("is corrupt: its header is truncated")?;
     if header.name != name.as_bytes() {
         return Err(format!("has the wrong name: it was written as {}", header.name.escape_ascii()));
     }
@@ -112,11 +112,11 @@ fn take_header<'a>(rest: &mut &'a [u8]) -> Option<Header<'a>> {
 fn decompress(frame: &[u8]) -> Result<Vec<u8>, String> {
     let declared = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
     let length =
-        declared.filter(|length| *length <= MAX_OBJECT_BYTES).ok_or("is damaged: its length is invalid")?;
+        declared.filter(|length| *length <= MAX_OBJECT_BYTES).ok_or("is corrupt: its length is invalid")?;
     let mut contents = Vec::new();
     let read =
         zstd::Decoder::with_buffer(frame).and_then(|decoder| decoder.take(length).read_to_end(&mut contents));
-    read.map(|_| contents).map_err(|error| format!("is damaged: {error}"))
+    read.map(|_| contents).map_err(|error| format!("is corrupt: {error}"))
 }
 
 fn nonce() -> Nonce {

@@ -60,13 +60,13 @@ impl<'s> Replay<'s> {
                 }
             }
         }
-        Ok(snapshot::keep_if_many(self.store)?)
+        Ok(snapshot::checkpoint_if_needed(self.store)?)
     }
 
     pub(crate) fn finish(self, compacted: Compacted) -> Result<Restored> {
         let revision = self.store.revision();
         snapshot::compact(self.store, self.store.compact_revision(), compacted)?;
-        self.store.store_all()?;
+        self.store.checkpoint_now()?;
         Ok(Restored { revision, only_keys_after: (revision > self.at.revision).then_some(self.at.revision) })
     }
 
@@ -151,7 +151,7 @@ impl<'s> Replay<'s> {
                 {
                     return Err(self.malformed());
                 }
-                self.store.take_record(record)?;
+                self.store.import_record(record)?;
             }
             Effect::System(bucket, key, Some(value)) => self.store.system_put(bucket, key, value)?,
             Effect::System(bucket, key, None) => _ = self.store.system_delete(bucket, key)?,

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::Wire;
-use front::tls::{Allowed, Connector, Suite, Version};
+use front::NetStream;
+use front::tls::{AllowedNames, Connector, Suite, Version};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, UnixStream, lookup_host};
@@ -33,7 +33,7 @@ pub struct DialOptions {
     /// The name to verify instead of the URL's host.
     pub server_name: Option<String>,
     /// The allowed common names or host names of peer certificates.
-    pub allowed: Allowed,
+    pub allowed: AllowedNames,
     /// TLS 1.2 cipher suites to offer; all if empty.
     pub suites: Vec<Suite>,
     /// The minimum and maximum TLS version.
@@ -51,7 +51,7 @@ impl Default for DialOptions {
             authorities: None,
             verify: true,
             server_name: None,
-            allowed: Allowed::Anyone,
+            allowed: AllowedNames::Anyone,
             suites: Vec::new(),
             versions: (Version::Tls12, Version::Tls13),
             local_address: None,
@@ -93,9 +93,9 @@ impl Dialer {
         Ok(Connection { requests, task: tokio::spawn(connection).abort_handle() })
     }
 
-    async fn wire(&self, url: &Url) -> io::Result<Wire> {
+    async fn wire(&self, url: &Url) -> io::Result<NetStream> {
         let wire = match url.unix {
-            true => Wire::Unix(timeout(self.options.timeout, UnixStream::connect(&url.address)).await??),
+            true => NetStream::Unix(timeout(self.options.timeout, UnixStream::connect(&url.address)).await??),
             false => self.any_address(&url.address).await?,
         };
         if !url.secure {
@@ -107,7 +107,7 @@ impl Dialer {
             .map_err(io::Error::other)
     }
 
-    async fn any_address(&self, name: &str) -> io::Result<Wire> {
+    async fn any_address(&self, name: &str) -> io::Result<NetStream> {
         let mut result = Err(io::Error::other("no such host"));
         for address in lookup_host(name).await? {
             result = self.tcp(address).await;
@@ -118,7 +118,7 @@ impl Dialer {
         result
     }
 
-    async fn tcp(&self, address: SocketAddr) -> io::Result<Wire> {
+    async fn tcp(&self, address: SocketAddr) -> io::Result<NetStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // The ephemeral port must not keep a member on this machine from listening on it.
         socket.set_reuseaddr(true)?;
@@ -130,6 +130,6 @@ impl Dialer {
         if stream.local_addr()? == address {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        Wire::dialed(stream)
+        NetStream::dialed(stream)
     }
 }

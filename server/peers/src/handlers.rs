@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::pin::Pin;
 
-use front::http::{HttpAnswer, HttpRequest};
+use front::http::{HttpResponse, HttpRequest};
 use replication::Message;
 
 use crate::codec::SnapshotHeader;
@@ -22,7 +22,7 @@ pub trait Raft: Send + Sync {
 }
 
 /// The future of an HTTP response.
-pub type HttpFuture = Pin<Box<dyn Future<Output = HttpAnswer> + Send>>;
+pub type HttpFuture = Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
 
 /// Handles all requests to the peer URLs outside `/raft`.
 pub trait HttpHandler: Send + Sync {

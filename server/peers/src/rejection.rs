@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use front::http::HttpAnswer;
+use front::http::HttpResponse;
 
 use crate::codec::DecodeError;
 use crate::error::Error;
@@ -50,7 +50,7 @@ pub(crate) enum Rejection {
 
 impl Rejection {
     /// 403 and 410 stop an etcd member permanently, so only a removed member gets them.
-    pub(crate) fn response(&self) -> HttpAnswer {
+    pub(crate) fn response(&self) -> HttpResponse {
         let status = match self {
             Rejection::Malformed(_) | Rejection::ReadFailed(_) => 400,
             Rejection::Removed => 403,
@@ -60,7 +60,7 @@ impl Rejection {
             Rejection::Snapshot(_) => 500,
             Rejection::Busy | Rejection::TooManyConnections => 503,
         };
-        let mut response = HttpAnswer::text(status, format!("{self}\n"));
+        let mut response = HttpResponse::text(status, format!("{self}\n"));
         if matches!(self, Rejection::TooManyConnections) {
             response.headers.push(("Connection", "close".to_owned()));
         }

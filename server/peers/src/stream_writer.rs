@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use front::Wire;
+use front::NetStream;
 use replication::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time;
@@ -51,7 +51,7 @@ pub(crate) struct StreamWriter {
 }
 
 struct State {
-    wire: Wire,
+    wire: NetStream,
     encoder: Encoder,
     unsent: BytesMut,
     /// When the socket last accepted bytes.
@@ -62,7 +62,7 @@ struct State {
 
 impl StreamWriter {
     pub(crate) fn new(
-        wire: Wire,
+        wire: NetStream,
         kind: StreamKind,
         compression: Compression,
         options: &Options,

@@ -174,7 +174,7 @@ mod tests {
 
         rig.maintain_until(|rig| {
             rig.pass(CheckpointPolicy::default().interval);
-            rig.machine.store().is_stored()
+            rig.machine.store().is_checkpointed()
         });
         let mut rig = rig.reopen();
         assert_eq!(rig.alarms.get().all().len(), 3, "before anything is applied");

@@ -365,7 +365,7 @@ mod tests {
         assert_eq!(rejected, Err(grpc::REQUEST_TOO_LARGE));
         rig.maintain_until(|rig| {
             rig.pass(crate::maintenance::CheckpointPolicy::default().interval);
-            rig.machine.store().is_stored()
+            rig.machine.store().is_checkpointed()
         });
         let mut rig = rig.reopen();
         let policy = rig.rights.policy();

@@ -24,7 +24,7 @@ fn an_idle_member_checkpoints_once() {
     let minute = CheckpointPolicy::default().interval;
     let stored = |rig: &mut Rig| {
         rig.pass(minute);
-        rig.machine.store().is_stored()
+        rig.machine.store().is_checkpointed()
     };
     rig.maintain_until(stored);
     let compaction = CompactionRequest { revision: 3, physical: false };
@@ -33,7 +33,7 @@ fn an_idle_member_checkpoints_once() {
     for _ in 0..10 {
         rig.pass(minute);
         rig.machine.run_maintenance();
-        assert!(rig.machine.store().is_stored(), "nothing has changed, and a checkpoint has begun");
+        assert!(rig.machine.store().is_checkpointed(), "nothing has changed, and a checkpoint has begun");
     }
 }
 
@@ -99,7 +99,7 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
     response.expect("a response").expect("success");
     rig.maintain_until(|rig| {
         rig.pass(Duration::from_millis(10));
-        !rig.machine.store().compaction_pending() && rig.machine.store().is_stored()
+        !rig.machine.store().compaction_pending() && rig.machine.store().is_checkpointed()
     });
     let sizes = rig.machine.store().sizes();
     assert!(sizes.in_use_bytes < 48 << 20, "{sizes:?}");

@@ -40,7 +40,7 @@ const ARENA_CHUNK: usize = 4 << 10;
 /// The list of changes shrinks to this capacity after a batch.
 const MAX_KEPT_CHANGES: usize = 4096;
 
-/// Called once, with the cause, when storage is corrupt. In a server it does not return.
+/// Called once, with the cause, when storage is damaged. In a server it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
 /// The components of an [`Applier`], apart from its store.
@@ -77,7 +77,7 @@ pub struct Parts {
     pub clock: Clock,
     /// Runs between batches; no applied state depends on it.
     pub upkeep: Maintainer,
-    /// Called when storage is corrupt.
+    /// Called when storage is damaged.
     pub fail_stop: FailStop,
 }
 
@@ -403,7 +403,7 @@ impl Apply for Applier {
         let applied = at;
         fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
         self.advance(applied);
-        fault!(Mutant::IndexStoredEarly, _ = self.store.store_all());
+        fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let ticket = waiter.map(|waiter| waiter.ticket);
         let whole = self.auth.is_on().then(|| proposal.clone());
         let result = match Proposal::decode(proposal) {

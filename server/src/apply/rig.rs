@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use engine::{Change, OsFile, Store, View};
 use front::grpc::{CallId, Status};
-use front::loops::{Loops, Prepared};
+use front::loops::{Loops, PreparedLoops};
 use prost::Message;
 use replication::{Apply, Leadership, Maintain, Position, Progress};
 
@@ -42,7 +42,7 @@ pub(crate) struct Rig {
     pub(crate) quota: Arc<Quota>,
     pub(crate) hashes: Arc<CompactionHashes>,
     pub(crate) metrics: Arc<Metrics>,
-    loops: Prepared,
+    loops: PreparedLoops,
     events: Events,
     clock: Arc<Mutex<Instant>>,
     next_call: u32,

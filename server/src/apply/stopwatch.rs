@@ -84,7 +84,7 @@ impl Stopwatch {
         if !self.unwritten.is_empty() {
             let now = (self.clock)();
             for (span, applied) in self.unwritten.drain(..) {
-                span.part("sync", applied, now);
+                span.record_phase("sync", applied, now);
                 span.event(RESULT, now);
             }
         }
@@ -130,15 +130,15 @@ impl Stopwatch {
     /// Adds the phases so far to the span. The remaining time is the rest of the batch, and sending.
     fn record_span(&mut self, span: Span, since: Instant, now: Instant) {
         let started = self.log.started.unwrap_or(since).max(since);
-        span.part("queue", since, started);
+        span.record_phase("queue", since, started);
         match self.log.durable {
             Some(durable) => {
-                span.part("sync", started, durable);
-                span.part("apply", durable.max(started), now);
+                span.record_phase("sync", started, durable);
+                span.record_phase("apply", durable.max(started), now);
                 span.event(RESULT, now);
             }
             None => {
-                span.part("apply", started, now);
+                span.record_phase("apply", started, now);
                 self.unwritten.push((span, now));
             }
         }

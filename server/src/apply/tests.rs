@@ -20,7 +20,7 @@ use replication::{
 
 use super::rig::Rig;
 use super::{InternalProposal, Ticket};
-use crate::cluster::context_of;
+use crate::cluster::encode_member;
 use crate::kv::{Operation, Proposal, append_range};
 use crate::lease::ExpiredLease;
 use crate::maintenance::CheckpointPolicy;
@@ -411,7 +411,7 @@ fn leases_and_members_survive_a_restart() {
         id: 0,
         kind: MembershipKind::AddVoter,
         member_id: 0x3e,
-        context: context_of(&member),
+        context: encode_member(&member),
     };
     assert!(rig.machine.is_valid_conf_change(&change));
     rig.machine.apply_conf_change(rig.at, change.clone(), b"voters".to_vec(), None);

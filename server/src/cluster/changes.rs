@@ -7,7 +7,7 @@ use engine::{Store, SystemBucket};
 use front::grpc::{self, Status};
 use mutants::fault;
 use replication::{MembershipChange, MembershipKind};
-use snapshot::member_in;
+use snapshot::decode_member;
 
 use super::members::{Membership, store_member};
 
@@ -41,7 +41,7 @@ pub(crate) fn validate(
     }
     let existing = membership.member(id).cloned().ok_or(grpc::MEMBER_NOT_FOUND);
     let given = || {
-        let given = member_in(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
+        let given = decode_member(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
         let mut taken = membership.others(id).flat_map(|other| &other.peer_urls);
         if taken.any(|url| given.peer_urls.contains(url)) { Err(grpc::PEER_URL_EXIST) } else { Ok(given) }
     };
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     fn at(url: &str) -> Bytes {
-        snapshot::context_of(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
+        snapshot::encode_member(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
     }
 
     fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {

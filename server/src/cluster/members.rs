@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use snapshot::{DOWNGRADE_KEY, VERSION_KEY, context_of, member_in};
+use snapshot::{DOWNGRADE_KEY, VERSION_KEY, encode_member, decode_member};
 
 use crate::config::ClusterOptions;
 
@@ -96,14 +96,14 @@ pub(crate) fn listed(member: &MemberRecord) -> etcdserverpb::Member {
 
 /// Encodes the body of the peer endpoint `/members`.
 pub(crate) fn members_to_json(members: &[MemberRecord]) -> String {
-    let each: Vec<_> = members.iter().map(context_of).collect();
+    let each: Vec<_> = members.iter().map(encode_member).collect();
     format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
 }
 
 /// Decodes the body of `/members`.
 pub(crate) fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
-    each.iter().map(|member| member_in(&serde_json::to_vec(member).ok()?)).collect()
+    each.iter().map(|member| decode_member(&serde_json::to_vec(member).ok()?)).collect()
 }
 
 type Observer = Box<dyn Fn(&Membership) + Send + Sync>;

@@ -14,6 +14,6 @@ pub(crate) use members::{
     conf_state, listed, members_from_json, members_to_json, store_attributes, store_conf_state,
     store_downgrade, store_version,
 };
-pub use snapshot::{cluster_id, context_of, member_id};
+pub use snapshot::{cluster_id, encode_member, member_id};
 pub(crate) use strict_reconfig::{Connections, is_caught_up};
 pub(crate) use versions::Version;

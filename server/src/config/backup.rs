@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use backup::{Location, MOST_BUFFER_BYTES, Options};
+use backup::{Location, MAX_BUFFER_BYTES, Options};
 
 use super::{ConfigError, Flags, reject};
 
@@ -35,13 +35,13 @@ impl Backup {
             );
         }
         let data_dir = std::path::absolute(data_dir).ok();
-        if location.folder().zip(data_dir).is_some_and(|(dir, data_dir)| dir.starts_with(data_dir)) {
+        if location.directory().zip(data_dir).is_some_and(|(dir, data_dir)| dir.starts_with(data_dir)) {
             return reject("--backup-url must not lie in the data directory");
         }
         let buffer_bytes = usize::try_from(flags.uint("backup-buffer-bytes")).unwrap_or(usize::MAX);
-        if !(MIN_BUFFER_BYTES..=MOST_BUFFER_BYTES).contains(&buffer_bytes) {
+        if !(MIN_BUFFER_BYTES..=MAX_BUFFER_BYTES).contains(&buffer_bytes) {
             return reject(format!(
-                "--backup-buffer-bytes must be from {MIN_BUFFER_BYTES} to {MOST_BUFFER_BYTES} (set to {buffer_bytes})"
+                "--backup-buffer-bytes must be from {MIN_BUFFER_BYTES} to {MAX_BUFFER_BYTES} (set to {buffer_bytes})"
             ));
         }
         let at_least = |name, min: Duration| match flags.duration(name) {

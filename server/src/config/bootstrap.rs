@@ -167,6 +167,6 @@ fn service(flags: &Flags) -> Result<discovery::Service, ConfigError> {
         cert: path("discovery-cert"),
         key: path("discovery-key"),
         login: (!user.is_empty())
-            .then(|| discovery::Login { user: user.to_owned(), password: password.to_owned() }),
+            .then(|| discovery::Credentials { user: user.to_owned(), password: password.to_owned() }),
     })
 }

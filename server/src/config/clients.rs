@@ -63,7 +63,7 @@ impl Clients {
         let http_listeners = urls::listeners(flags, "listen-client-http-urls")?;
         reject_shared_address(&listeners, &http_listeners)?;
         let advertised = urls::of_flag(flags, "advertise-client-urls")?;
-        if let Some(url) = advertised.iter().find(|url| !url.names_a_place()) {
+        if let Some(url) = advertised.iter().find(|url| !url.is_dialable()) {
             return reject(format!(
                 "--advertise-client-urls {:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (unexpected empty host ({}))",
                 flags.text("advertise-client-urls"),

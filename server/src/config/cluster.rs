@@ -49,7 +49,7 @@ impl Cluster {
     pub(super) fn from_flags(flags: &Flags, gates: &[FeatureGate]) -> Result<Cluster, ConfigError> {
         let listeners = urls::listeners(flags, "listen-peer-urls")?;
         let advertised = urls::of_flag(flags, "initial-advertise-peer-urls")?;
-        if let Some(url) = advertised.iter().find(|url| !url.names_a_place()) {
+        if let Some(url) = advertised.iter().find(|url| !url.is_dialable()) {
             return reject(format!(
                 "--initial-advertise-peer-urls {:?} must be \"host:port\" (unexpected empty host ({}))",
                 flags.text("initial-advertise-peer-urls"),

@@ -250,7 +250,7 @@ pub(super) fn default_of(name: &str) -> &'static str {
 pub(super) fn redacted(flag: &Flag, value: &str) -> String {
     match flag.name {
         "discovery-user" | "discovery-password" => "...".to_owned(),
-        _ => urls::without_passwords(value),
+        _ => urls::redact_passwords(value),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use front::tls::{Allowed, Callers, Endpoint, Settings, Suite, SuiteError, Version};
+use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, SuiteError, Version};
 
 use super::command_line::Flags;
 use super::urls::{Listener, Security};
@@ -163,7 +163,7 @@ fn host(listener: &Listener) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<Callers>, ConfigError> {
+fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<ClientAuth>, ConfigError> {
     let authorities = flags.text(&format!("{}trusted-ca-file", names.prefix));
     let tell_name = flags.bool(&format!("{}client-cert-auth", names.prefix));
     let list = |name: &str| -> Vec<String> {
@@ -172,9 +172,9 @@ fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<Callers>, ConfigEr
     };
     let (cns, hosts) = (names.allowed_names.map_or(Vec::new(), list), list(names.allowed_hosts));
     let allowed = match (cns.is_empty(), hosts.is_empty()) {
-        (true, true) => Allowed::Anyone,
-        (false, true) => Allowed::CommonNames(cns),
-        (true, false) => Allowed::Hostnames(hosts),
+        (true, true) => AllowedNames::Anyone,
+        (false, true) => AllowedNames::CommonNames(cns),
+        (true, false) => AllowedNames::Hostnames(hosts),
         (false, false) => {
             let quoted = |names: &[String]| {
                 let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
@@ -191,7 +191,7 @@ fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<Callers>, ConfigEr
         return Ok(None);
     }
     let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
-    Ok(Some(Callers {
+    Ok(Some(ClientAuth {
         authorities: path(authorities),
         revoked: path(flags.text(names.revoked)),
         allowed,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use discovery::Location;
-pub(super) use discovery::{Url, without_passwords};
+pub(super) use discovery::{Url, redact_passwords};
 
 use super::command_line::{Flags, default_of};
 use super::{ConfigError, reject};

@@ -16,7 +16,7 @@ mod routes;
 use std::borrow::Cow;
 
 use front::grpc::{Code, Metadata, Status};
-use front::http::{HttpRequest, HttpResponse, Rpc};
+use front::http::{HttpRequest, HttpResponse, GatewayRpc};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";
@@ -26,7 +26,7 @@ pub(crate) fn is_gateway_path(path: &str) -> bool {
 }
 
 /// Maps a request to its RPC, or to an error response.
-pub(crate) fn rpc(head: &HttpRequest) -> Result<Rpc, HttpResponse> {
+pub(crate) fn rpc(head: &HttpRequest) -> Result<GatewayRpc, HttpResponse> {
     let path = match head.path.strip_prefix(BETA_PREFIX) {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(head.path.as_str()),
@@ -40,7 +40,7 @@ pub(crate) fn rpc(head: &HttpRequest) -> Result<Rpc, HttpResponse> {
     }
     let metadata = Metadata::from_http(head).map_err(|status| form::rejection(&status))?;
     let form = form::Json::of(method).expect("every path's method has a schema");
-    Ok(Rpc { method, metadata, form: Box::new(form), headers: Vec::new() })
+    Ok(GatewayRpc { method, metadata, form: Box::new(form), headers: Vec::new() })
 }
 
 /// The request that a websocket upgrade stands for. Browsers cannot set its headers, so the token comes as a

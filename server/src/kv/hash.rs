@@ -145,7 +145,7 @@ struct CachePadded(AtomicU64);
 
 impl StoreSizes {
     pub(crate) fn set(&self, store: &engine::Store) {
-        let (sizes, next) = (store.sizes(), store.checkpoint_due());
+        let (sizes, next) = (store.sizes(), store.checkpoint_backlog());
         let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
         // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
         let file = sizes.file_bytes.max(in_use + next.replaced_bytes);

@@ -35,7 +35,7 @@ impl V2Request {
             ("PUT", Some(id)) => {
                 let member_id = u64::from_str_radix(id, 16).map_err(|_| ProposalDecodeError::Malformed)?;
                 let reported =
-                    snapshot::member_in(self.value.as_bytes()).ok_or(ProposalDecodeError::Malformed)?;
+                    snapshot::decode_member(self.value.as_bytes()).ok_or(ProposalDecodeError::Malformed)?;
                 let member_attributes =
                     Some(Attributes { name: reported.name, client_urls: reported.client_urls });
                 let request = ClusterMemberAttrSetRequest { member_id, member_attributes };

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::thread;
 use std::time::Duration;
 
-use engine::{ReadAhead, Reader, View, WARM_BYTES};
+use engine::{ReadAhead, Reader, View, READ_AHEAD_BYTES};
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};
@@ -127,7 +127,7 @@ fn run(work: &Receiver<Job>, report: &Sender<Done>) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
-            Ok(Job::Warm { ahead, reader }) => Done::Warm(ahead.read(&reader.view(), WARM_BYTES)),
+            Ok(Job::Warm { ahead, reader }) => Done::Warm(ahead.read(&reader.view(), READ_AHEAD_BYTES)),
             Ok(Job::Scrub(given)) => {
                 scrubber = Some(given);
                 continue;

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
-use engine::{Defragmented, Defragmenting, Keeper};
+use engine::{DefragmentFinished, DefragmentStarted, Maintainer};
 use front::grpc::{CallId, Frame, STOPPED, Status};
 use front::loops::Completions;
 
@@ -81,7 +81,7 @@ impl DefragmentCalls {
     }
 
     /// Passes new requests to the engine.
-    pub(super) fn poll(&mut self, keeper: &mut Keeper, now: Instant) {
+    pub(super) fn poll(&mut self, keeper: &mut Maintainer, now: Instant) {
         let (calls, closed) = {
             let mut queued = self.queued.queued();
             (std::mem::take(&mut queued.calls), queued.closed)
@@ -103,7 +103,7 @@ impl DefragmentCalls {
     }
 
     /// Logs the start of a run.
-    pub(super) fn begun(run: Defragmenting) {
+    pub(super) fn begun(run: DefragmentStarted) {
         tracing::info!(
             automatic = run.automatic,
             "current-db-size-bytes" = run.before.file_bytes,
@@ -113,7 +113,7 @@ impl DefragmentCalls {
     }
 
     /// Logs the end of a run, and responds to the waiting calls.
-    pub(super) fn ended(&mut self, Defragmented { before, after, took }: Defragmented) {
+    pub(super) fn ended(&mut self, DefragmentFinished { before, after, took }: DefragmentFinished) {
         tracing::info!(
             "current-db-size-bytes-diff" = after.file_bytes.cast_signed() - before.file_bytes.cast_signed(),
             "current-db-size-bytes" = after.file_bytes,

@@ -28,7 +28,7 @@ pub struct WatchedDisk {
     /// The kind of writes.
     pub writes: Writes,
     /// Observes the writes.
-    pub watch: wal::Watch,
+    pub watch: wal::SyncMonitor,
     /// Counts the stalls that have ended.
     pub stalls: IntCounter,
 }
@@ -155,7 +155,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = wal::Options {
             fill: wal::Fill::Allocate,
-            upkeep: wal::Upkeep::Inline,
+            upkeep: wal::Maintenance::Inline,
             ..wal::Options::default()
         };
         let log_watch = options.watch.clone();
@@ -190,7 +190,7 @@ mod tests {
         let limit = Duration::from_millis(300);
         let clock: Clock = Arc::new(Instant::now);
         let watched = vec![
-            WatchedDisk { writes: Writes::Database, watch: wal::Watch::default(), stalls: others.clone() },
+            WatchedDisk { writes: Writes::Database, watch: wal::SyncMonitor::default(), stalls: others.clone() },
             WatchedDisk { writes: Writes::Log, watch: log_watch, stalls: stalls.clone() },
         ];
         let watchdog = Watchdog::start(watched, limit, clock, on_stall).unwrap();

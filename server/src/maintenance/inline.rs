@@ -1,12 +1,12 @@
 //! Runs the work of the writer and background threads inline, so that the simulation is deterministic.
 
-use engine::{Given, ReadAhead, Store, Turn, WARM_BYTES, Writing};
+use engine::{MaintenanceInput, ReadAhead, Store, MaintenanceOutput, READ_AHEAD_BYTES, BackgroundWrite};
 
 #[derive(Default)]
 pub(crate) struct Inline {
     /// The iterations that a write takes; `None` if the threads do the work.
     turns: Option<u32>,
-    write: Option<Writing>,
+    write: Option<BackgroundWrite>,
     waited: u32,
     read: Option<ReadAhead>,
 }
@@ -21,9 +21,9 @@ impl Inline {
     }
 
     /// Before an iteration: finishes the work that is due.
-    pub(super) fn give(&mut self, mut given: Given, store: &Store) -> Result<Given, engine::Error> {
+    pub(super) fn give(&mut self, mut given: MaintenanceInput, store: &Store) -> Result<MaintenanceInput, engine::Error> {
         if let Some(ahead) = self.read.take() {
-            given.read = Some(ahead.read(&store.reader().view(), WARM_BYTES)?);
+            given.read = Some(ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?);
         }
         self.waited = if self.write.is_some() { self.waited + 1 } else { 0 };
         if let Some(writing) = self.write.take_if(|_| Some(self.waited) > self.turns) {
@@ -33,7 +33,7 @@ impl Inline {
     }
 
     /// After an iteration: takes the work that would go to the threads.
-    pub(super) fn take(&mut self, mut turn: Turn) -> Turn {
+    pub(super) fn take(&mut self, mut turn: MaintenanceOutput) -> MaintenanceOutput {
         if self.is_on() {
             self.write = self.write.take().or(turn.write.take());
             self.read = turn.read.take();

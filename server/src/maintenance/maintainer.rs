@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{
-    AutoDefragment, CheckpointPolicy, Given, Keeper, Load, Reader, Slice, Store, Taken, Timed, Told, Turn,
-    Work, Writer,
+    AutoDefragment, CheckpointPolicy, MaintenanceInput, Maintainer, MemoryPressure, Reader, Slice, Store, BackgroundWriteOutcome, TimedSlice, WriterEvent, MaintenanceOutput,
+    SliceKind, BackgroundWriter,
 };
 use replication::Maintenance;
 
@@ -46,9 +46,9 @@ pub struct Parts {
 
 /// Runs checkpoints, compaction, defragmentation and scrubbing.
 pub struct Maintainer {
-    keeper: Keeper,
-    writer: Writer,
-    writes: wal::Watch,
+    keeper: Maintainer,
+    writer: BackgroundWriter,
+    writes: wal::SyncMonitor,
     background: Background,
     /// Started at the next iteration, because the log may not be open before the first.
     scrubber: Option<Box<Scrubber>>,
@@ -83,22 +83,22 @@ impl Maintainer {
         let scrubber = scrub.map(|parts| {
             Box::new(Scrubber::new(parts, Arc::clone(&clock), Arc::clone(&metrics), Arc::clone(&events)))
         });
-        let keeper = Keeper::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
+        let keeper = Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
         let duration = metrics.disk_backend_commit_duration_seconds.clone();
-        let writes = wal::Watch::default();
+        let writes = wal::SyncMonitor::default();
         let (watch, seen, time) = (writes.clone(), writes.clone(), Arc::clone(&clock));
         metrics.on_scrape(move |families| {
             let waits = seen.in_flight(time()).unwrap_or_default();
             families.database_stall_seconds.set(waits.as_secs_f64());
         });
-        let writer = Writer::start(
+        let writer = BackgroundWriter::start(
             "graven-writer",
             keeper.rate(),
             || priority::lower(priority::WRITER),
             move |event| match event {
-                Told::Waits(now) => watch.begin(now),
-                Told::Waited(latency) => watch.end(latency),
-                Told::Checkpoint(took) => duration.observe(took.as_secs_f64()),
+                WriterEvent::Waits(now) => watch.begin(now),
+                WriterEvent::Waited(latency) => watch.end(latency),
+                WriterEvent::Checkpoint(took) => duration.observe(took.as_secs_f64()),
             },
         )?;
         Ok(Maintainer {
@@ -121,7 +121,7 @@ impl Maintainer {
     }
 
     /// Observes the database's writes, for a watchdog.
-    pub fn writes(&self) -> wal::Watch {
+    pub fn writes(&self) -> wal::SyncMonitor {
         self.writes.clone()
     }
 
@@ -140,7 +140,7 @@ impl Maintainer {
 
     /// Whether so much dirty data is in memory that the member rejects writes.
     pub(crate) fn is_full(&self, store: &Store) -> bool {
-        self.keeper.load(store.checkpoint_due().dirty_bytes) >= Load::Full
+        self.keeper.load(store.checkpoint_backlog().dirty_bytes) >= MemoryPressure::Full
     }
 
     /// One iteration, of about a millisecond at most.
@@ -157,7 +157,7 @@ impl Maintainer {
         }
         let now = (self.clock)();
         self.callers.poll(&mut self.keeper, now);
-        let given = Given {
+        let given = MaintenanceInput {
             written: self.writer.finished(),
             read,
             holds_compaction: self.background.is_hashing(),
@@ -165,7 +165,7 @@ impl Maintainer {
         };
         #[cfg(test)]
         let given = self.inline.give(given, store)?;
-        let turn = self.keeper.turn(store, given, &mut || (self.clock)())?;
+        let turn = self.keeper.step(store, given, &mut || (self.clock)())?;
         #[cfg(test)]
         let turn = self.inline.take(turn);
         if self.gauge.set(turn.memory) {
@@ -178,7 +178,7 @@ impl Maintainer {
     }
 
     /// Records the outcome of an iteration, and passes its background work to the threads.
-    fn handle_outcome(&mut self, turn: Turn, store: &Store, sizes: &StoreSizes) -> Maintenance {
+    fn handle_outcome(&mut self, turn: MaintenanceOutput, store: &Store, sizes: &StoreSizes) -> Maintenance {
         let mut maintenance = Maintenance { again_soon: turn.again, ..Maintenance::default() };
         if let Some(writing) = turn.write {
             self.writer.begin(writing);
@@ -188,8 +188,8 @@ impl Maintainer {
         }
         let next = store.durable_applied().index + 1;
         if let Some(taken) = turn.taken {
-            maintenance.short_of_space = matches!(taken, Taken::NoRoom | Taken::NoSpace { .. });
-            maintenance.release_before = matches!(taken, Taken::Checkpoint { .. }).then_some(next);
+            maintenance.short_of_space = matches!(taken, BackgroundWriteOutcome::NoRoom | BackgroundWriteOutcome::NoSpace { .. });
+            maintenance.release_before = matches!(taken, BackgroundWriteOutcome::Checkpoint { .. }).then_some(next);
             self.log_write_outcome(&taken, store);
         }
         if self.log_corruption.is_some() {
@@ -203,7 +203,7 @@ impl Maintainer {
             sizes.set(store);
             self.callers.ended(run);
         }
-        let timed = turn.slices.iter().find(|slice| slice.work == Work::Compact);
+        let timed = turn.slices.iter().find(|slice| slice.work == SliceKind::Compact);
         if let (Some(slice), Some(timed)) = (turn.compacted, timed) {
             self.count_compaction(slice, timed, store);
         }
@@ -256,7 +256,7 @@ impl Maintainer {
         }
     }
 
-    fn count_compaction(&mut self, slice: Slice, timed: &Timed, store: &Store) {
+    fn count_compaction(&mut self, slice: Slice, timed: &TimedSlice, store: &Store) {
         let since = *self.compacting_since.get_or_insert(timed.began);
         let milliseconds = |since: Instant| (timed.ended - since).as_millis() as f64;
         self.metrics.debugging_mvcc_db_compaction_keys_total.inc_by(slice.removed as u64);
@@ -272,16 +272,16 @@ impl Maintainer {
         }
     }
 
-    fn log_write_outcome(&self, taken: &Taken, store: &Store) {
+    fn log_write_outcome(&self, taken: &BackgroundWriteOutcome, store: &Store) {
         match taken {
-            Taken::Checkpoint { had_no_space } => {
+            BackgroundWriteOutcome::Checkpoint { had_no_space } => {
                 if *had_no_space {
                     tracing::info!("there is space to store the state again");
                 }
                 let durable = store.durable_applied();
                 tracing::info!(index = durable.index, term = durable.term, "saved snapshot");
             }
-            Taken::NoSpace { error, retry_in, is_first } => {
+            BackgroundWriteOutcome::NoSpace { error, retry_in, is_first } => {
                 self.metrics.checkpoint_no_space_total.inc();
                 if *is_first {
                     tracing::error!(%error, ?retry_in, "no space to store the state: what was written since stays in memory and log");
@@ -289,7 +289,7 @@ impl Maintainer {
                     tracing::debug!(%error, ?retry_in, "still no space to store the state");
                 }
             }
-            Taken::Extents | Taken::NoRoom => {}
+            BackgroundWriteOutcome::Extents | BackgroundWriteOutcome::NoRoom => {}
         }
     }
 }

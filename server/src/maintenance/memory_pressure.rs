@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use engine::Load;
+use engine::MemoryPressure;
 
 /// The driver sets it between batches, and the event loops read it for each proposal.
 #[derive(Debug, Default)]
@@ -19,15 +19,15 @@ pub(crate) enum MemoryEffect {
 
 impl MemoryPressure {
     /// Returns whether the level changed.
-    pub(crate) fn set(&self, load: Load) -> bool {
+    pub(crate) fn set(&self, load: MemoryPressure) -> bool {
         self.0.swap(load as u8, Ordering::Relaxed) != load as u8
     }
 
     /// Whether a proposal must be rejected until earlier writes are checkpointed.
     pub(crate) fn rejects(&self, memory_effect: MemoryEffect) -> bool {
         let bound = match memory_effect {
-            MemoryEffect::Grows => Load::Full,
-            MemoryEffect::Frees => Load::Overfull,
+            MemoryEffect::Grows => MemoryPressure::Full,
+            MemoryEffect::Frees => MemoryPressure::Overfull,
         };
         self.0.load(Ordering::Relaxed) >= bound as u8
     }
@@ -41,11 +41,11 @@ mod tests {
     fn rejects_requests_that_free_memory_last() {
         let gauge = MemoryPressure::default();
         let cases = [
-            (Load::Normal, false, false),
-            (Load::Pressed, false, false),
-            (Load::Urgent, false, false),
-            (Load::Full, true, false),
-            (Load::Overfull, true, true),
+            (MemoryPressure::Normal, false, false),
+            (MemoryPressure::Pressed, false, false),
+            (MemoryPressure::Urgent, false, false),
+            (MemoryPressure::Full, true, false),
+            (MemoryPressure::Overfull, true, true),
         ];
         for (load, takes, frees) in cases {
             gauge.set(load);

@@ -19,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use engine::{Pace, Reader, ScrubCursor};
+use engine::{Pacer, Reader, ScrubCursor};
 
 use super::events::{Event, Events};
 use super::scrub_rate::{SLICE_BYTES, rate};
@@ -96,7 +96,7 @@ pub(super) struct Scrubber {
 
 struct Pass {
     started: Instant,
-    pace: Pace,
+    pace: Pacer,
     bytes: u64,
     phase: Phase,
 }
@@ -144,7 +144,7 @@ impl Scrubber {
                 let stored = parts.sizes.file_bytes() + parts.log.log_bytes().map_err(ScrubError::Log)?;
                 none.insert(Pass {
                     started: now,
-                    pace: Pace::new(rate(stored, parts.interval), now),
+                    pace: Pacer::new(rate(stored, parts.interval), now),
                     bytes: 0,
                     phase: Phase::Engine(ScrubCursor::default()),
                 })
@@ -197,7 +197,7 @@ mod tests {
         let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
         let options = wal::Options {
             fill: wal::Fill::Allocate,
-            upkeep: wal::Upkeep::Inline,
+            upkeep: wal::Maintenance::Inline,
             ..wal::Options::default()
         };
         let watch = options.watch.clone();

@@ -18,7 +18,7 @@ use replication::{
 use super::HubSink;
 use crate::apply::Received;
 use crate::apply::rig::Rig;
-use crate::cluster::context_of;
+use crate::cluster::encode_member;
 use crate::kv::Operation;
 use crate::maintenance::CheckpointPolicy;
 use crate::watch::{Hub, WatchOptions, WatchStream};
@@ -103,7 +103,7 @@ fn begin(rig: &mut Rig) {
 fn store(rig: &mut Rig) {
     rig.maintain_until(|rig| {
         rig.pass(CheckpointPolicy::default().interval);
-        rig.machine.store().is_stored()
+        rig.machine.store().is_checkpointed()
     });
 }
 
@@ -118,7 +118,7 @@ fn ahead() -> (Rig, Snapshot<engine::View>) {
         rig.apply(Operation::Put, &put("many", &value.to_string()).encode_to_vec(), None);
     }
     let member = MemberRecord { id: 0x3e, peer_urls: vec!["http://p".into()], ..MemberRecord::default() };
-    let (kind, context) = (MembershipKind::AddVoter, context_of(&member));
+    let (kind, context) = (MembershipKind::AddVoter, encode_member(&member));
     rig.at.index += 1;
     let change = MembershipChange { id: 0, kind, member_id: 0x3e, context };
     rig.machine.apply_conf_change(rig.at, change, b"voters".to_vec(), None);

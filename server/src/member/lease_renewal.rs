@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::Status;
-use peers::{Answer, Request};
+use peers::{Response, Request};
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
@@ -59,7 +59,7 @@ impl Member {
 
     /// Renews a lease on the leader. Returns its TTL, or 0 if it does not exist.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, Status> {
-        let read = |response: Answer| match response.status {
+        let read = |response: Response| match response.status {
             200 => {
                 let renewed = LeaseKeepAliveResponse::decode(response.body).ok()?;
                 (renewed.id == id).then_some(Ok(RenewResult::Seconds(renewed.ttl)))
@@ -117,7 +117,7 @@ impl Member {
 
     /// Queries the leader for a lease's TTL.
     pub(crate) async fn time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
-        let read = |response: Answer| match response.status {
+        let read = |response: Response| match response.status {
             200 => {
                 let found = LeaseInternalResponse::decode(response.body).ok()?.lease_time_to_live_response?;
                 (found.id == request.id).then_some(Ok(Some(found)))

@@ -10,13 +10,13 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 /// Observes the log's writes from another thread, because the writing thread may be blocked.
 #[derive(Clone)]
 pub struct LogDisk {
-    log: wal::Watch,
+    log: wal::SyncMonitor,
     clock: Clock,
 }
 
 impl LogDisk {
     /// Observes the log that has the same `log` in its options.
-    pub fn new(log: wal::Watch, clock: Clock) -> LogDisk {
+    pub fn new(log: wal::SyncMonitor, clock: Clock) -> LogDisk {
         LogDisk { log, clock }
     }
 

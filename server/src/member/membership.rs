@@ -5,11 +5,11 @@ use std::time::Duration;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use front::grpc::{self, Status};
-use peers::{Answer, Request};
+use peers::{Response, Request};
 use replication::{MembershipChange, MembershipKind};
 
 use super::Member;
-use crate::cluster::{Connections, context_of, is_caught_up, members_from_json, promotion_context};
+use crate::cluster::{Connections, encode_member, is_caught_up, members_from_json, promotion_context};
 use crate::metrics;
 
 /// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
@@ -36,7 +36,7 @@ impl Member {
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
         self.check_strict_reconfig("add", self.members.get().may_add(new, &self.connections()))?;
         let kind = if new.is_learner { MembershipKind::AddLearner } else { MembershipKind::AddVoter };
-        self.change(kind, new.id, context_of(new)).await
+        self.change(kind, new.id, encode_member(new)).await
     }
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
@@ -49,7 +49,7 @@ impl Member {
         self.catch_up().await?;
         let is_learner = self.members.get().member(id).is_some_and(|member| member.is_learner);
         let updated = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
-        self.change(MembershipKind::Update, id, context_of(&updated)).await
+        self.change(MembershipKind::Update, id, encode_member(&updated)).await
     }
 
     /// Promotes a learner on the leader, which alone knows the learner's progress. The leader authorizes the caller's
@@ -63,7 +63,7 @@ impl Member {
         if let Some(token) = token {
             request = request.header("Authorization", &token);
         }
-        let read = |response: Answer| {
+        let read = |response: Response| {
             if response.status == 200 {
                 return members_from_json(&response.body).map(Ok);
             }

@@ -63,7 +63,7 @@ impl Member {
                 families.disk_wal_write_bytes_total.set(signed(wal.bytes));
                 // The method changes if the file system starts to reject it.
                 families.wal_sync_method.reset();
-                families.wal_sync_method.with_label_values(&[wal.chosen.method.word()]).set(1);
+                families.wal_sync_method.with_label_values(&[wal.chosen.method.name()]).set(1);
                 let mut seen = syncs_seen.lock().unwrap_or_else(PoisonError::into_inner);
                 observe_new_samples(&wal.sync_latency, &mut seen, |seconds| {
                     families.disk_wal_fsync_duration_seconds.observe(seconds);

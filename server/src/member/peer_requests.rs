@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use front::grpc::{self, Status};
-use peers::{Answer, Request};
+use peers::{Response, Request};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -55,11 +55,11 @@ impl Member {
         id: u64,
         request: Request,
         limit: Duration,
-    ) -> impl Future<Output = Option<Answer>> + use<> {
+    ) -> impl Future<Output = Option<Response>> + use<> {
         let peers = self.peering.peers.get().cloned();
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
         async move {
-            let response = peers?.ask(id, &request, limit).await;
+            let response = peers?.request(id, &request, limit).await;
             response
                 .inspect_err(
                     |error| tracing::debug!(peer = format!("{id:x}"), %error, "failed to reach peer"),
@@ -73,7 +73,7 @@ impl Member {
         &self,
         request: &Request,
         limit: Duration,
-    ) -> Vec<(u64, Option<Answer>)> {
+    ) -> Vec<(u64, Option<Response>)> {
         let mut requests = JoinSet::new();
         for peer in self.members.get().others(self.member_id) {
             let (id, response) = (peer.id, self.request_peer(peer.id, request.clone(), limit));
@@ -89,7 +89,7 @@ impl Member {
         &self,
         here: impl Fn() -> F,
         request: impl Fn() -> Request,
-        read: impl Fn(Answer) -> Option<Result<T, Status>>,
+        read: impl Fn(Response) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
         let mut leadership = self.peering.notices.leadership();
         let attempts = async {
@@ -114,7 +114,7 @@ impl Member {
         timeout(self.limits.request_timeout, attempts).await.unwrap_or_else(late)
     }
 
-    async fn forward(&self, leader: u64, request: Request) -> Option<Answer> {
+    async fn forward(&self, leader: u64, request: Request) -> Option<Response> {
         self.peering.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
     }
 }

@@ -107,7 +107,7 @@ impl Member {
             ended(true);
             return Err(grpc::REQUEST_TOO_LARGE);
         }
-        if let Some(work) = span.and_then(Span::work) {
+        if let Some(work) = span.and_then(Span::operation) {
             work.event("Send raft proposal", Instant::now());
             self.metrics.traced.add(id, work.clone());
         }

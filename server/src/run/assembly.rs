@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use api::etcdserverpb::ResponseHeader;
 use api::membershippb::Attributes;
-use front::loops::{Listener, Loops, Prepared};
+use front::loops::{Listener, Loops, PreparedLoops};
 use replication::{Apply as _, Driver, Identity, LogOpener};
 use tracing::info;
 
@@ -74,7 +74,7 @@ pub(super) fn assemble(
     client: peers::Client,
     rights: Arc<Authorizer>,
     metrics: Arc<Metrics>,
-) -> Result<(Assembled, Prepared)> {
+) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let links = PeerLinks::new(config, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
@@ -139,7 +139,7 @@ impl Hooks {
 #[doc(hidden)]
 pub struct Components {
     identity: Identity,
-    loops: Prepared,
+    loops: PreparedLoops,
     hooks: Hooks,
     reader: engine::Reader,
     lessor: Arc<Lessor>,
@@ -230,7 +230,7 @@ impl Components {
         config: &Config,
         store: engine::Store,
         log: impl FnOnce() -> wal::Scrub,
-    ) -> Result<(Applier, wal::Watch)> {
+    ) -> Result<(Applier, wal::SyncMonitor)> {
         let upkeep = self.start_maintainer(config, log)?;
         let database_watch = upkeep.writes();
         let parts = Parts {
@@ -270,8 +270,8 @@ impl Components {
         self,
         config: &Config,
         driver: &Driver<Applier>,
-        log: wal::Watch,
-    ) -> (Member, Prepared) {
+        log: wal::SyncMonitor,
+    ) -> (Member, PreparedLoops) {
         self.status.set(driver.status().clone()).expect("set once, here");
         let clients = &config.clients;
         let member = Member {
@@ -314,8 +314,8 @@ impl Components {
 fn start_watchdog(
     config: &Config,
     member: &Arc<Member>,
-    log: wal::Watch,
-    database: wal::Watch,
+    log: wal::SyncMonitor,
+    database: wal::SyncMonitor,
 ) -> Result<Option<Watchdog>> {
     let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
     let stalled = Arc::clone(member);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result};
-use backup::{Backup, Health, Key, Prepared, Role, Tap};
+use backup::{Backup, Health, Key, Prepared, Role, ChangeBuffer};
 
 use crate::config::Config;
 use crate::member::Member;
@@ -18,7 +18,7 @@ const HISTORY_FILE: &str = "member/backup-history";
 pub(super) struct BackupSetup {
     /// With the buffer size in bytes.
     prepared: Option<(Prepared, usize)>,
-    tap: Option<Tap>,
+    tap: Option<ChangeBuffer>,
 }
 
 impl BackupSetup {
@@ -36,7 +36,7 @@ impl BackupSetup {
             // Other members may have backed up entries that this member drops. The file may not exist.
             let _ = std::fs::remove_file(config.storage.data_dir.join(HISTORY_FILE));
         }
-        self.tap = self.prepared.as_ref().map(|(_, bytes)| Tap::attach(store, *bytes));
+        self.tap = self.prepared.as_ref().map(|(_, bytes)| ChangeBuffer::attach(store, *bytes));
     }
 
     /// Call after the replay, before clients are served.
@@ -51,7 +51,7 @@ impl BackupSetup {
             role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
         };
         let backup = prepared.start(backed_up, tap).context("no thread for the backup")?;
-        let health = backup.gauge();
+        let health = backup.health_reader();
         member.metrics.on_render(move |text| render(health(), text));
         Ok(Some(backup))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::{Tls, check_pair};
+use front::tls::{Tls, check_key_pair};
 use tracing::{info, warn};
 
 use super::self_signed;
@@ -25,7 +25,7 @@ impl ListenerTls {
         if let Some((certificate, key)) = &peers.dials_with
             && is_needed(&config.cluster.listeners)
         {
-            check_pair(certificate, key).context("--peer-client-cert-file and --peer-client-key-file")?;
+            check_key_pair(certificate, key).context("--peer-client-cert-file and --peer-client-key-file")?;
         }
         let open = |kind, tls: &config::Tls, listeners: &[Listener]| match tls.made {
             None if is_needed(listeners) => open(kind, tls).map(Some),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use front::loops::{Loops, Options, Prepared};
+use front::loops::{Loops, Options, PreparedLoops};
 use spans::Exporter;
 use tracing::info;
 
@@ -86,7 +86,7 @@ impl Server {
     fn run_loops(
         config: &Config,
         assembled: Assembled,
-        loops: Prepared,
+        loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
     ) -> Result<Server> {
         let services = Arc::new(Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone()));

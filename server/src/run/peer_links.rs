@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use peers::{Client, Dialing, Peers};
+use peers::{Client, DialOptions, Peers};
 use replication::{Message, Snapshot, Transport};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -31,7 +31,7 @@ pub(super) fn client(config: &Config) -> Result<Client> {
         MemberSource::Dns { domain, .. } if authorities.is_none() => Some(domain.clone()),
         _ => None,
     };
-    let dialing = Dialing {
+    let dialing = DialOptions {
         identity: tls.dials_with.clone().or(listens_with),
         authorities,
         verify,

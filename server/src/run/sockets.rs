@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use front::loops::{self, Bound, Serves};
+use front::loops::{self, BoundSocket, Protocols};
 use tracing::{info, warn};
 
 use super::listener_tls::ListenerTls;
@@ -30,12 +30,12 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 pub(super) struct Sockets(Vec<BoundSocket>);
 
 struct BoundSocket {
-    socket: Bound,
+    socket: BoundSocket,
     /// With the port actually bound.
     address: Address,
     security: Security,
     audience: Audience,
-    serves: Serves,
+    serves: Protocols,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,19 +48,19 @@ pub(super) enum Audience {
 impl Sockets {
     pub(super) fn bind(config: &Config) -> Result<Sockets> {
         let clients = &config.clients;
-        let for_clients = if clients.http_listeners.is_empty() { Serves::EVERYTHING } else { Serves::GRPC };
+        let for_clients = if clients.http_listeners.is_empty() { Protocols::EVERYTHING } else { Protocols::GRPC };
         let mut sockets = Vec::new();
         for (listeners, audience, serves) in [
             (&clients.listeners, Audience::Clients, for_clients),
-            (&clients.http_listeners, Audience::Clients, Serves::HTTP),
+            (&clients.http_listeners, Audience::Clients, Protocols::HTTP),
             (&clients.metrics_listeners, Audience::Metrics, METRICS),
-            (&config.cluster.listeners, Audience::Peers, Serves::HTTP),
+            (&config.cluster.listeners, Audience::Peers, Protocols::HTTP),
         ] {
             for Listener { address, security, .. } in listeners {
                 let socket = bind(address, config.reuse_port)?;
                 let address = match &socket {
-                    Bound::Tcp(socket) => Address::Tcp(socket.local_addr()?),
-                    Bound::Unix(_) => address.clone(),
+                    BoundSocket::Tcp(socket) => Address::Tcp(socket.local_addr()?),
+                    BoundSocket::Unix(_) => address.clone(),
                 };
                 sockets.push(BoundSocket { socket, address, security: *security, audience, serves });
             }
@@ -128,7 +128,7 @@ impl BoundSocket {
     }
 }
 
-fn bind(address: &Address, reuse_port: bool) -> Result<Bound> {
+fn bind(address: &Address, reuse_port: bool) -> Result<BoundSocket> {
     match address {
         Address::Tcp(tcp) => {
             bind_tcp(*tcp, reuse_port).map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error)))
@@ -138,24 +138,24 @@ fn bind(address: &Address, reuse_port: bool) -> Result<Bound> {
     }
 }
 
-fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<Bound> {
+fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<BoundSocket> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
     // Go always sets this, regardless of the flag, so that a member can restart immediately.
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(reuse_port)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    Ok(Bound::Tcp(socket.into()))
+    Ok(BoundSocket::Tcp(socket.into()))
 }
 
 /// Replaces a stale socket, but not one that has a listener, or any other file.
-fn bind_unix(path: &Path) -> io::Result<Bound> {
+fn bind_unix(path: &Path) -> io::Result<BoundSocket> {
     let left = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     if left && UnixStream::connect(path).is_err_and(is_refused) {
         std::fs::remove_file(path)?;
     }
-    Ok(Bound::Unix(UnixListener::bind(path)?))
+    Ok(BoundSocket::Unix(UnixListener::bind(path)?))
 }
 
 pub(super) fn options(config: &Config) -> loops::Options {

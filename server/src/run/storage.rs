@@ -55,10 +55,10 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {
         InitialPeers::forget(&data_dir.first_peers_file())?;
     }
-    if let Some(reason) = store.opened().fell_back {
+    if let Some(reason) = store.open_info().fell_back {
         warn!(
             path = %data_dir.engine_file().display(),
-            generation = store.opened().generation,
+            generation = store.open_info().generation,
             reason,
             "one of the two states in the database can't be read; opened the other"
         );

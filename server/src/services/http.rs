@@ -1,7 +1,7 @@
 //! The plain HTTP endpoints of the client and metrics listeners.
 
-use front::http::{HttpOutcome, HttpRequest, HttpResponse, Rpc};
-use front::loops::Serves;
+use front::http::{HttpOutcome, HttpRequest, HttpResponse, GatewayRpc};
+use front::loops::Protocols;
 
 use super::debug;
 use crate::config::HttpOptions;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) const METRICS_TAG: u16 = 2;
 
 /// What a metrics listener serves.
-pub(crate) const METRICS: Serves = Serves::HTTP.tagged(METRICS_TAG);
+pub(crate) const METRICS: Protocols = Protocols::HTTP.tagged(METRICS_TAG);
 
 /// Handles a request on a metrics listener, which serves only metrics and health.
 pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
@@ -26,7 +26,7 @@ pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) 
 }
 
 /// The RPC that a gateway request maps to, if it is allowed.
-pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -> Option<Rpc> {
+pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
     if !browsers.gateway
         || !gateway::is_gateway_path(&head.path)
         || rejection(member, browsers, head).is_some()
@@ -34,7 +34,7 @@ pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -
         return None;
     }
     let rpc = gateway::rpc(head).ok()?;
-    Some(Rpc { headers: cors(browsers, head), ..rpc })
+    Some(GatewayRpc { headers: cors(browsers, head), ..rpc })
 }
 
 /// Handles any other request on a client listener.

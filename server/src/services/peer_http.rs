@@ -32,7 +32,7 @@ impl PeerHttpHandler {
 }
 
 impl peers::Pages for PeerHttpHandler {
-    fn page(&self, request: HttpRequest) -> peers::Page {
+    fn page(&self, request: HttpRequest) -> peers::HttpFuture {
         let member = self.0.upgrade();
         Box::pin(async move {
             let Some(member) = member else { return unavailable(grpc::STOPPED) };

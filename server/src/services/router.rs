@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use front::grpc::{self, Call, Method, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpOutcome, HttpRequest, Rpc};
+use front::http::{HttpOutcome, HttpRequest, GatewayRpc};
 use front::loops::LoopId;
 
 use super::admission::{Admission, Attempt, Decode, StreamAdmission, no_validation};
@@ -218,7 +218,7 @@ impl Services for Router {
         }
     }
 
-    fn rpc(&self, head: &HttpRequest) -> Option<Rpc> {
+    fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         match head.listener {
             METRICS_TAG => None,
             _ => http::rpc(&self.member, &self.browsers, head),

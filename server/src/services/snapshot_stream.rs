@@ -21,7 +21,7 @@ use bytes::BytesMut;
 use engine::View;
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use sha2::{Digest as _, Sha256};
-use snapshot::Saving;
+use snapshot::SnapshotWriter;
 
 use super::admission::Handler;
 use crate::kv::Failure;
@@ -114,7 +114,7 @@ impl Handler<SnapshotRequest> for SnapshotStream {
 
 impl Sending {
     fn advance(&mut self, out: &mut StreamOut<'_>) -> Option<Status> {
-        let waiting = out.waiting();
+        let waiting = out.unsent_bytes();
         let consumed = self.sent - waiting.min(self.sent);
         if waiting == 0 || consumed != self.consumed {
             (self.consumed, self.changed) = (consumed, out.now());
@@ -164,7 +164,7 @@ impl ChunkSender {
 
 fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     let started = Instant::now();
-    let saving = Saving::for_client(view, || chunks.waiting.strong_count() > 0)?;
+    let saving = SnapshotWriter::for_client(view, || chunks.waiting.strong_count() > 0)?;
     let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
     tracing::info!(total_bytes, revision, storage_version, "sending database snapshot to client");
     let file = ChunkWriter {

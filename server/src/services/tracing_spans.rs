@@ -12,14 +12,14 @@ use spans::{Attributes, Span, Value};
 /// Starts the handler's span if the call is traced.
 pub(super) fn begin(caller: &Metadata, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = caller.span() {
-        span.begin_work(name, describe());
+        span.begin_operation(name, describe());
     }
 }
 
 /// Like `begin`, for a stream with a single request.
 pub(super) fn begin_stream(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = span {
-        span.begin_work(name, describe());
+        span.begin_operation(name, describe());
     }
 }
 

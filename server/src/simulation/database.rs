@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use engine::{Reader, Store, View};
-use peers::SnapshotHead;
+use peers::SnapshotHeader;
 use replication::Snapshot;
 use wal::Io as _;
 
@@ -27,20 +27,20 @@ pub(super) fn open(disk: &Disk) -> Result<Store> {
     let store = open_file(disk, DATABASE)?;
     disk.fake.sync_dir(Path::new("/"))?;
     let findings = engine::check(&disk.fake.file(DATABASE))?.findings;
-    ensure!(findings.is_empty(), "the database is damaged: {findings:?}");
+    ensure!(findings.is_empty(), "the database is corrupt: {findings:?}");
     Ok(store)
 }
 
 /// A snapshot in transit.
 pub(super) struct Sent {
-    head: SnapshotHead,
+    head: SnapshotHeader,
     database: Vec<u8>,
 }
 
 /// A snapshot from etcd does not state where its history is.
 pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
     let (head, saving) = transport::prepare(snapshot).unwrap();
-    let head = if as_etcd { SnapshotHead { history: 0..0, ..head } } else { head };
+    let head = if as_etcd { SnapshotHeader { history: 0..0, ..head } } else { head };
     Sent { head, database: saving.write(Vec::new()).unwrap() }
 }
 
@@ -48,7 +48,7 @@ pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
 pub(super) fn receive(disk: &Disk, sent: &Sent, own: &Reader, number: u64) -> Result<Snapshot<Received>> {
     let name = format!("received-{number}");
     let mut store = open_file(disk, &name)?;
-    let members = snapshot::take_arriving(
+    let members = snapshot::restore_stream(
         &sent.database[..],
         sent.head.history.clone(),
         fake_disk::memory_file(),

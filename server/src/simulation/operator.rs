@@ -22,7 +22,7 @@ pub(super) enum Goal {
 
 pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
     let peer_urls = vec![format!("http://member-{id}:2380")];
-    cluster::context_of(&MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() })
+    cluster::encode_member(&MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() })
 }
 
 impl World {

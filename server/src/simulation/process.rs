@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use engine::{Store, View};
-use front::loops::{Loops, Prepared};
+use front::loops::{Loops, PreparedLoops};
 use replication::{
     Apply as _, Config, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
 };
@@ -79,7 +79,7 @@ pub(super) struct Process {
 /// The components that the state machine shares with clients and tasks.
 pub(super) struct Shared {
     pub(super) port: Port,
-    pub(super) loops: Prepared,
+    pub(super) loops: PreparedLoops,
     pub(super) lessor: Arc<Lessor>,
     pub(super) defragments: Arc<DefragmentRequests>,
     pub(super) watcher: Watcher,
@@ -114,7 +114,7 @@ impl Process {
 }
 
 pub(super) fn log_options(settings: &Settings) -> wal::Options {
-    let (upkeep, fill) = (wal::Upkeep::Inline, wal::Fill::Allocate);
+    let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);
     wal::Options { segment_bytes: settings.segment_bytes, upkeep, fill, spares: 0, ..wal::Options::default() }
 }
 

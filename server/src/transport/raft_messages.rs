@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Instant;
 
 use engine::{Reader, View};
-use peers::{Peers, SnapshotHead};
+use peers::{Peers, SnapshotHeader};
 use replication::{Message, Snapshot, SnapshotDelivery, Transport};
 use tracing::{info, warn};
 
@@ -95,7 +95,7 @@ impl peers::Raft for RaftTransport {
         self.driver().unreachable(member);
     }
 
-    fn receive(&self, head: SnapshotHead, database: &mut dyn Read) -> io::Result<()> {
+    fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let (driver, own) = self.0.member.wait();
         let (remote_snapshot_sender_id, incoming_snapshot_index) =
             (format!("{:x}", head.from), head.at.index);

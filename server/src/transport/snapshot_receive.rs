@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use api::graven::MemberRecord;
 use engine::{Applied, Reader};
-use peers::SnapshotHead;
+use peers::SnapshotHeader;
 use replication::Snapshot;
-use snapshot::{Error, Membership, take_arriving};
+use snapshot::{Error, Membership, restore_stream};
 
 use super::snapshot_staging::StagingDir;
 use crate::apply::Received;
@@ -16,7 +16,7 @@ use crate::cluster;
 /// `own` is the state that the snapshot will replace.
 pub(super) fn receive(
     staging: &StagingDir,
-    head: &SnapshotHead,
+    head: &SnapshotHeader,
     database: &mut dyn Read,
     own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
@@ -24,7 +24,7 @@ pub(super) fn receive(
     // A sender times out if the receiver pauses, as a slow disk makes it do for a checkpoint. So spool the next
     // attempt.
     let history = if staging.was_interrupted.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
-    let stored = take_arriving(database, history.clone(), staging.unlinked_file()?, &mut state.store);
+    let stored = restore_stream(database, history.clone(), staging.unlinked_file()?, &mut state.store);
     let has_ended = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
     staging.was_interrupted.store(has_ended && !history.is_empty(), Ordering::Relaxed);
     complete(state, stored?, head, own)
@@ -34,7 +34,7 @@ pub(super) fn receive(
 pub(crate) fn complete(
     mut state: Received,
     stored: Membership,
-    head: &SnapshotHead,
+    head: &SnapshotHeader,
     own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
     let (membership, at, conf_state) = (resolve_members(stored, head)?, head.at, head.membership.encode());
@@ -48,12 +48,12 @@ pub(crate) fn complete(
     membership.put_into(&mut state.store)?;
     cluster::store_conf_state(&mut state.store, &conf_state)?;
     state.store.set_applied(Applied { index: at.index, term: at.term });
-    state.store.store_all()?;
+    state.store.checkpoint_now()?;
     Ok(Snapshot { at, conf_state, state })
 }
 
 /// Takes the voters and learners from raft. etcd 3.5 keeps their names and URLs correct only in its v2 store.
-fn resolve_members(mut stored: Membership, head: &SnapshotHead) -> Result<Membership, Error> {
+fn resolve_members(mut stored: Membership, head: &SnapshotHeader) -> Result<Membership, Error> {
     // An etcd leader that is still replaying its log sends this. Entries would be applied twice, so wait for its next
     // snapshot.
     if stored.index > head.at.index {
@@ -62,7 +62,7 @@ fn resolve_members(mut stored: Membership, head: &SnapshotHead) -> Result<Member
             head.at.index, stored.index
         )));
     }
-    let (described, removed) = etcd::membership_in(&head.data).unwrap_or_default();
+    let (described, removed) = etcd::decode_v2_store(&head.data).unwrap_or_default();
     let as_record = |etcd::Member { id, name, peer_urls, client_urls, is_learner }| MemberRecord {
         id,
         name,

@@ -4,9 +4,9 @@ use std::io;
 
 use api::graven::MemberRecord;
 use engine::View;
-use peers::{Peers, SnapshotHead};
+use peers::{Peers, SnapshotHeader};
 use replication::Snapshot;
-use snapshot::Saving;
+use snapshot::SnapshotWriter;
 
 use crate::cluster::Membership;
 
@@ -23,7 +23,7 @@ pub(super) enum SendError {
 pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
     let (head, saving) = prepare(snapshot)?;
-    let head = SnapshotHead { from: peers.member_id(), to, term, ..head };
+    let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
     let (bytes, mut corruption) = (saving.file_bytes(), None);
     let found = &mut corruption;
     let sent = peers.send_snapshot(&head, move |out| {
@@ -39,7 +39,7 @@ pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) 
 }
 
 /// Returns the part of the snapshot head that depends on the state, and the database writer.
-pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHead, Saving), snapshot::Error> {
+pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHeader, SnapshotWriter), snapshot::Error> {
     let Membership { members, removed, cluster_version, .. } = Membership::load(snapshot.state.contents())?;
     let to_etcd_member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }| etcd::Member {
         id,
@@ -49,13 +49,13 @@ pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHead, Saving)
         is_learner,
     };
     let members: Vec<_> = members.into_iter().map(to_etcd_member).collect();
-    let saving = Saving::begin(snapshot.state)?;
-    let head = SnapshotHead {
+    let saving = SnapshotWriter::begin(snapshot.state)?;
+    let head = SnapshotHeader {
         at: snapshot.at,
         membership: replication::Membership::decode(&snapshot.conf_state)?,
-        data: etcd::store_of(&members, &removed, &cluster_version.unwrap_or_default()).into(),
+        data: etcd::encode_v2_store(&members, &removed, &cluster_version.unwrap_or_default()).into(),
         history: saving.history_bytes(),
-        ..SnapshotHead::default()
+        ..SnapshotHeader::default()
     };
     Ok((head, saving))
 }

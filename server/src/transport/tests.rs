@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::graven::MemberRecord;
 use engine::{Applied, OsFile, Store, SystemBucket};
-use peers::SnapshotHead;
+use peers::SnapshotHeader;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 
@@ -41,11 +41,11 @@ fn store(path: &Path, puts: u64) -> Store {
         .system_put(SystemBucket::Cluster, DOWNGRADE_KEY, br#"{"target-version":"3.6.0","enabled":true}"#)
         .unwrap();
     store.set_applied(Applied { index: puts, term: 2 });
-    store.store_all().unwrap();
+    store.checkpoint_now().unwrap();
     store
 }
 
-fn sent(store: &Store) -> (SnapshotHead, Vec<u8>) {
+fn sent(store: &Store) -> (SnapshotHeader, Vec<u8>) {
     let conf_state = replication::Membership { voters: vec![1], learners: vec![2] }.encode();
     let saved = Snapshot {
         at: Position { index: store.applied().index, term: 2 },
@@ -65,11 +65,11 @@ fn a_restart_finds_the_old_state_until_the_rename() {
     let membership = |store: &Store| Membership::load(store.contents()).unwrap();
     let received = |head| receive(&staging, &head, &mut &file[..], &own.reader()).unwrap().state;
 
-    let without_v2 = received(SnapshotHead { data: "".into(), ..head.clone() });
+    let without_v2 = received(SnapshotHeader { data: "".into(), ..head.clone() });
     assert_eq!(membership(&without_v2.store), membership(&leader));
     let voters = replication::Membership { voters: vec![1, 2], learners: Vec::new() };
     assert!(
-        !membership(&received(SnapshotHead { membership: voters, ..head.clone() }).store).members[1]
+        !membership(&received(SnapshotHeader { membership: voters, ..head.clone() }).store).members[1]
             .is_learner
     );
     drop(without_v2);
@@ -96,8 +96,8 @@ fn rejects_an_invalid_snapshot_and_leaves_no_files() {
         (head.clone(), &b""[..], ""),
         (head.clone(), &file[..file.len() - 4096], ""),
         (head.clone(), &older, "before this member's 6"),
-        (SnapshotHead { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "has applied 9"),
-        (SnapshotHead { membership: unknown_members, ..head }, &file, "does not describe member 3"),
+        (SnapshotHeader { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "has applied 9"),
+        (SnapshotHeader { membership: unknown_members, ..head }, &file, "does not describe member 3"),
     ] {
         let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
         assert!(message.contains(why), "{message}");
@@ -113,7 +113,7 @@ fn history_streams_into_the_store_without_spooling() {
     let (head, file) = sent(&leader);
     for (name, history, waits) in [("told", head.history, false), ("untold", 0..0, true)] {
         let (mut taken, spool) = (open(&dir.path().join(name)), dir.path().join(format!("{name}.spool")));
-        snapshot::take_arriving(&file[..], history, fs::File::create_new(&spool).unwrap(), &mut taken)
+        snapshot::restore_stream(&file[..], history, fs::File::create_new(&spool).unwrap(), &mut taken)
             .unwrap();
         let hash = |store: &Store| store.reader().view().hash_kv(0).unwrap().hash;
         assert_eq!((taken.revision(), hash(&taken)), (leader.revision(), hash(&leader)));
@@ -138,11 +138,11 @@ fn rejects_truncated_or_misplaced_history() {
         (start..u64::MAX, &file, "not whole pages"),
         (start..end, &file[..start as usize + 5000], "read at byte"),
     ] {
-        let head = SnapshotHead { history, ..head.clone() };
+        let head = SnapshotHeader { history, ..head.clone() };
         let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
         assert!(message.contains(why), "{message}");
         assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
     }
     // After an interrupted transfer the next one is spooled, regardless of its history range.
-    receive(&staging, &SnapshotHead { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
+    receive(&staging, &SnapshotHeader { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
 }

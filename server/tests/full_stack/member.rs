@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
-use front::loops::{Listener, Loops, Options, Security, Serves};
+use front::loops::{Listener, Loops, Options, Security, Protocols};
 use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
 use server::apply::{Applier, FailStop};
 use server::auth::Authorizer;
-use server::cluster::{cluster_id, context_of, member_id};
+use server::cluster::{cluster_id, encode_member, member_id};
 use server::kv::{Quota, StoreSizes};
 use server::lease::Clock;
 use server::maintenance::{CheckpointPolicy, DefragmentRequests, Events, LONG_VIEW_THRESHOLD};
@@ -96,7 +96,7 @@ impl Running {
         let id = member_id(&peer_urls, "etcd-cluster", None);
         let cluster = cluster_id(&[id]);
         let record = MemberRecord { id, peer_urls, ..MemberRecord::default() };
-        let bootstrap = Bootstrap::New(vec![InitialMember { id, context: context_of(&record) }]);
+        let bootstrap = Bootstrap::New(vec![InitialMember { id, context: encode_member(&record) }]);
         let identity = Identity { cluster_id: cluster, member_id: id };
         let fail: replication::FailStop = Arc::new(|error| panic!("the log failed: {error}"));
         let mut raft = replication::Config::new(identity, bootstrap, dir.join("wal"), 7, fail);
@@ -133,7 +133,7 @@ impl Running {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let listeners =
-            vec![Listener { socket: socket.into(), serves: Serves::EVERYTHING, security: Security::Plain }];
+            vec![Listener { socket: socket.into(), serves: Protocols::EVERYTHING, security: Security::Plain }];
         member.connect_metrics(&[]);
         let peer_handler = PeerHttpHandler::new(&member);
         let services = Arc::new(Router::new(member, config.clients.browsers));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use api::etcdserverpb::{HashKvRequest, MoveLeaderRequest};
 use tempfile::TempDir;
-use tls::testing::Authority;
+use tls::testing::TestCa;
 use tokio::time::timeout;
 
 use crate::reaper::Reaper;
@@ -165,7 +165,7 @@ async fn is_leader(member: &Member) -> anyhow::Result<bool> {
 
 /// Writes peer certificates and returns their flags.
 fn write_certificates(dir: &Path) -> anyhow::Result<[String; 4]> {
-    let ca = Authority::new();
+    let ca = TestCa::new();
     fs::write(dir.join("ca.crt"), ca.pem())?;
     ca.identity("peer").write(dir, "peer");
     let dir = dir.display();

@@ -72,7 +72,7 @@ def s27_rejects_a_forged_file_with_little_memory(work: Path) -> None:
     for args in ("snapshot status", "hashkv", "snapshot restore --skip-hash-check"):
         with subprocess.Popen([GRAVENUTL, *args.split(), "forged"], cwd=work, stderr=subprocess.PIPE) as child:
             kib = os.wait4(child.pid, 0)[2].ru_maxrss
-            assert b"page 2 is damaged: element 0 has" in child.communicate()[1]
+            assert b"page 2 is corrupt: element 0 has" in child.communicate()[1]
         assert kib <= 64 << 10, f"{args} took {kib} KiB"
         print(f"{args} rejects a forged file within {kib >> 10} MiB")
 

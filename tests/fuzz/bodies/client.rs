@@ -1,6 +1,6 @@
 //! The HTTP/2 frames that the load generator's client receives from a server.
 
-use bench::parsers::answers as feed;
+
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
@@ -28,5 +28,5 @@ pub(super) fn responses() -> Vec<Vec<u8>> {
 /// The first byte is the chunk size in which the rest is fed.
 pub(super) fn frames(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
-    feed(bytes.chunks(usize::from(*size).max(1)));
+    bench::parsers::responses(bytes.chunks(usize::from(*size).max(1)));
 }

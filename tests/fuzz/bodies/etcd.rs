@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use etcd::{Beginning, Cluster, Directory, Identity, Member, NewLog, Position};
+use etcd::{LogStart, Cluster, Directory, Identity, Member, LogWriter, Position};
 
 const ENTRY: u8 = 2;
 const CHECKSUM: u8 = 4;
@@ -29,13 +29,13 @@ impl Base {
             .expect("the write succeeds");
         let member =
             Member { id: 7, peer_urls: vec!["http://a:1".into()], name: "a".into(), ..Member::default() };
-        let beginning = Beginning {
+        let beginning = LogStart {
             identity: Identity { cluster_id: 9, member_id: 7 },
             members: vec![member],
             version: "3.5.0".into(),
             at: Position { index: 1, term: 1 },
         };
-        let mut log = NewLog::begin(&snap, &wal, &beginning).expect("the directory is empty");
+        let mut log = LogWriter::begin(&snap, &wal, &beginning).expect("the directory is empty");
         // A put, an empty entry, and the member's name in the encodings of 3.5 and of later versions.
         let v2 = [&b"\x08\x01\x12\x03PUT\x1a\x17/0/members/7/attributes"[..], b"\x22\x02{}"].concat();
         let put = &b"\x22\x06\x0a\x01k\x12\x01v"[..];

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ::http::{Method, Request};
 use front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpAnswer, HttpOutcome, HttpRequest};
+use front::http::{HttpResponse, HttpOutcome, HttpRequest};
 use front::parsers;
 
 pub(super) fn heads() -> Vec<Vec<u8>> {
@@ -38,7 +38,7 @@ impl Services for NullServices {
     }
 
     fn http(&self, _: HttpRequest) -> HttpOutcome {
-        HttpAnswer::not_found().into()
+        HttpResponse::not_found().into()
     }
 }
 

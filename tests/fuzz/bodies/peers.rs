@@ -1,6 +1,6 @@
 //! The input from peers: the two stream types and the snapshot header.
 
-use ::peers::{Decoder, Encoder, Malformed, SnapshotHead, StreamKind};
+use ::peers::{Decoder, Encoder, DecodeError, SnapshotHeader, StreamKind};
 use bytes::BytesMut;
 use replication::{Entry, EntryKind, Membership, Message, MessageKind, Position};
 
@@ -38,12 +38,12 @@ pub(super) fn stream(bytes: &[u8]) {
 
 fn encoded(kind: StreamKind, messages: &[Message]) -> BytesMut {
     let (mut encoder, mut out) = (Encoder::new(kind), BytesMut::new());
-    encoder.sign_of_life(&mut out);
+    encoder.link_heartbeat(&mut out);
     messages.iter().for_each(|message| encoder.encode(message, &mut out));
     out
 }
 
-fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> (Vec<Message>, Option<Malformed>) {
+fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> (Vec<Message>, Option<DecodeError>) {
     let (mut decoder, mut messages) = (Decoder::new(kind, 64 << 20), Vec::new());
     for chunk in bytes.chunks(chunk) {
         decoder.feed(chunk);
@@ -60,12 +60,12 @@ fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> (Vec<Message>, Optio
 pub(super) fn heads() -> Vec<Vec<u8>> {
     let (at, membership) =
         (Position { index: 900, term: 3 }, Membership { voters: vec![1, 3], learners: vec![2] });
-    vec![SnapshotHead { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode()]
+    vec![SnapshotHeader { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode()]
 }
 
 /// An accepted header has a membership that the replication crate can decode.
 pub(super) fn head(bytes: &[u8]) {
-    if let Ok(head) = SnapshotHead::decode(bytes.to_vec().into()) {
+    if let Ok(head) = SnapshotHeader::decode(bytes.to_vec().into()) {
         assert_eq!(Membership::decode(&head.membership.encode()).ok(), Some(head.membership));
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn numbers(bytes: &[u8]) {
     let _ = (parse_bool(bytes), unquote(bytes));
     let quoted = quote(bytes);
     assert_eq!(unquote(quoted.as_bytes()), Some((bytes.to_vec(), &b""[..])));
-    if let Some(decoded) = Encoding::of(bytes).decode(bytes) {
+    if let Some(decoded) = Encoding::detect(bytes).decode(bytes) {
         assert!(decoded.len() <= 2 * bytes.len());
     }
 }

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use ::tls::testing::Authority;
-use ::tls::{Certificate, revoked};
+use ::tls::testing::TestCa;
+use ::tls::{Certificate, revoked_serials};
 
-static CA: LazyLock<Authority> = LazyLock::new(Authority::new);
+static CA: LazyLock<TestCa> = LazyLock::new(TestCa::new);
 
 pub(super) fn certificates() -> Vec<Vec<u8>> {
     let identity = CA.identity("somebody").certificate;
@@ -20,11 +20,11 @@ pub(super) fn certificate(bytes: &[u8]) {
 }
 
 pub(super) fn lists() -> Vec<Vec<u8>> {
-    vec![CA.revocations(&[66, 700])]
+    vec![CA.crl(&[66, 700])]
 }
 
 pub(super) fn revocations(bytes: &[u8]) {
-    if let Some(serials) = revoked(bytes) {
+    if let Some(serials) = revoked_serials(bytes) {
         assert!(serials.iter().map(|serial| serial.len()).sum::<usize>() < bytes.len());
     }
 }
@@ -42,5 +42,5 @@ pub(super) fn pem(bytes: &[u8]) {
     for der in ::tls::certificates(bytes).unwrap_or_default() {
         certificate(&der);
     }
-    let _ = ::tls::pair(bytes, bytes);
+    let _ = ::tls::parse_key_pair(bytes, bytes);
 }

@@ -127,7 +127,7 @@ async fn a_failed_restore_changes_nothing() {
     std::fs::write(dir.join("other"), "1".repeat(64)).unwrap();
     let before = dir_contents(dir);
     for (flags, words) in [
-        ("", format!("{} is damaged", chunk.file_name().unwrap().display()).as_str()),
+        ("", format!("{} is corrupt", chunk.file_name().unwrap().display()).as_str()),
         ("--backup-key-file=other", "is encrypted with another key"),
         ("--backup-key-file= --to-revision=2", "is encrypted: name its key"),
         ("--backup-key-file=none", "--backup-key-file: none: No such file"),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{Port, binary, http, server_binary};
-use tls::testing::Authority;
+use tls::testing::TestCa;
 
 use super::retry::until;
 
@@ -196,11 +196,11 @@ async fn bootstraps_by_dns_with_peer_auto_tls() -> Result<()> {
 #[tokio::test]
 async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
     let mut cluster = Plan::of(2).peer_tls().prepare()?;
-    let (ca, dir) = (Authority::new(), cluster.dir().display().to_string());
+    let (ca, dir) = (TestCa::new(), cluster.dir().display().to_string());
     std::fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
     // The listening certificate is revoked, so a member that dials with it is rejected.
     ca.identity_with("peer", |params| params.serial_number = Some(7.into())).write(cluster.dir(), "peer");
-    std::fs::write(cluster.dir().join("revoked"), ca.revocations(&[7]))?;
+    std::fs::write(cluster.dir().join("revoked"), ca.crl(&[7]))?;
     ca.identity("dialer").write(cluster.dir(), "dialer");
     let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
     let key = format!("--peer-client-key-file={dir}/dialer.key");
@@ -235,7 +235,7 @@ async fn a_mixed_cluster_bootstraps_through_a_graven_or_etcd_discovery_service()
 async fn bootstrap_by_discovery(service: &Path, plan: Plan) -> Result<()> {
     let (mut service, secure, unused_port) =
         (Plan::mix(&[service]).prepare()?, Port::reserve()?, Port::reserve()?);
-    let (ca, dir) = (Authority::new(), service.dir().display().to_string());
+    let (ca, dir) = (TestCa::new(), service.dir().display().to_string());
     std::fs::write(service.dir().join("ca.crt"), ca.pem())?;
     ca.identity("service").write(service.dir(), "service");
     let listen = format!("--listen-client-urls={},https://{}", service[0].client_url(), secure.address());

@@ -5,12 +5,12 @@ use std::fs;
 use anyhow::Result;
 use cluster_tests::{Plan, Role};
 use test_support::server_binary;
-use tls::testing::Authority;
+use tls::testing::TestCa;
 
 /// A joining member dials before it accepts connections, so the rejection here cannot come from its listener.
 async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> Result<()> {
     let mut cluster = Plan::of(1).peer_tls().prepare()?;
-    let ca = Authority::new();
+    let ca = TestCa::new();
     fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
     ca.identity_at("common", &["host.test", "127.0.0.1"]).write(cluster.dir(), "peer");
     cluster.start().await?;

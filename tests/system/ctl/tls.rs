@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use test_support::binary;
-use tls::testing::Authority;
+use tls::testing::TestCa;
 
 use crate::member::{Member, graven};
 
@@ -43,7 +43,7 @@ fn run(dir: &Path, words: &[&str]) -> (String, String, i32) {
 
 /// Writes two CAs, and a server and a client certificate that the first has signed.
 fn certificates(dir: &Path) {
-    let (ours, others) = (Authority::new(), Authority::new());
+    let (ours, others) = (TestCa::new(), TestCa::new());
     std::fs::write(dir.join("ours.pem"), ours.pem()).expect("a file");
     std::fs::write(dir.join("others.pem"), others.pem()).expect("a file");
     for name in ["server", "client"] {
@@ -83,7 +83,7 @@ fn both_sides_verify_certificates() {
 #[test]
 fn s11_the_server_certificate_must_match_the_endpoint() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (dir, ca) = (dir.path(), Authority::new());
+    let (dir, ca) = (dir.path(), TestCa::new());
     std::fs::write(dir.join("ours.pem"), ca.pem()).expect("a file");
     ca.identity_at("server", &["elsewhere.example", "127.0.0.9"]).write(dir, "server");
     let (_member, address) = start(dir, &["--cert-file", "server.crt", "--key-file", "server.key"]);

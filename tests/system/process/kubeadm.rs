@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 use test_support::{Signal, TIMEOUT, http, server_binary};
-use tls::testing::{Authority, Identity, config};
+use tls::testing::{TestCa, Identity, client_config};
 
 use super::listeners::status;
 use crate::member::{Member, address_in};
@@ -36,8 +36,8 @@ const ARGUMENTS: [&str; 19] = [
 ];
 
 /// Whether a client with this certificate gets a response to `/version`.
-fn is_served(address: SocketAddr, ca: &Authority, identity: Option<&Identity>) -> bool {
-    let mut config = config(&[ca], identity, DEFAULT_VERSIONS);
+fn is_served(address: SocketAddr, ca: &TestCa, identity: Option<&Identity>) -> bool {
+    let mut config = client_config(&[ca], identity, DEFAULT_VERSIONS);
     config.alpn_protocols.clear();
     let socket = TcpStream::connect(address).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -50,7 +50,7 @@ fn is_served(address: SocketAddr, ca: &Authority, identity: Option<&Identity>) -
 #[test]
 fn the_kubeadm_pod_starts_and_passes_its_probes() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, pki, ca) = (dir.path().join("etcd"), dir.path().join("pki"), Authority::new());
+    let (data, pki, ca) = (dir.path().join("etcd"), dir.path().join("pki"), TestCa::new());
     fs::create_dir(&pki).unwrap();
     fs::write(pki.join("ca.crt"), ca.pem()).unwrap();
     ca.identity("server").write(&pki, "server");

@@ -326,5 +326,5 @@ fn a_failing_collector_loses_spans_but_fails_no_call() {
     });
     member.signal(Signal::TERM).unwrap();
     assert_eq!(member.exit_code(), 128 + 15);
-    assert!(member.log().contains("traces don't reach the collector"), "{}", member.log());
+    assert!(member.log().contains("failed to export traces"), "{}", member.log());
 }

@@ -255,7 +255,7 @@ async fn s16_unread_responses_use_bounded_memory() {
     assert!(rejected > 0);
     assert!(max < 768 << 20, "{} MiB more than before", max >> 20);
     // The stalled clients have not left, but they do not block other reads for long.
-    member.line("closing the connection of a client that does not read its answers");
+    member.line("closing the connection of a client that does not read its responses");
     let begun = std::time::Instant::now();
     while other.call::<RangeResponse>(RANGE, &all).await.is_err() {
         assert!(begun.elapsed() < TIMEOUT);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rcgen::{SanType, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
 use test_support::TIMEOUT;
-use tls::testing::{Authority, Identity, config};
+use tls::testing::{TestCa, Identity, client_config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::{tls_connect, with_timeout};
@@ -18,14 +18,14 @@ use crate::member::{Member, address_in, graven};
 const REVOKED: u64 = 66;
 
 /// Each client's description, its certificate, and the error that is logged for it (empty if it is accepted).
-fn callers(ca: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6] {
+fn callers(ca: &TestCa) -> [(&'static str, Option<Identity>, &'static str); 6] {
     let adjusted = |adjust: fn(&mut rcgen::CertificateParams)| Some(ca.identity_with("caller", adjust));
     [
         ("good", Some(ca.identity("caller")), ""),
         ("without a certificate", None, "tls: client didn't provide a certificate"),
         (
             "from another CA",
-            Some(Authority::new().identity("caller")),
+            Some(TestCa::new().identity("caller")),
             "tls: failed to verify certificate: x509: certificate signed by unknown authority",
         ),
         (
@@ -47,10 +47,10 @@ fn callers(ca: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6
 }
 
 /// Starts a member that requires TLS and an allowed certificate on its gRPC, HTTP, metrics and peer listeners.
-fn with_client_auth(dir: &Path, ca: &Authority) -> Member {
+fn with_client_auth(dir: &Path, ca: &TestCa) -> Member {
     ca.identity("server").write(dir, "server");
     fs::write(dir.join("ca.crt"), ca.pem()).unwrap();
-    fs::write(dir.join("crl"), ca.revocations(&[REVOKED])).unwrap();
+    fs::write(dir.join("crl"), ca.crl(&[REVOKED])).unwrap();
     let path = |name: &str| dir.join(name).display().to_string();
     let mut command = graven(&dir.join("data"));
     for listener in ["client", "client-http", "metrics", "peer"] {
@@ -69,8 +69,8 @@ fn with_client_auth(dir: &Path, ca: &Authority) -> Member {
 }
 
 /// Whether a client gets a response: the SETTINGS frame if `path` is empty, otherwise status 200 for that path.
-async fn is_served(address: SocketAddr, ca: &Authority, caller: Option<&Identity>, path: &str) -> bool {
-    let mut config = config(&[ca], caller, DEFAULT_VERSIONS);
+async fn is_served(address: SocketAddr, ca: &TestCa, caller: Option<&Identity>, path: &str) -> bool {
+    let mut config = client_config(&[ca], caller, DEFAULT_VERSIONS);
     let (protocol, bytes) = match path {
         "" => ("h2", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_owned()),
         path => ("http/1.1", format!("GET {path} HTTP/1.0\r\n\r\n")),
@@ -88,7 +88,7 @@ async fn is_served(address: SocketAddr, ca: &Authority, caller: Option<&Identity
 /// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation list applies to every listener.
 #[tokio::test]
 async fn s12_every_listener_verifies_client_certificates() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     let mut member = with_client_auth(dir.path(), &ca);
     let mut listener = |serves, path| (address_in(&member.line(serves)), path);
     let listeners = [
@@ -107,7 +107,7 @@ async fn s12_every_listener_verifies_client_certificates() {
 
 #[tokio::test]
 async fn s23_logs_the_address_and_reason_of_a_rejected_client() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     let mut member = with_client_auth(dir.path(), &ca);
     let address = member.address();
     for (name, identity, rejection) in

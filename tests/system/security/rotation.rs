@@ -14,7 +14,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
-use tls::testing::{Authority, Identity, config};
+use tls::testing::{TestCa, Identity, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
 use crate::member::{Member, graven};
@@ -120,8 +120,8 @@ async fn server_certificate(load: &Load) -> CertificateDer<'static> {
 }
 
 /// Whether a client with this certificate is served.
-async fn is_served(load: &Load, trusted: &Authority, identity: &Identity) -> bool {
-    let config = config(&[trusted], Some(identity), DEFAULT_VERSIONS);
+async fn is_served(load: &Load, trusted: &TestCa, identity: &Identity) -> bool {
+    let config = client_config(&[trusted], Some(identity), DEFAULT_VERSIONS);
     let Ok(stream) = tls_connect(load.address, Arc::new(config)).await else { return false };
     match Client::over(stream).await {
         Ok(client) => client.put("guest", "v").await.is_ok(),
@@ -134,17 +134,17 @@ async fn rotates_all_tls_files_under_load_without_a_failed_call() {
     const OLD: u64 = 7;
     let dir = tempfile::tempdir().unwrap();
     let files = Files(dir.path().to_owned());
-    let (old, new) = (Authority::new(), Authority::new());
+    let (old, new) = (TestCa::new(), TestCa::new());
     let [old_server, new_server] = [&old, &new].map(|ca| ca.identity("server"));
     let old_client = old.identity_with("client", |params| params.serial_number = Some(OLD.into()));
     let new_client = new.identity("client");
     old_server.write(dir.path(), "server");
     fs::write(files.path("ca.crt"), old.pem()).unwrap();
-    fs::write(files.path("crl"), old.revocations(&[1])).unwrap();
+    fs::write(files.path("crl"), old.crl(&[1])).unwrap();
     let mut member = files.member();
     let load = Arc::new(Load {
         address: member.address(),
-        config: Mutex::new(Arc::new(config(&[&old], Some(&old_client), DEFAULT_VERSIONS))),
+        config: Mutex::new(Arc::new(client_config(&[&old], Some(&old_client), DEFAULT_VERSIONS))),
         rounds: Default::default(),
         is_stopped: AtomicBool::new(false),
     });
@@ -158,7 +158,7 @@ async fn rotates_all_tls_files_under_load_without_a_failed_call() {
 
     // The member and its clients trust both CAs, and the clients have new certificates.
     replace(&files.path("ca.crt"), old.pem() + &new.pem());
-    load.switch(config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
+    load.switch(client_config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
     // Certificate and key are two files. While they do not match, the member keeps using the old pair.
     replace(&files.path("server.crt"), &new_server.certificate);
     load.wait_for_new_connections().await;
@@ -171,12 +171,12 @@ async fn rotates_all_tls_files_under_load_without_a_failed_call() {
         server_certificate(&load).await,
         CertificateDer::from_pem_slice(new_server.certificate.as_bytes()).unwrap()
     );
-    load.switch(config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
+    load.switch(client_config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
     // The old client certificate is revoked, and then its CA is removed.
     assert!(is_served(&load, &new, &old_client).await);
-    replace(&files.path("crl"), old.revocations(&[1, OLD]));
+    replace(&files.path("crl"), old.crl(&[1, OLD]));
     assert!(!is_served(&load, &new, &old_client).await);
-    replace(&files.path("crl"), new.revocations(&[1]));
+    replace(&files.path("crl"), new.crl(&[1]));
     assert!(is_served(&load, &new, &old_client).await);
     replace(&files.path("ca.crt"), new.pem());
     assert!(!is_served(&load, &new, &old_client).await);
@@ -206,11 +206,11 @@ async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Opti
 /// present one.
 #[tokio::test]
 async fn resumes_sessions_only_without_client_certificates() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     let files = Files(dir.path().to_owned());
     ca.identity("server").write(dir.path(), "server");
     fs::write(files.path("ca.crt"), ca.pem()).unwrap();
-    fs::write(files.path("crl"), ca.revocations(&[1])).unwrap();
+    fs::write(files.path("crl"), ca.crl(&[1])).unwrap();
     let mut open = graven(&files.path("open"));
     open.args(["--listen-client-urls", "https://127.0.0.1:0"]);
     open.arg("--cert-file").arg(files.path("server.crt")).arg("--key-file").arg(files.path("server.key"));
@@ -218,7 +218,7 @@ async fn resumes_sessions_only_without_client_certificates() {
     let (open, with_client_auth) = (open.address(), with_client_auth.address());
     let client = ca.identity("client");
     for version in [&version::TLS13, &version::TLS12] {
-        let config = |identity| config(&[&ca], identity, &[version]);
+        let config = |identity| client_config(&[&ca], identity, &[version]);
         assert_eq!(second_handshake(open, config(None)).await, Some(HandshakeKind::Resumed), "{version:?}");
         assert_eq!(
             second_handshake(with_client_auth, config(Some(&client))).await,
@@ -227,7 +227,7 @@ async fn resumes_sessions_only_without_client_certificates() {
         );
     }
     // A new server certificate invalidates the old sessions.
-    let mut with_session_cache = config(&[&ca], None, DEFAULT_VERSIONS);
+    let mut with_session_cache = client_config(&[&ca], None, DEFAULT_VERSIONS);
     with_session_cache.resumption = Resumption::in_memory_sessions(8);
     let with_session_cache = Arc::new(with_session_cache);
     let mut kinds = Vec::new();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
 use test_support::Signal;
-use tls::testing::{Authority, config};
+use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};
 use crate::member::{Member, address_in, graven};
@@ -34,7 +34,7 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
     const PASSWORD: &str = "planted-password";
     const TOKEN: &str = "planted-token";
     const VALUE: &str = "planted-value";
-    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     let identity = ca.identity("server");
     identity.write(dir.path(), "server");
     let mut command = graven(&dir.path().join("data"));
@@ -51,7 +51,7 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
         .env("ETCD_ROOT_PASSWORD", PASSWORD);
     let mut member = Member::start(command);
     let address = address_in(&member.line("serving client traffic securely"));
-    let trusting = config(&[&ca], None, rustls::DEFAULT_VERSIONS);
+    let trusting = client_config(&[&ca], None, rustls::DEFAULT_VERSIONS);
     let client = Client::over(tls_connect(address, trusting.into()).await.unwrap()).await.unwrap();
 
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());

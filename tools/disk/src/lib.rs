@@ -38,7 +38,7 @@ use outcome::Outcome;
 
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    measure::undo_on_panic();
+    measure::install_cleanup_hook();
     let args: Vec<OsString> = args.into_iter().collect();
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
@@ -81,7 +81,7 @@ pub fn definition() -> clap::Command {
 fn usage_error(error: &clap::Error, args: &[OsString]) -> ExitCode {
     let words = args.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
     let command = measure::command_of(&Cli::command(), words);
-    match measure::mistake_in("graven-disk", &command, error) {
+    match measure::usage_error_in("graven-disk", &command, error) {
         Some(line) => {
             note(line);
             Outcome::CouldNotTell.exit_code()

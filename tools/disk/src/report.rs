@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use measure::report::Page;
-use measure::{Error, Result, check_outputs_beside, hdr_log, say};
+use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
 use super::outcome::Outcome;
@@ -61,10 +61,10 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
 /// Prints the report as tables.
 pub(crate) fn show(document: &Document) {
     if let Some(warning) = document.ending.warning() {
-        say(format_args!("{warning}\n"));
+        print_line(format_args!("{warning}\n"));
     }
     if document.quick {
-        say("A quick run: it shows that everything works, and proves little.\n");
+        print_line("A quick run: it shows that everything works, and proves little.\n");
     }
     let tables = [
         document.environment.as_ref().map(environment::table),
@@ -76,7 +76,7 @@ pub(crate) fn show(document: &Document) {
         document.prediction.as_ref().map(predict::table),
         document.verdict.as_ref().map(|found| verdict::table(document, found)),
     ];
-    tables.into_iter().flatten().for_each(say);
+    tables.into_iter().flatten().for_each(print_line);
 }
 
 /// Writes the report as an HTML page.

@@ -120,7 +120,7 @@ fn s27_snapshot_restore_is_atomic() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = two_hundred_keys(&dir.path().join("db"));
     store.publish();
-    let saving = snapshot::Saving::begin(store.reader().view()).unwrap();
+    let saving = snapshot::SnapshotWriter::begin(store.reader().view()).unwrap();
     let mut saved = saving.write(Vec::new()).unwrap();
     let database_bytes = saved.len();
     saved.extend_from_slice(&Sha256::digest(&saved));
@@ -139,8 +139,8 @@ fn s27_snapshot_restore_is_atomic() {
     for (bytes, more, message) in [
         (&flipped[..], &[][..], "expected sha256 ["),
         (&saved[..database_bytes], &[], "snapshot missing hash but --skip-hash-check=false"),
-        (&saved[..database_bytes / 2], &["--skip-hash-check"], "is damaged: the file ends after"),
-        (&garbled, &["--skip-hash-check"], "page 3 is damaged"),
+        (&saved[..database_bytes / 2], &["--skip-hash-check"], "is corrupt: the file ends after"),
+        (&garbled, &["--skip-hash-check"], "page 3 is corrupt"),
         (b"dear diary", &["--skip-hash-check"], "not a bbolt database"),
         (&saved, &["--bump-revision=5"], "--mark-compacted required if --revision-bump > 0"),
         (&saved, &["--initial-cluster=a=http://a:1"], "couldn't find local name \"default\""),
@@ -168,7 +168,7 @@ fn s27_snapshot_restore_is_atomic() {
 /// Writes a snapshot without a hash to the file `saved`.
 fn save_in(dir: &Path, mut store: engine::Store) {
     store.publish();
-    let saving = snapshot::Saving::begin(store.reader().view()).unwrap();
+    let saving = snapshot::SnapshotWriter::begin(store.reader().view()).unwrap();
     fs::write(dir.join("saved"), saving.write(Vec::new()).unwrap()).unwrap();
 }
 

@@ -83,7 +83,7 @@ impl<W: Worker> Handoff<W> {
         let shared =
             Arc::new(Shared { state: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
         let theirs = ExitGuard(Arc::clone(&shared));
-        let thread = spawn("wal-upkeep", move || theirs.0.run(worker))?;
+        let thread = spawn("wal-maintenance", move || theirs.0.run(worker))?;
         Ok(Self { shared, thread: Some(thread) })
     }
 

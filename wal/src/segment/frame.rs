@@ -156,7 +156,7 @@ impl FrameHeader {
         let previous = fields.u32();
         let Some(index) = first_index.checked_sub(1) else { return Err("frame begins at index 0") };
         if found_segment != segment || watermark >= sequence {
-            return Err("frame header contradicts itself");
+            return Err("frame header is inconsistent");
         }
         Ok(Self {
             has_hard_state: flags & HARD_STATE != 0,

@@ -128,7 +128,7 @@ impl Maintain for State {
 
 /// A log's appends, and the true commit index after each. The log records it later, or never.
 struct History {
-    appends: Vec<wal::Passage>,
+    appends: Vec<wal::RecoveredBatch>,
     committed: Vec<u64>,
 }
 
@@ -181,7 +181,7 @@ impl History {
         hard_state: Option<wal::HardState>,
         committed: u64,
     ) {
-        self.appends.push(wal::Passage { before, entries, hard_state });
+        self.appends.push(wal::RecoveredBatch { before, entries, hard_state });
         self.committed.push(committed);
     }
 

@@ -19,7 +19,7 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
         let path = site.directory().join(name);
         let (good, swapped) = (fs::read(&path).unwrap(), fs::read(site.directory().join(other)).unwrap());
         assert!(good.len() < 4096, "compressed");
-        for (bytes, fault) in [(&good[..good.len() - 1], "is damaged"), (&swapped[..], "has the wrong name")]
+        for (bytes, fault) in [(&good[..good.len() - 1], "is corrupt"), (&swapped[..], "has the wrong name")]
         {
             fs::write(&path, bytes).unwrap();
             site.assert_rejects(Target::Newest, &format!("object {name} {fault}"));

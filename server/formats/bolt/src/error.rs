@@ -20,7 +20,7 @@ pub enum Error {
     #[error("not a bbolt database: {0}")]
     Foreign(String),
     /// A page is corrupt.
-    #[error("page {page} is damaged: {reason}")]
+    #[error("page {page} is corrupt: {reason}")]
     Damaged {
         /// The page's number.
         page: u64,

@@ -28,7 +28,7 @@ pub enum Error {
         reason: String,
     },
     /// A file is corrupt.
-    #[error("{path} is damaged at byte {offset}: {reason}")]
+    #[error("{path} is corrupt at byte {offset}: {reason}")]
     Damaged {
         /// The file.
         path: PathBuf,

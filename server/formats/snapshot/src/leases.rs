@@ -25,5 +25,5 @@ pub(crate) fn renew_all(store: &mut Store) -> Result<(), engine::Error> {
     store.reader().view().system_entries(SystemBucket::Lease, |id, stored| {
         renewed(stored).map_or(Ok(()), |lease| store.system_put(SystemBucket::Lease, id, &lease))
     })?;
-    store.store_all()
+    store.checkpoint_now()
 }

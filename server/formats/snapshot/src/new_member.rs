@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use engine::{Options, OsFile, Store};
 use files::{MARKER, RESTORED};
-use replication::{Bootstrap, Config, FailStop, Identity, InitialMember, Opening, Position};
+use replication::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, Position};
 
 use crate::{Error, leases};
 
@@ -142,7 +142,7 @@ fn begin_log(wal_dir: &Path, initial: InitialLog) -> Result<(), Error> {
     let fail_stop: FailStop = Arc::new(|_| ());
     let bootstrap = Bootstrap::Restored { members, requests };
     let config = Config::new(identity, bootstrap, wal_dir.to_owned(), seed, fail_stop);
-    Opening::begin(&config, Arc::new(wal::OsIo::new()), Position::default())?;
+    LogOpener::begin(&config, Arc::new(wal::OsIo::new()), Position::default())?;
     Ok(())
 }
 

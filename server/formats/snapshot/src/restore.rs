@@ -61,7 +61,7 @@ pub(crate) fn restore_rest<S: Source>(
         restore_bucket(snapshot, store, name, bucket, check)?;
     }
     compact(store, compact_revision, compacted)?;
-    Ok(store.store_all()?)
+    Ok(store.checkpoint_now()?)
 }
 
 /// Fully compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies.
@@ -130,7 +130,7 @@ pub(crate) fn restore_history<T>(
             .filter(|(revision, _)| Some(*revision) > before)
             .ok_or_else(|| invalid_record("key", key))?;
         before = Some(revision);
-        store.take_record(EtcdRecord { revision, tombstone, stored })?;
+        store.import_record(EtcdRecord { revision, tombstone, stored })?;
         spill.after_change(store)
     });
     // Reports a failed write first, because it is the cause of the store's later errors.

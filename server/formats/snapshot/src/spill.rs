@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use engine::{Store, Writer, Writing, Written};
+use engine::{Store, BackgroundWriter, BackgroundWrite, BackgroundWriteDone};
 
 use crate::Error;
 
@@ -16,17 +16,17 @@ const BATCH_BYTES: usize = 16 << 20;
 const MAX_DIRTY_BYTES: usize = 256 << 20;
 
 /// Dropping it waits for the write in progress.
-pub(crate) struct Spill(Writer);
+pub(crate) struct Spill(BackgroundWriter);
 
 impl Spill {
     pub(crate) fn start() -> Result<Spill, Error> {
         let unpaced = Arc::new(AtomicU64::new(u64::MAX));
-        Ok(Spill(Writer::start("graven-restore", unpaced, || (), |_| ())?))
+        Ok(Spill(BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?))
     }
 
     /// Call this after each change.
     pub(crate) fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
-        let due = store.checkpoint_due();
+        let due = store.checkpoint_backlog();
         if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < MAX_DIRTY_BYTES {
             return Ok(());
         }
@@ -34,7 +34,7 @@ impl Spill {
         checkpoint_if_needed(store)?;
         store.publish();
         if let Some(extents) = store.begin_extents(due.whole_bytes) {
-            self.0.begin(Writing::Extents(extents.hurried()));
+            self.0.begin(BackgroundWrite::Extents(extents.with_overlapped_read_back()));
         }
         Ok(())
     }
@@ -43,10 +43,10 @@ impl Spill {
     pub(crate) fn wait(&mut self, store: &mut Store) -> Result<(), Error> {
         match self.0.wait().transpose()? {
             None => {}
-            Some(Written::Extents(done)) => store.end_extents(done)?,
-            Some(Written::Checkpoint(done)) => store.end_checkpoint(*done)?,
+            Some(BackgroundWriteDone::Extents(done)) => store.end_extents(done)?,
+            Some(BackgroundWriteDone::Checkpoint(done)) => store.end_checkpoint(*done)?,
             // A checkpoint needs less space, or reports how much is missing.
-            Some(Written::NoRoom) => store.store_all()?,
+            Some(BackgroundWriteDone::NoRoom) => store.checkpoint_now()?,
         }
         Ok(())
     }
@@ -54,8 +54,8 @@ impl Spill {
 
 /// Writes a checkpoint if the store has too many dirty bytes.
 pub fn checkpoint_if_needed(store: &mut Store) -> Result<(), Error> {
-    if store.checkpoint_due().dirty_bytes >= MAX_DIRTY_BYTES {
-        store.store_all()?;
+    if store.checkpoint_backlog().dirty_bytes >= MAX_DIRTY_BYTES {
+        store.checkpoint_now()?;
     }
     Ok(())
 }

@@ -234,7 +234,7 @@ fn rewrite(store: &mut Store, keys: u8, byte: u8) {
     }
     store.compact(store.revision()).unwrap();
     while !store.compact_slice(1000).unwrap().done {}
-    store.store_all().unwrap();
+    store.checkpoint_now().unwrap();
 }
 
 /// A snapshot source that records how far reads get ahead of the store's file.

@@ -488,7 +488,7 @@ impl Connection {
         self.stalled = Some((since, before));
         let by = since + self.event_loop.options.head_timeout;
         if by <= self.now && self.unsent.is_over_limit() {
-            tracing::warn!(unsent, "closing the connection of a client that does not read its answers");
+            tracing::warn!(unsent, "closing the connection of a client that does not read its responses");
             return Err(());
         }
         // The total may change without waking this connection, and new calls may be waiting for that.

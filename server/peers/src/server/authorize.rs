@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use front::tls::Shown;
+use front::tls::PeerCertificate;
 use http::HeaderMap;
 
 use crate::admission::check_cluster;
@@ -24,7 +24,7 @@ pub(crate) enum Access {
 pub(crate) fn check_caller(
     shared: &Arc<Shared>,
     head: &HeaderMap,
-    certificate: Option<&Shown>,
+    certificate: Option<&PeerCertificate>,
     access: Access,
 ) -> Result<Arc<Peer>, Rejection> {
     let options = &shared.options;
@@ -49,6 +49,6 @@ pub(crate) fn check_caller(
 }
 
 /// Whether the certificate is valid for one of the peer's hosts.
-fn certificate_matches(peer: &Peer, certificate: Option<&Shown>) -> bool {
-    certificate.is_some_and(|certificate| peer.urls().iter().any(|url| certificate.is_good_for(url.host())))
+fn certificate_matches(peer: &Peer, certificate: Option<&PeerCertificate>) -> bool {
+    certificate.is_some_and(|certificate| peer.urls().iter().any(|url| certificate.is_valid_for(url.host())))
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use front::http::HttpAnswer;
-use front::loops::{Door, Listener};
-use front::tls::Shown;
-use front::{Arrival, Wire};
+use front::http::HttpResponse;
+use front::loops::{Acceptor, Listener};
+use front::tls::PeerCertificate;
+use front::{IncomingConnection, NetStream};
 use http::Response;
 use http_body_util::Full;
 use hyper::server::conn::http1::Builder;
@@ -58,7 +58,7 @@ impl Server {
     }
 
     pub(crate) async fn accept(self: Arc<Self>, listener: Listener) {
-        let Some(acceptor) = Door::open(listener) else { return };
+        let Some(acceptor) = Acceptor::open(listener) else { return };
         loop {
             let accepted = acceptor.next().await;
             match Arc::clone(&self.connections).try_acquire_owned() {
@@ -74,12 +74,12 @@ impl Server {
             < self.shared.options.max_connections.min(Semaphore::MAX_PERMITS) / 4
     }
 
-    async fn serve(self: Arc<Self>, accepted: Arrival, _permit: OwnedSemaphorePermit) {
+    async fn serve(self: Arc<Self>, accepted: IncomingConnection, _permit: OwnedSemaphorePermit) {
         let options = &self.shared.options;
-        let Some(wire) = accepted.admit(HEADER_TIMEOUT).await else { return };
+        let Some(wire) = accepted.handshake(HEADER_TIMEOUT).await else { return };
         // Allocate no buffers for a silent client.
         if timeout(HEADER_TIMEOUT, wire.readable()).await.is_err()
-            || wire.give_up_after(options.write_timeout).is_err()
+            || wire.set_user_timeout(options.write_timeout).is_err()
         {
             return;
         }
@@ -93,8 +93,8 @@ impl Server {
     }
 
     /// Serves requests until the connection closes or an accepted stream takes it over.
-    async fn serve_requests(self: Arc<Self>, wire: Wire) -> Option<(Wire, Stream)> {
-        let caller = Arc::new(Caller { secure: matches!(wire, Wire::Tls(_)), certificate: Shown::on(&wire) });
+    async fn serve_requests(self: Arc<Self>, wire: NetStream) -> Option<(NetStream, Stream)> {
+        let caller = Arc::new(Caller { secure: matches!(wire, NetStream::Tls(_)), certificate: PeerCertificate::from_stream(&wire) });
         let (grant, mut granted) = mpsc::channel(1);
         let service = service_fn(move |request| {
             let (server, caller, grant) = (Arc::clone(&self), Arc::clone(&caller), grant.clone());
@@ -122,7 +122,7 @@ impl Server {
     }
 }
 
-fn to_http(response: HttpAnswer) -> http::Result<Response<Full<Bytes>>> {
+fn to_http(response: HttpResponse) -> http::Result<Response<Full<Bytes>>> {
     let mut head = Response::builder().status(response.status);
     if !response.content_type.is_empty() && !response.body.is_empty() {
         head = head.header("Content-Type", &*response.content_type);

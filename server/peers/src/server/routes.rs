@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::http::{HttpAnswer, HttpRequest};
-use front::tls::Shown;
+use front::http::{HttpResponse, HttpRequest};
+use front::tls::PeerCertificate;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
 
@@ -27,7 +27,7 @@ const MAX_HANDLER_BODY_BYTES: usize = 64 << 10;
 /// The TLS properties of a connection.
 pub(crate) struct Caller {
     pub(crate) secure: bool,
-    pub(crate) certificate: Option<Shown>,
+    pub(crate) certificate: Option<PeerCertificate>,
 }
 
 /// An accepted stream request.
@@ -38,7 +38,7 @@ pub(crate) struct Stream {
 }
 
 pub(crate) enum Outcome {
-    Response(HttpAnswer),
+    Response(HttpResponse),
     Stream(Stream),
 }
 
@@ -48,17 +48,17 @@ impl Server {
         let result = match (head.uri.path(), head.method.as_str()) {
             (probe::PATH, _) => return Outcome::Response(probe::response()),
             ("/raft" | snapshot::PATH, "POST") => {
-                self.receive(caller, &head, body).await.map(|()| HttpAnswer::text(204, ""))
+                self.receive(caller, &head, body).await.map(|()| HttpResponse::text(204, ""))
             }
-            ("/raft" | snapshot::PATH, _) => Ok(HttpAnswer {
+            ("/raft" | snapshot::PATH, _) => Ok(HttpResponse {
                 headers: vec![("Allow", "POST".to_owned())],
-                ..HttpAnswer::method_not_allowed()
+                ..HttpResponse::method_not_allowed()
             }),
             (path, "GET") if path.starts_with(STREAMS) => match self.stream(caller, &head) {
                 Ok(stream) => return Outcome::Stream(stream),
                 Err(rejection) => Err(rejection),
             },
-            (path, _) if path.starts_with(STREAMS) => Ok(HttpAnswer::method_not_allowed()),
+            (path, _) if path.starts_with(STREAMS) => Ok(HttpResponse::method_not_allowed()),
             _ if self.is_of_another_cluster(&head) => Err(Rejection::Cluster),
             _ if self.is_low_on_connections() => Err(Rejection::TooManyConnections),
             _ => return Outcome::Response(self.handle_other(caller, &head, body).await),
@@ -116,13 +116,13 @@ impl Server {
         if dropped == 0 { Ok(()) } else { Err(Rejection::Busy) }
     }
 
-    async fn handle_other(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpAnswer {
+    async fn handle_other(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpResponse {
         let body = match body::read_all(body, MAX_HANDLER_BODY_BYTES, HEADER_TIMEOUT).await {
             Ok(body) => body,
             Err(error) => {
                 let response = match error {
-                    Error::Malformed(_) => HttpAnswer::text(413, "request body too large\n"),
-                    _ => HttpAnswer::text(400, "error reading body\n"),
+                    Error::Malformed(_) => HttpResponse::text(413, "request body too large\n"),
+                    _ => HttpResponse::text(400, "error reading body\n"),
                 };
                 self.record_rejection(head, &Rejection::ReadFailed(error));
                 return response;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use front::http::HttpAnswer;
+use front::http::HttpResponse;
 use tracing::warn;
 
 use crate::client::{self, Request};
@@ -22,9 +22,9 @@ const INTERVAL: Duration = client::IDLE_TIMEOUT.saturating_sub(Duration::from_se
 /// As in etcd.
 const MAX_CLOCK_DRIFT: Duration = Duration::from_secs(1);
 
-pub(crate) fn response() -> HttpAnswer {
+pub(crate) fn response() -> HttpResponse {
     let now = DateTime::<Utc>::from(SystemTime::now()).to_rfc3339_opts(SecondsFormat::Nanos, true);
-    HttpAnswer::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
+    HttpResponse::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {

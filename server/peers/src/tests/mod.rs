@@ -13,8 +13,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use front::http::{HttpAnswer, HttpRequest};
-use front::loops::{Bound, Listener, Security, Serves};
+use front::http::{HttpResponse, HttpRequest};
+use front::loops::{BoundSocket, Listener, Security, Protocols};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
 use test_support::http;
@@ -58,7 +58,7 @@ impl Raft for Recorder {
 impl HttpHandler for Recorder {
     fn page(&self, request: HttpRequest) -> HttpFuture {
         let echo = format!("{} {} {}", request.method, request.path, request.body.escape_ascii());
-        Box::pin(async { HttpAnswer::text(200, echo) })
+        Box::pin(async { HttpResponse::text(200, echo) })
     }
 }
 
@@ -72,13 +72,13 @@ impl Member {
         Member::on((socket.into(), url), Security::Plain, dial_options(), options)
     }
 
-    fn on((socket, url): (Bound, String), security: Security, dial: DialOptions, options: Options) -> Member {
+    fn on((socket, url): (BoundSocket, String), security: Security, dial: DialOptions, options: Options) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
         let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
         let recorder = Arc::new(Recorder(deliver, report, store));
-        peers.serve(vec![Listener { socket, serves: Serves::HTTP, security }], recorder.clone(), recorder);
+        peers.serve(vec![Listener { socket, serves: Protocols::HTTP, security }], recorder.clone(), recorder);
         Member { peers, url, metrics, messages, unreachable, snapshots }
     }
 

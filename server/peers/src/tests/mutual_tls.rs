@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use front::tls::{Allowed, Callers, Endpoint, Settings, Tls};
-use tls::testing::Authority;
+use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
+use tls::testing::TestCa;
 
 use super::*;
 
@@ -14,10 +14,10 @@ struct Files(tempfile::TempDir);
 
 impl Files {
     fn new() -> Files {
-        let (files, ours, others) = (Files(tempfile::tempdir().unwrap()), Authority::new(), Authority::new());
+        let (files, ours, others) = (Files(tempfile::tempdir().unwrap()), TestCa::new(), TestCa::new());
         fs::write(files.path("ours"), ours.pem()).unwrap();
         fs::write(files.path("others"), others.pem()).unwrap();
-        fs::write(files.path("list"), ours.revocations(&[REVOKED])).unwrap();
+        fs::write(files.path("list"), ours.crl(&[REVOKED])).unwrap();
         for (name, identity) in [
             ("good", ours.identity_at("peer", &["127.0.0.1"])),
             ("foreign", others.identity_at("peer", &["127.0.0.1"])),
@@ -41,10 +41,10 @@ impl Files {
     }
 
     fn member(&self, options: Options) -> Member {
-        let callers = Some(Callers {
+        let callers = Some(ClientAuth {
             authorities: Some(self.path("ours")),
             revoked: Some(self.path("list")),
-            allowed: Allowed::CommonNames(vec!["peer".to_owned()]),
+            allowed: AllowedNames::CommonNames(vec!["peer".to_owned()]),
             check_address: true,
             tell_name: false,
         });
@@ -109,10 +109,10 @@ fn a_dialed_peer_must_have_an_allowed_name() {
     let files = Files::new();
     let one = files.member(options(1));
     for (allowed, is_accepted) in [
-        (Allowed::CommonNames(vec!["peer".to_owned()]), true),
-        (Allowed::CommonNames(vec!["other".to_owned()]), false),
-        (Allowed::Hostnames(vec!["127.0.0.1".to_owned()]), true),
-        (Allowed::Hostnames(vec!["other".to_owned()]), false),
+        (AllowedNames::CommonNames(vec!["peer".to_owned()]), true),
+        (AllowedNames::CommonNames(vec!["other".to_owned()]), false),
+        (AllowedNames::Hostnames(vec!["127.0.0.1".to_owned()]), true),
+        (AllowedNames::Hostnames(vec!["other".to_owned()]), false),
     ] {
         let result = vote(&Client::start(DialOptions { allowed, ..files.dial_as("good") }).unwrap(), &one);
         assert_eq!(result.is_ok(), is_accepted, "{result:?}");

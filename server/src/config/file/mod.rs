@@ -58,7 +58,7 @@ fn text(path: &Path) -> Result<String, FlagError> {
             path.display()
         )));
     }
-    let decoded = Encoding::of(&bytes).decode(&bytes).unwrap_or(bytes);
+    let decoded = Encoding::detect(&bytes).decode(&bytes).unwrap_or(bytes);
     String::from_utf8(decoded).map_err(|error| {
         let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = 1 + good.iter().filter(|byte| **byte == b'\n').count();

@@ -13,7 +13,7 @@ use replication::{Bootstrap, Identity, InitialMember};
 use serde::{Deserialize, Serialize};
 
 use super::peer_queries::members_from_json;
-use crate::cluster::context_of;
+use crate::cluster::encode_member;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::run) struct InitialPeers {
@@ -51,7 +51,7 @@ impl InitialPeers {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let corrupt = || format!("{} is damaged", path.display());
+        let corrupt = || format!("{} is corrupt", path.display());
         let Stored { cluster_id, member_id, origin, members } =
             serde_json::from_slice(&bytes).with_context(corrupt)?;
         let members = members_from_json(members.to_string().as_bytes())
@@ -65,7 +65,7 @@ impl InitialPeers {
             return InitialPeers::forget(path);
         }
         let Identity { cluster_id, member_id } = self.identity;
-        let members = self.members.iter().map(|member| serde_json::from_slice(&context_of(member)));
+        let members = self.members.iter().map(|member| serde_json::from_slice(&encode_member(member)));
         let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
         let text = serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?;
         files::write_atomic(path, 0o600, text.as_bytes())
@@ -99,7 +99,7 @@ impl InitialPeers {
 
     /// How to initialize an empty log.
     pub(in crate::run) fn bootstrap(&self) -> Bootstrap {
-        let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
+        let initial = |member: &MemberRecord| InitialMember { id: member.id, context: encode_member(member) };
         match self.origin {
             Origin::Joiner => Bootstrap::Join,
             Origin::Recovering => Bootstrap::Recover,
@@ -134,7 +134,7 @@ mod tests {
         let whole = fs::read(&path).unwrap();
         for length in 0..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();
-            assert!(InitialPeers::read(&path).unwrap_err().to_string().ends_with("first-peers is damaged"));
+            assert!(InitialPeers::read(&path).unwrap_err().to_string().ends_with("first-peers is corrupt"));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use peers::{Answer, Client, Request};
+use peers::{Response, Client, Request};
 
 /// How long to wait for the other peers after the first valid response.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,13 +50,13 @@ pub(super) fn all<T>(
     urls: &[String],
     path: &'static str,
     limit: Duration,
-    read: impl Fn(&Answer) -> Option<T>,
+    read: impl Fn(&Response) -> Option<T>,
 ) -> Vec<Reply<T>> {
     let (sender, responses) = mpsc::channel();
     for url in urls {
         let (client_handle, sender, url) = (client.clone(), sender.clone(), url.clone());
         client.spawn(async move {
-            let response = client_handle.ask(&url, Request::get(path), limit).await;
+            let response = client_handle.request(&url, Request::get(path), limit).await;
             // The receiver may have stopped waiting.
             let _ = sender.send((url, response));
         });

@@ -46,7 +46,7 @@ const REPAIR_MARKER: &str = "repair";
 /// The `member` directory of this process. The thread that decides a repair holds the lock.
 static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 
-/// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
+/// Allows this process to re-execute itself when its member's storage is damaged. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
     // With `--force-new-cluster` there is no other copy of the data.
     let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));

@@ -27,7 +27,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
-    Call, CallId, CallTimer, Code, Frame, Inner, Metadata, Method, Outcome, Services, Status, StreamOut,
+    Call, CallId, CallTimer, Code, Frame, NestedStream, Metadata, Method, Outcome, Services, Status, StreamOut,
     StreamWaker,
 };
 
@@ -52,7 +52,7 @@ pub(super) struct MultiStepCall<M> {
     steps: Option<Steps>,
     /// The deadline and timeout error of the inner request in flight.
     pending: Option<(Instant, Status)>,
-    watch: Option<Inner>,
+    watch: Option<NestedStream>,
 }
 
 /// The original caller, as the inner requests present it.
@@ -119,7 +119,7 @@ impl<M> MultiStepCall<M> {
                 break;
             }
         }
-        let watch = self.watch.as_ref().and_then(Inner::wake_at);
+        let watch = self.watch.as_ref().and_then(NestedStream::wake_at);
         let due = self.pending.as_ref().map(|(due, _)| *due);
         if let Some(at) = [watch, due].into_iter().flatten().min() {
             out.wake_at(at);
@@ -140,7 +140,7 @@ impl<M> MultiStepCall<M> {
         let call = self.context.call(Method::Watch, now, &laps, out.buffer());
         match self.context.router.open_stream(call, self.context.waker.clone()) {
             Ok(stream) => {
-                let mut watch = Inner::new(stream);
+                let mut watch = NestedStream::new(stream);
                 for request in requests {
                     watch.enter(out, |stream, out| stream.message(request, out));
                 }

@@ -72,7 +72,7 @@ impl Address {
             Some((port, Err(_))) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => {
                 return Err(format!("port {port} is above 65535"));
             }
-            _ => return Err("it has no port, as HOST:PORT has".to_owned()),
+            _ => return Err("it has no port; expected HOST:PORT".to_owned()),
         }
         Ok(Address { place: Target::Host(authority.to_owned()), is_secure })
     }

@@ -153,7 +153,7 @@ impl ExportTask {
         }
         self.last_warning = Some(Instant::now());
         let lost = std::mem::take(&mut self.lost);
-        tracing::warn!(address = self.address, error, lost, "traces don't reach the collector");
+        tracing::warn!(address = self.address, error, lost, "failed to export traces");
     }
 }
 

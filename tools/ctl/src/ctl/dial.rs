@@ -7,7 +7,7 @@
 use super::exit::Exit;
 use super::security::Security;
 use super::settings::Settings;
-use discovery::{Address, Place, Stream};
+use discovery::{Address, Target, Stream};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use std::io;
@@ -83,10 +83,10 @@ impl Dialer {
         // An invalid first endpoint has no effect on the scheme.
         let tls = self.tls(&address, Address::parse(first).as_ref().unwrap_or(&address))?;
         let uri = match (&address.place, &tls) {
-            (Place::Host(authority), None) => format!("http://{authority}"),
-            (Place::Host(authority), Some(_)) => format!("https://{authority}"),
-            (Place::Socket(path), None) => format!("unix:{path}"),
-            (Place::Socket(_), Some(_)) => "https://localhost".to_owned(),
+            (Target::Host(authority), None) => format!("http://{authority}"),
+            (Target::Host(authority), Some(_)) => format!("https://{authority}"),
+            (Target::Socket(path), None) => format!("unix:{path}"),
+            (Target::Socket(_), Some(_)) => "https://localhost".to_owned(),
         };
         let endpoint = Endpoint::from_shared(uri)
             .map_err(|error| chain(&error))?
@@ -149,7 +149,7 @@ fn system_config() -> Result<Arc<ClientConfig>, String> {
 }
 
 async fn handshake(
-    place: &Place,
+    place: &Target,
     config: Arc<ClientConfig>,
     name: rustls::pki_types::ServerName<'static>,
     preface: Preface,
@@ -164,7 +164,7 @@ async fn handshake(
 /// Formats a TLS error as Go does.
 fn words(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(error) => tls::words(error),
+        Some(error) => tls::error_text(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
         None => error.to_string(),
     }

@@ -12,7 +12,7 @@ use discovery::Resolver;
 pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
     match flags.text("discovery-srv") {
         "" => Ok(Vec::new()),
-        domain => found(&Resolver::of_system(), domain, flags),
+        domain => found(&Resolver::from_system(), domain, flags),
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
             ("_etcd-client._tcp.none.example", 0, 0, "."),
             ("_etcd-client._tcp.bad.example", 0, 1, "host/path.example"),
         ]);
-        let resolver = Resolver::at(server, vec!["cluster.example".to_owned()]);
+        let resolver = Resolver::with_server(server, vec!["cluster.example".to_owned()]);
         let secure = ["https://first.a.example.:4001", "https://second.a.example.:2379"];
         let all = [&secure[..], &["http://plain.a.example.:2379"]].concat();
         for (line, expected) in [

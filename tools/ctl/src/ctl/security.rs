@@ -45,7 +45,7 @@ impl Security {
         if !self.is_enabled {
             return Ok(None);
         }
-        let by_name = |error: &tls::Unusable| format!("{} {}: {error}", error.flag, error.path.display());
+        let by_name = |error: &tls::FileError| format!("{} {}: {error}", error.flag, error.path.display());
         self.files.config().map(|config| Some(Arc::new(config))).map_err(|error| {
             // Go's error names the file if it is unreadable, but not if its contents are invalid.
             match error.why.contains(&*error.path.to_string_lossy()) || self.files.trusts_nobody {

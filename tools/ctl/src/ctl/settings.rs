@@ -182,7 +182,7 @@ mod tests {
             ("--key=", "empty string is passed to --key option"),
             ("--cacert=", "empty string is passed to --cacert option"),
             ("--endpoints h:1,h:99999", "--endpoints h:99999: port 99999 is above 65535"),
-            ("--endpoints localhost", "--endpoints localhost: it has no port, as HOST:PORT has"),
+            ("--endpoints localhost", "--endpoints localhost: it has no port; expected HOST:PORT"),
         ] {
             assert_eq!(settings(line).unwrap_err(), Exit::bad_args(text), "{line}");
         }

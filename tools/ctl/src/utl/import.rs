@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bolt::Reader;
 use etcd::{Cluster, Directory, State};
 use replication::{Identity, InitialMember};
-use snapshot::{Beginning, Compacted, NewMember};
+use snapshot::{InitialLog, Compacted, NewMember};
 
 use super::export::log::record_of;
 use super::passwords;
@@ -47,7 +47,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
     let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
-    if let Some(cut) = directory.cut() {
+    if let Some(cut) = directory.torn_tail() {
         write_err(&format!(
             "{}: the write at byte {} is torn and was never acknowledged: it is skipped\n",
             cut.path.display(),
@@ -59,7 +59,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let later = requests.len();
     let etcd::Identity { cluster_id, member_id } = directory.identity();
     let beginning =
-        Beginning { identity: Identity { cluster_id, member_id }, members: vec![initial(member)], requests };
+        InitialLog { identity: Identity { cluster_id, member_id }, members: vec![initial(member)], requests };
     let revision = create_member(directory.database(), &data_dir, path("wal-dir").as_deref(), beginning)?;
     write_err(&format!(
         "imported {} up to revision {revision} and {later} later requests of its log into {}\n",
@@ -74,13 +74,13 @@ fn create_member(
     database: &Path,
     data_dir: &Path,
     wal_dir: Option<&Path>,
-    beginning: Beginning,
+    beginning: InitialLog,
 ) -> Result<i64, Exit> {
     let named = |error: &dyn std::fmt::Display| Exit::error(format_args!("{}: {error}", database.display()));
     let file = File::open(database).map_err(|error| named(&error))?;
     let source = Reader::open(file).map_err(|error| named(&error))?;
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(Exit::error)?;
-    snapshot::take(&source, new.store(), Compacted::AsSaved).map_err(|error| named(&error))?;
+    snapshot::restore(&source, new.store(), Compacted::AsSaved).map_err(|error| named(&error))?;
     new.complete(beginning).map_err(Exit::error)
 }
 
@@ -97,5 +97,5 @@ pub(super) fn with_advice(error: etcd::Error) -> String {
 }
 
 fn initial(member: etcd::Member) -> InitialMember {
-    InitialMember { id: member.id, context: snapshot::context_of(&record_of(&member)) }
+    InitialMember { id: member.id, context: snapshot::encode_member(&record_of(&member)) }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use measure::{Error, Format, Result, note, say};
+use measure::{Error, Format, Result, note, print_line};
 
 use super::Judgment;
 use super::cut::location::{Uptime, location};
@@ -50,7 +50,7 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     let conclusion = Conclusion::of(&verdict, &later, was_up);
     let judgment = conclusion.judgment();
     print_findings(&verdict, recorded, exists);
-    say(conclusion.text(&verdict));
+    print_line(conclusion.text(&verdict));
     if let Some(json) = options.json {
         let document = document(&verdict, recorded, &conclusion, options.format);
         let mut text = serde_json::to_vec_pretty(&document).expect("plain data");
@@ -89,7 +89,7 @@ fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>)
 
 fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
     let run = &recorded.run;
-    say(format_args!(
+    print_line(format_args!(
         "run {:016x} on {}, {}: {} acknowledged writes, {} of them still to be seen; {} more were in flight",
         run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
     ));
@@ -97,13 +97,13 @@ fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
         note("this run came to its end: if the power was cut after it, the record says what must be there");
     }
     if !exists {
-        say("the folder itself is gone, although its directory was synced before the first write");
+        print_line("the folder itself is gone, although its directory was synced before the first write");
     }
     for finding in verdict.findings.iter().take(MAX_SHOWN) {
-        say(line(finding));
+        print_line(line(finding));
     }
     if verdict.findings.len() > MAX_SHOWN {
-        say(format_args!("and {} more; --json FILE has them all", verdict.findings.len() - MAX_SHOWN));
+        print_line(format_args!("and {} more; --json FILE has them all", verdict.findings.len() - MAX_SHOWN));
     }
 }
 

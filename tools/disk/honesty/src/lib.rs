@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use measure::{Error, Format, Result, guard, time};
+use measure::{Error, Format, Result, guard, parse_duration};
 
 use conclusion::{VerifyOptions, judge};
 use cut::reporter::fetch;

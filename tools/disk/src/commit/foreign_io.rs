@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use measure::disks::{Counts, Stack};
+use measure::disks::{Counts, DeviceStack};
 
 /// Fewer foreign bytes per second than this are ignored.
 const MIN_FOREIGN_BYTES: u64 = 2 << 20;
@@ -11,7 +11,7 @@ const MIN_FOREIGN_FLUSHES: u64 = 20;
 
 /// Reads the counters of the disks under a directory. Without a kernel block device, nothing is detected.
 pub(super) struct ForeignIo {
-    stack: Stack,
+    stack: DeviceStack,
     last: Option<Sample>,
 }
 
@@ -23,10 +23,10 @@ struct Sample {
 
 impl ForeignIo {
     pub(super) fn on_device_of(dir: &Path) -> ForeignIo {
-        ForeignIo::on(Stack::below(dir))
+        ForeignIo::on(DeviceStack::below(dir))
     }
 
-    fn on(stack: Stack) -> ForeignIo {
+    fn on(stack: DeviceStack) -> ForeignIo {
         let mut others = ForeignIo { stack, last: None };
         others.last = others.read();
         others
@@ -86,7 +86,7 @@ mod tests {
         let (root, disk) = disk();
         // Far more than the test process writes meanwhile.
         const GIGABYTE_SECTORS: u64 = (1 << 30) / 512;
-        let mut others = ForeignIo::on(Stack::of(root.path(), (8, 1), None));
+        let mut others = ForeignIo::on(DeviceStack::of(root.path(), (8, 1), None));
         assert!(!others.detected(0), "nothing has changed");
         stat(&disk, GIGABYTE_SECTORS, 0);
         assert!(others.detected(100), "another process wrote a gigabyte");
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn detects_nothing_without_a_device() {
-        let mut others = ForeignIo::on(Stack::default());
+        let mut others = ForeignIo::on(DeviceStack::default());
         assert!(!others.detected(0) && !others.detected(0));
     }
 }

@@ -354,7 +354,7 @@ mod tests {
         assert!(observed.offered > 20 && observed.completed == 0 && !observed.stopped_early);
         assert_eq!(observed.timeline.total().count(), observed.offered);
         let total = observed.timeline.total();
-        let (shortest, longest) = (total.quantile(0.0), total.longest());
+        let (shortest, longest) = (total.quantile(0.0), total.max());
         // The histogram has three significant digits.
         assert!(
             shortest > MIN_DRAIN_TIME.mul_f64(0.99) && longest > shortest + time / 2,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
-use measure::{Error, Result, Scratch, WalMethod};
+use measure::{Error, Result, ScratchDir, WalMethod};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Entry, HardState, Metadata, Method, OsIo, Start, Wal};
@@ -36,7 +36,7 @@ pub(crate) struct TestLog {
     cursor: usize,
     pub(crate) series: Series,
     /// Declared last, so that it is removed after the log is closed.
-    dir: Scratch,
+    dir: ScratchDir,
 }
 
 /// The cost of running loads for `time`.
@@ -50,7 +50,7 @@ pub(crate) fn load_cost(time: Duration) -> Cost {
 
 impl TestLog {
     /// `dir` must be empty.
-    pub(crate) fn create(dir: Scratch, method: Method, started: Instant) -> Result<TestLog> {
+    pub(crate) fn create(dir: ScratchDir, method: Method, started: Instant) -> Result<TestLog> {
         let io = Arc::new(OsIo::new());
         let options = wal::Options { method, ..wal::Options::default() };
         let metadata = Metadata("graven-disk".into());

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use measure::{Align, Cell, Error, Result, Table, Tone, check_outputs_beside, say};
+use measure::{Align, Cell, Error, Result, Table, Tone, check_outputs_beside, print_line};
 
 use super::document::Document;
 use super::outcome::Outcome;
@@ -42,9 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let read_files = arguments.files.iter().map(PathBuf::as_path);
     check_outputs_beside(read_files, [("--html", arguments.html.as_deref())])?;
     let disks = read(&arguments.files)?;
-    say(table(&disks));
-    findings(&disks).iter().flat_map(|line| wrapped(line, WIDTH)).for_each(say);
-    say("* best of its row by more than repeated runs of one disk differ (10 %)");
+    print_line(table(&disks));
+    findings(&disks).iter().flat_map(|line| wrapped(line, WIDTH)).for_each(print_line);
+    print_line("* best of its row by more than repeated runs of one disk differ (10 %)");
     if let Some(path) = &arguments.html {
         fs::write(path, page::page(&disks).html()).map_err(Error::io("write", path))?;
     }

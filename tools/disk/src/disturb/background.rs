@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{Aligned, Error, Result, Stop};
+use measure::{AlignedBuffer, Error, Result, Stop};
 use rustix::fs::Advice;
 use wal::{Access, Io, Method, OsIo};
 
@@ -64,7 +64,7 @@ impl BackgroundLoad {
         let all = BackgroundLoad::ALL.map(|kind| BackgroundLoad { kind, path: dir.join(kind.name()) });
         let sizes = [CHECKPOINT_BYTES, READ_FILE_BYTES, 0];
         let io = OsIo::new();
-        let chunk = Aligned::new(CHUNK_BYTES);
+        let chunk = AlignedBuffer::new(CHUNK_BYTES);
         for (load, size) in all.iter().zip(sizes).filter(|(_, size)| *size > 0) {
             let failed = |error| Error::io("write", &load.path)(error);
             let mut file = io.open(&load.path, Access::Create, Method::Auto).map_err(failed)?;
@@ -126,7 +126,7 @@ impl LoadState {
 
 fn checkpoint(path: &Path, work: &LoadState) -> io::Result<()> {
     let mut file = OsIo::new().open(path, Access::Write, Method::Auto)?;
-    let mut chunk = Aligned::new(CHUNK_BYTES);
+    let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
     chunk.as_mut_slice().fill(0x5a);
     let (mut written, mut due) = (0, Instant::now());
     while work.is_running() {

@@ -84,7 +84,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     let stop = &context.stop;
 
     let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
-    let dir = context.dir.fresh("companions")?;
+    let dir = context.dir.scratch_dir("companions")?;
     let mut progress = Progress::new(ROUNDS as usize * (1 + BackgroundLoad::ALL.len()));
     let mut loads = BackgroundLoad::prepare(dir.path(), stop)?;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use measure::disks::Stack;
+use measure::disks::DeviceStack;
 use measure::units::bytes;
 use measure::{Root, read_trimmed as read};
 
@@ -17,7 +17,7 @@ const MEMORY: &str = "At the limit the kernel takes pages of the database away, 
 /// Version 1 reports "no limit" as a huge page-aligned number.
 const NO_LIMIT: u64 = 1 << 60;
 
-pub(super) fn facts(root: &Root, stack: &Stack) -> Vec<Fact> {
+pub(super) fn facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
     let groups = Groups::of(root);
     vec![io(&groups, stack), cpu(&groups), memory(&groups)]
 }
@@ -68,7 +68,7 @@ fn with_ancestors(base: &Path, path: &str) -> Vec<PathBuf> {
     own.ancestors().map(|part| base.join(part)).filter(|dir| dir.exists()).collect()
 }
 
-fn io(groups: &Groups, stack: &Stack) -> Fact {
+fn io(groups: &Groups, stack: &DeviceStack) -> Fact {
     let mut limits = Vec::new();
     for dir in &groups.unified {
         for line in read(&dir.join("io.max")).unwrap_or_default().lines() {
@@ -99,7 +99,7 @@ fn io(groups: &Groups, stack: &Stack) -> Fact {
 }
 
 /// Whether `device` is one of the disks under test.
-fn concerns(stack: &Stack, device: &str) -> bool {
+fn concerns(stack: &DeviceStack, device: &str) -> bool {
     stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
 }
 

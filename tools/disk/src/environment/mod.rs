@@ -16,8 +16,8 @@ mod tests;
 
 use std::time::Duration;
 
-use measure::disks::Stack;
-use measure::{Mount, Place, Result, Root, virtualization};
+use measure::disks::DeviceStack;
+use measure::{Mount, DirLocation, Result, Root, virtualization};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use show::{section, table};
@@ -61,18 +61,18 @@ pub(crate) fn cost(_: &Settings) -> Cost {
 }
 
 pub(crate) fn run(context: &Context) -> Result<Environment> {
-    let scratch = context.dir.fresh("environment")?;
-    let at = Place::of(scratch.path());
+    let scratch = context.dir.scratch_dir("environment")?;
+    let at = DirLocation::of(scratch.path());
     let mut facts = read_facts(&Root::real(), &at);
     facts.extend(probes::facts(scratch.path(), &context.stop)?);
     Ok(Environment { facts })
 }
 
 /// Collects the facts available from /sys and /proc.
-fn read_facts(root: &Root, at: &Place) -> Vec<Fact> {
+fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
     let mount = Mount::of(&root.0, &at.path);
     let virtualized = virtualization(root);
-    let stack = Stack::of(&root.0, at.device, mount.as_ref());
+    let stack = DeviceStack::of(&root.0, at.device, mount.as_ref());
     let mut facts = vec![device::fact(&stack)];
     facts.extend(stack.disks.iter().flat_map(|disk| {
         let several = stack.disks.len() > 1;

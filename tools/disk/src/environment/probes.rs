@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use measure::units::{micros, number};
-use measure::{Aligned, Error, Latencies, Result, Stop, read_trimmed as read};
+use measure::{AlignedBuffer, Error, Latencies, Result, Stop, read_trimmed as read};
 use rustix::fs::OFlags;
 use rustix::io::ReadWriteFlags;
 use wal::{RingSync, RingWriter};
@@ -65,7 +65,7 @@ fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
         let why = "It is guessed from direct writes, which this file system refuses.";
         return Ok(Fact::new(NAME, "could not be guessed", Level::Fine, why));
     };
-    let block = Aligned::new(BLOCK);
+    let block = AlignedBuffer::new(BLOCK);
     let write = |offset: usize, flags: ReadWriteFlags| {
         rustix::io::pwritev2(&file, &[IoSlice::new(block.as_slice())], offset as u64, flags)
             .map_err(|error| Error::io("write", &path)(error.into()))

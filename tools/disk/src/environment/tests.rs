@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use measure::{Place, Root};
+use measure::{DirLocation, Root};
 use tempfile::TempDir;
 
 use super::{Environment, Fact, Level, read_facts};
@@ -46,7 +46,7 @@ impl Tree {
     }
 
     fn read_facts(&self, path: &str, device: (u32, u32)) -> Environment {
-        let at = Place { path: Path::new(path).to_owned(), device };
+        let at = DirLocation { path: Path::new(path).to_owned(), device };
         Environment { facts: read_facts(&Root(self.0.path().to_owned()), &at) }
     }
 }
@@ -205,7 +205,7 @@ fn an_empty_tree_is_no_error() {
 #[test]
 fn reads_the_facts_of_this_machine() {
     let dir = tempfile::tempdir().unwrap();
-    let facts = read_facts(&Root::real(), &Place::of(dir.path()));
+    let facts = read_facts(&Root::real(), &DirLocation::of(dir.path()));
     let found = Environment { facts };
     for name in ["device", "file_system", "mount_options", "processors", "kernel", "memory", "cgroup_io"] {
         assert!(found.fact(name).is_some(), "{name} in {found:#?}");

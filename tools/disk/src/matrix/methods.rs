@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::Aligned;
+use measure::AlignedBuffer;
 use rustix::fs::OFlags;
 use rustix::io::{Errno, ReadWriteFlags};
 use serde::{Deserialize, Serialize};
@@ -161,7 +161,7 @@ impl VisitRecorder {
 
 /// A file opened for one method.
 pub(super) enum Writer {
-    Calls { way: WriteMethod, file: File, bytes: Aligned },
+    Calls { way: WriteMethod, file: File, bytes: AlignedBuffer },
     Ring { ring: Box<RingWriter>, depth: u16 },
     Tokio(TokioWriter),
 }
@@ -181,7 +181,7 @@ impl Writer {
         })?;
         match way {
             WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync => {
-                let mut own = Aligned::new(bytes.len());
+                let mut own = AlignedBuffer::new(bytes.len());
                 own.as_mut_slice().copy_from_slice(bytes);
                 Ok(Writer::Calls { way, file, bytes: own })
             }

@@ -135,7 +135,7 @@ pub(crate) fn run(
     sync_file_system(context.dir.path())?;
     let stop = &context.stop;
     let mut progress = Progress::new(CLIENTS.len());
-    let dir = context.dir.fresh("member")?;
+    let dir = context.dir.scratch_dir("member")?;
     let mut member = Member::start(dir.path(), method, stop)?;
     let mut prediction = Prediction {
         connections: None,

@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use measure::{Error, Result, WalMethod, say};
+use measure::{Error, Result, WalMethod, print_line};
 use server::{Config, Flags, Parsed, Server};
 
 use crate::outcome::Outcome;
@@ -28,12 +28,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let config = config(arguments)?;
     let failed = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server failed: {error:#}"));
     server::start_log(&config.logging).map_err(|e| failed(&e))?;
-    let server = Server::start(&config).map_err(|error| failed(&server::reasons(error.as_ref())))?;
+    let server = Server::start(&config).map_err(|error| failed(&server::error_chain(error.as_ref())))?;
     for address in server.client_addresses() {
-        say(address);
+        print_line(address);
     }
     let ended = io::copy(&mut io::stdin().lock(), &mut io::sink());
-    server.stop().map_err(|error| failed(&server::reasons(error.as_ref())))?;
+    server.stop().map_err(|error| failed(&server::error_chain(error.as_ref())))?;
     ended.map(|_| Outcome::Fit).map_err(|error| failed(&error))
 }
 

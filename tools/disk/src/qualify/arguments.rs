@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{WalMethod, time};
+use measure::{WalMethod, parse_duration};
 
 use super::phases::PHASES;
 use crate::phase::Settings;
@@ -56,7 +56,7 @@ pub(crate) struct QualifyArguments {
 /// Parses `--duration`. Below ten seconds the phases are too short, and more than a day is not useful.
 fn total_time(text: &str) -> Result<Duration, String> {
     let range = Duration::from_secs(10)..=Duration::from_secs(24 * 3600);
-    let found = time(text)?;
+    let found = parse_duration(text)?;
     if range.contains(&found) { Ok(found) } else { Err("give something between 10s and 24h".to_owned()) }
 }
 

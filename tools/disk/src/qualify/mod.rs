@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use measure::units::bytes;
-use measure::{Error, Maker, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
+use measure::{Error, DirOwner, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};
@@ -19,7 +19,7 @@ use crate::report::{self, show, write_page};
 use crate::terminal::time_text;
 
 /// Determines the name of the work directory.
-const MAKER: Maker = Maker { program: "graven-disk", option: "another DIR" };
+const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 
 /// The duration of a run with `--quick`.
 const QUICK: Duration = Duration::from_secs(60);

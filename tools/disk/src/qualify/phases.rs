@@ -133,7 +133,7 @@ impl Session {
     fn with_log<T>(&mut self, phase: fn(&Context, &mut TestLog, Option<Knee>) -> Result<T>) -> Result<T> {
         if self.log.is_none() {
             let method = self.method();
-            self.log = Some(TestLog::create(self.context.dir.fresh("log")?, method, self.started)?);
+            self.log = Some(TestLog::create(self.context.dir.scratch_dir("log")?, method, self.started)?);
         }
         let knee = self.document.commit.as_ref().and_then(|commit| commit.knee);
         phase(&self.context, self.log.as_mut().expect("created above"), knee)

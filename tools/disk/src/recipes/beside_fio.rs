@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use measure::units::{micros, number};
-use measure::{Align, Error, Maker, Result, Stop, Table, WorkDir, guard, note, say};
+use measure::{Align, Error, DirOwner, Result, Stop, Table, WorkDir, guard, note, print_line};
 
 use super::RECIPES;
 use super::job::{Job, run_job};
@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     writes: u64,
 }
 
-const MAKER: Maker = Maker { program: "graven-disk-fio", option: "another DIR" };
+const MAKER: DirOwner = DirOwner { program: "graven-disk-fio", option: "another DIR" };
 
 /// p50 and p99 of the syncs, in microseconds.
 type Figures = [f64; 2];
@@ -72,7 +72,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
             ]);
         }
     }
-    say(table);
+    print_line(table);
     Ok(Outcome::Fit)
 }
 

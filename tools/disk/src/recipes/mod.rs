@@ -102,7 +102,7 @@ pub(crate) fn cost(settings: &Settings) -> Cost {
 pub(crate) fn run(context: &Context) -> Result<Recipes> {
     let mut rows = Vec::new();
     for recipe in RECIPES {
-        let scratch = context.dir.fresh(recipe.name)?;
+        let scratch = context.dir.scratch_dir(recipe.name)?;
         let result = run_job(recipe.job, scratch.path(), time_limit(&context.settings), &context.stop)?;
         note(format_args!("recipes: {}: p99 {}", recipe.name, micros(result.sync.micros(0.99))));
         rows.push(Row {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use measure::units::micros;
-use measure::{Error, Latencies, Maker, Result, Stop, WalMethod, WorkDir, guard, note, say, time};
+use measure::{Error, Latencies, DirOwner, Result, Stop, WalMethod, WorkDir, guard, note, print_line, parse_duration};
 
 use super::outcome::Outcome;
 use metrics::Metrics;
@@ -69,7 +69,7 @@ fn size(text: &str) -> std::result::Result<usize, String> {
 }
 
 /// A separate directory name, so that `qualify` can run on a disk that is being watched.
-const MAKER: Maker = Maker { program: "graven-disk-watch", option: "another DIR" };
+const MAKER: DirOwner = DirOwner { program: "graven-disk-watch", option: "another DIR" };
 
 /// Runs until a signal arrives. That is the normal way to stop it, so the exit code is 0.
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -82,14 +82,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     // Bind first, so that an address in use is rejected before anything is written.
     if let Some(address) = &arguments.listen {
         let bound = serve::listen(address, Arc::clone(&metrics))?;
-        say(format_args!("listening on http://{bound}/metrics"));
+        print_line(format_args!("listening on http://{bound}/metrics"));
     }
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     if let Some(file) = &mut textfile {
         file.start(Arc::clone(&metrics))?;
     }
     if let Some(file) = &arguments.textfile {
-        say(format_args!("writing to {}", file.display()));
+        print_line(format_args!("writing to {}", file.display()));
     }
     let latencies = watch(arguments, dir.path().join("watch"), &metrics, textfile.as_ref(), &stop);
     drop(textfile);

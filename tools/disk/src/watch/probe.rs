@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use measure::{Aligned, Error, Result, WalMethod};
+use measure::{AlignedBuffer, Error, Result, WalMethod};
 use wal::{Access, File, Io, Method, OsIo};
 
 use super::Arguments;
@@ -17,7 +17,7 @@ pub(super) struct Probe {
     requested: Method,
     /// `None` after an error, when the cached contents may differ from the disk.
     file: Option<Box<dyn File>>,
-    bytes: Aligned,
+    bytes: AlignedBuffer,
     next: u64,
 }
 
@@ -28,7 +28,7 @@ impl Probe {
     }
 
     pub(super) fn create(path: PathBuf, arguments: &Arguments) -> Result<Probe> {
-        let mut bytes = Aligned::new(arguments.bytes);
+        let mut bytes = AlignedBuffer::new(arguments.bytes);
         bytes.as_mut_slice().fill(0x5a);
         let requested = arguments.method.method();
         let mut probe = Probe { path, io: OsIo::new(), requested, file: None, bytes, next: 0 };

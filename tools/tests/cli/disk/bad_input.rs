@@ -23,8 +23,8 @@ fn rejects_a_path_that_is_not_a_directory() {
 fn rejects_contradictory_and_unknown_arguments() {
     let dir = TempDir::new().unwrap();
     let cases: [(&[&str], &str); 12] = [
-        (&["--p99", "-3ms"], "give a time longer than none"),
-        (&["--p999", "0s"], "give a time longer than none"),
+        (&["--p99", "-3ms"], "give a duration greater than zero"),
+        (&["--p999", "0s"], "give a duration greater than zero"),
         (
             &["--json", "/tmp/same", "--html", "/tmp/same"],
             "--json and --html both name /tmp/same; give two files",

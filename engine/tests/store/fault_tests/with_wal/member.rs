@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use engine::{KeyRange, Store, View};
 use fake_disk::{Disk, Note};
-use wal::{Batch, Fill, Metadata, Start, Upkeep, Wal};
+use wal::{Batch, Fill, Metadata, Start, Maintenance, Wal};
 
 use crate::fault_tests::script::Values::{Large, LongKeys, Mixed, Small};
 use crate::fault_tests::script::{Entry, Log, Runner, options};
@@ -78,7 +78,7 @@ impl Log for MemberLog {
         self.wal.release_before(index + 1)?;
         // Occasionally simulate an idle period, in which the WAL frees its spare resources.
         if index.is_multiple_of(3) {
-            self.wal.rest();
+            self.wal.trim_spares();
         }
         Ok(())
     }
@@ -137,7 +137,7 @@ pub(crate) fn visible(view: &View) -> Result<u32, engine::Error> {
 fn wal_options() -> wal::Options {
     wal::Options {
         segment_bytes: 16 << 10,
-        upkeep: Upkeep::Inline,
+        upkeep: Maintenance::Inline,
         fill: Fill::Allocate,
         spares: 1,
         ..wal::Options::default()

@@ -44,58 +44,58 @@ fn rejects_corruption_with_page_and_reason() {
     // Offsets within a page: number 0, kind 8, count 10, overflow 12. In a branch's first element: position 16, length
     // 20, child 24. In a meta page: page size 24, root 32, freelist 48, page count 56.
     let cases: &[(&str, &[Edit], &str)] = &[
-        ("a leaf is another page", &[(3 * PAGE, &[9])], "page 3 is damaged: its header has page number 9"),
+        ("a leaf is another page", &[(3 * PAGE, &[9])], "page 3 is corrupt: its header has page number 9"),
         (
             "a leaf is of no kind",
             &[(3 * PAGE + 8, &[8])],
-            "page 3 is damaged: its kind is 0x8, neither a branch nor a leaf",
+            "page 3 is corrupt: its kind is 0x8, neither a branch nor a leaf",
         ),
         (
             "too many elements",
             &[(3 * PAGE + 10, &[0xff, 0xff])],
-            "page 3 is damaged: 65535 elements do not fit into 4096 bytes",
+            "page 3 is corrupt: 65535 elements do not fit into 4096 bytes",
         ),
         (
             "pages past the end",
             &[(3 * PAGE + 12, &[9])],
-            "page 3 is damaged: the 9 pages after it go past the end",
+            "page 3 is corrupt: the 9 pages after it go past the end",
         ),
         (
             "pages that no element needs",
             &[(3 * PAGE + 12, &[2])],
-            "page 3 is damaged: its elements take 3034 bytes, but 3 pages are allocated",
+            "page 3 is corrupt: its elements take 3034 bytes, but 3 pages are allocated",
         ),
         (
             "a value longer than its page",
             &[(3 * PAGE + 28, &[0xff, 0xff])],
-            "page 3 is damaged: element 0 is out of bounds",
+            "page 3 is corrupt: element 0 is out of bounds",
         ),
-        ("an empty key", &[(3 * PAGE + 24, &[0])], "page 3 is damaged: element 0 has no key"),
+        ("an empty key", &[(3 * PAGE + 24, &[0])], "page 3 is corrupt: element 0 has no key"),
         (
             "a branch above itself",
             &[(6 * PAGE + 24, &[6])],
-            "page 6 is damaged: more than one page refers to it",
+            "page 6 is corrupt: more than one page refers to it",
         ),
-        ("two parents", &[(6 * PAGE + 40, &[3])], "page 3 is damaged: more than one page refers to it"),
+        ("two parents", &[(6 * PAGE + 40, &[3])], "page 3 is corrupt: more than one page refers to it"),
         (
             "a child that is not there",
             &[(6 * PAGE + 24, &[99])],
-            "page 99 is damaged: it is referenced, but outside the range 2 to 7",
+            "page 99 is corrupt: it is referenced, but outside the range 2 to 7",
         ),
         (
             "keys of another leaf",
             &[(6 * PAGE + 24, &[4]), (6 * PAGE + 40, &[3])],
-            "page 4 is damaged: its keys are outside its parent's range",
+            "page 4 is corrupt: its keys are outside its parent's range",
         ),
         (
             "a free page that is used",
             &[(2 * PAGE + 10, &[1]), (2 * PAGE + 16, &[4])],
-            "page 4 is damaged: more than one page refers to it",
+            "page 4 is corrupt: more than one page refers to it",
         ),
         (
             "too many free pages",
             &[(2 * PAGE + 10, &[0xfe, 0xff])],
-            "page 2 is damaged: 65534 free pages do not fit into the freelist",
+            "page 2 is corrupt: 65534 free pages do not fit into the freelist",
         ),
     ];
     for (name, edits, expected) in cases {
@@ -134,9 +134,9 @@ fn reports_why_meta_pages_are_invalid() {
     assert_eq!(with(24, &[1, 0], true), "not a bbolt database: its meta page declares pages of 1 bytes");
     assert_eq!(
         with(56, &[0xff; 8], true),
-        "page 8 is damaged: the file ends after 32768 bytes, before the last of 18446744073709551615 pages"
+        "page 8 is corrupt: the file ends after 32768 bytes, before the last of 18446744073709551615 pages"
     );
-    assert_eq!(with(32, &[0], true), "page 0 is damaged: it is referenced, but outside the range 2 to 7");
+    assert_eq!(with(32, &[0], true), "page 0 is corrupt: it is referenced, but outside the range 2 to 7");
     // One valid meta page is enough.
     for at in [40, PAGE + 40] {
         let mut file = intact.clone();
@@ -209,12 +209,12 @@ impl Source for Sparse<'_> {
 fn s27_rejects_absurd_sizes_before_allocating() {
     // Offsets: overflow 12; a leaf's first key length 24 and value length 28; a branch's third key length 52.
     for (page, location, bytes, expected) in [
-        (3, 28, 1000_u32 << 20, "page 3 is damaged: element 0 has 1048576000 bytes"),
-        (3, 28, 4000 << 20, "page 3 is damaged: it has 4194308096 bytes"),
-        (3, 24, 1000 << 20, "page 3 is damaged: its keys take"),
-        (6, 52, 60 << 20, "page 6 is damaged: its keys take"),
-        (7, 28, 60 << 20, "page 7 is damaged: the entry of a bucket has 62914560 bytes"),
-        (2, 28, 4000 << 20, "page 2 is damaged: no freelist needs"),
+        (3, 28, 1000_u32 << 20, "page 3 is corrupt: element 0 has 1048576000 bytes"),
+        (3, 28, 4000 << 20, "page 3 is corrupt: it has 4194308096 bytes"),
+        (3, 24, 1000 << 20, "page 3 is corrupt: its keys take"),
+        (6, 52, 60 << 20, "page 6 is corrupt: its keys take"),
+        (7, 28, 60 << 20, "page 7 is corrupt: the entry of a bucket has 62914560 bytes"),
+        (2, 28, 4000 << 20, "page 2 is corrupt: no freelist needs"),
     ] {
         let mut file = three_leaves();
         let (overflow, length) = (page * PAGE + 12, page * PAGE + location);

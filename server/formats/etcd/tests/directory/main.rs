@@ -125,7 +125,7 @@ fn checks_the_chain_across_files() {
 
     fs::write(&test_dir.log, &whole[..starts[starts.len() - 5]]).expect("written");
     let error = requests(&test_dir).expect_err("a record is missing").to_string();
-    assert!(error.contains("000018.wal is damaged at byte 0: it does not continue"), "{error}");
+    assert!(error.contains("000018.wal is corrupt at byte 0: it does not continue"), "{error}");
     fs::rename(&path, path.with_file_name("0000000000000002-0000000000000018.wal")).expect("renamed");
     let error = requests(&test_dir).expect_err("a file is missing").to_string();
     assert!(error.contains("file 0000000000000001 is missing"), "{error}");

@@ -5,7 +5,7 @@ use super::super::flags::{Flag, Kind};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use bench::{CheckError, CheckRequest, EtcdCheck};
-use discovery::{Address, Place};
+use discovery::{Address, Target};
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",
@@ -81,7 +81,7 @@ fn datascale(invocation: Invocation<'_>) -> Result<(), Exit> {
 
 fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let load = invocation.flags.text("load").to_owned();
-    if !EtcdCheck::knows(&load) {
+    if !EtcdCheck::is_valid_load(&load) {
         return Err(Exit::new(Code::BadFeature, format!("unknown load option {load}")));
     }
     let session = Session::open(&mut invocation)?;
@@ -115,7 +115,7 @@ fn servers(session: &Session) -> Result<CheckRequest, Exit> {
     let addresses = client.endpoints().iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     let mut endpoints = Vec::new();
     for address in &addresses {
-        let Place::Host(authority) = &address.place else {
+        let Target::Host(authority) = &address.place else {
             return Err(Exit::bad_args(
                 "a check needs endpoints with hosts and ports, and was given a unix socket",
             ));

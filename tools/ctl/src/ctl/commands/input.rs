@@ -58,7 +58,7 @@ impl Lines {
 
     /// Strips a byte-order mark from the first line. If the input is UTF-16, converts all of it to UTF-8.
     fn decoded(&mut self, mut line: Vec<u8>) -> io::Result<Vec<u8>> {
-        let encoding = Encoding::of(&line);
+        let encoding = Encoding::detect(&line);
         if encoding != Encoding::Utf8 {
             self.source.read_to_end(&mut line)?;
         }

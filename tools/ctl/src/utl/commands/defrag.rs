@@ -44,8 +44,8 @@ fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
         loop {
             match store.defragment_slice(SLICE_PAGES)? {
                 Defragment::More => store.publish(),
-                Defragment::NeedsCheckpoint => store.store_all()?,
-                Defragment::Done { .. } => return store.store_all(),
+                Defragment::NeedsCheckpoint => store.checkpoint_now()?,
+                Defragment::Done { .. } => return store.checkpoint_now(),
             }
         }
     };

@@ -1,6 +1,6 @@
 //! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
-use backup::{Archive, Key, Mark, Restored, Stretch, Target};
+use backup::{Archive, Key, Point, Restored, HistoryRange, Target};
 use serde_json::json;
 use snapshot::NewMember;
 
@@ -90,17 +90,17 @@ fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
 }
 
 fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
-    let stretches = archive.stretches().into_iter();
+    let stretches = archive.ranges().into_iter();
     let text = match format {
         "json" => {
-            let moment = |mark: Mark| json!({ "revision": mark.revision, "time": mark.time.to_string() });
-            let rows = stretches.map(|Stretch { history, from, to, is_gap, is_locked }| {
+            let moment = |mark: Point| json!({ "revision": mark.revision, "time": mark.time.to_string() });
+            let rows = stretches.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
                 json!({ "history": history, "from": moment(from), "to": moment(to), "gap": is_gap, "wrong_key": is_locked })
             });
             format!("{}\n", rows.collect::<serde_json::Value>())
         }
         "simple" | "table" => {
-            let rows = stretches.map(|Stretch { history, from, to, is_gap, is_locked }| {
+            let rows = stretches.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
                 let revisions = format!("{} to {}", from.revision, to.revision);
                 let state = if is_gap {
                     "GAP"

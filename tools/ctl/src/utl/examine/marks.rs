@@ -2,34 +2,34 @@
 
 use std::path::Path;
 
-use replication::Mark;
+use replication::Marker;
 use wal::Io as _;
 
 use crate::utl::finding::{Finding, Severity, remedy};
 
 /// Returns the marks in `dir` and adds a finding for each.
-pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Mark> {
+pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Marker> {
     // The log scan already reports a directory that cannot be listed.
     let mut names = wal::OsIo::new().list(dir).unwrap_or_default();
     names.sort();
-    let marks: Vec<_> = names.iter().filter_map(|name| Mark::of(name)).collect();
+    let marks: Vec<_> = names.iter().filter_map(|name| Marker::from_name(name)).collect();
     findings.extend(marks.iter().map(|mark| finding(dir, *mark)));
     marks
 }
 
-fn finding(dir: &Path, mark: Mark) -> Finding {
+fn finding(dir: &Path, mark: Marker) -> Finding {
     let (severity, reason, remedy) = match mark {
-        Mark::Installing(_) => (
+        Marker::Installing(_) => (
             Severity::Note,
             "a peer's snapshot was being installed; the next start completes that or does without it",
             remedy::NOTHING,
         ),
-        Mark::Recovering => (
+        Marker::Recovering => (
             Severity::Note,
             "the member may lack entries that it has acknowledged, and does not vote until it has them",
             remedy::CATCH_UP,
         ),
-        Mark::Wiped => {
+        Marker::Wiped => {
             (Severity::Refusal, "the member has run before and has lost its data since", remedy::REPLACE)
         }
     };

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use engine::SystemBucket;
-use replication::{LogRange, Mark};
+use replication::{LogRange, Marker};
 use wal::Summary;
 
 use super::data_dir::{DataDir, path_error};
@@ -100,12 +100,12 @@ fn check_consistency(
     dir: &DataDir,
     log: &mut Log,
     summary: &Summary,
-    marks: &[Mark],
+    marks: &[Marker],
     has_database: bool,
     opened: Option<&OpenDatabase>,
     findings: &mut Vec<Finding>,
 ) {
-    let identity = match replication::identity_of(&summary.metadata.0) {
+    let identity = match replication::decode_identity(&summary.metadata.0) {
         Ok(identity) => identity,
         Err(error) => {
             findings.push(Finding::new(Severity::Damage, &dir.wal, error, remedy::REPLACE));
@@ -126,7 +126,7 @@ fn check_consistency(
     };
     let at = replication::Position { index: applied.index, term: applied.term };
     // If a snapshot was installed, the next start resets the log to begin after it.
-    let resets_log = marks.contains(&Mark::Installing(at)) && summary.term_at(at.index) != Some(at.term);
+    let resets_log = marks.contains(&Marker::Installing(at)) && summary.term_at(at.index) != Some(at.term);
     if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
         findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::REUNITE));
     } else if let Some(reason) = missing_restored_revisions(dir, opened) {
@@ -138,7 +138,7 @@ fn check_consistency(
     }
     if let Some(opened) = opened
         && applied.index > 0
-        && !marks.contains(&Mark::Recovering)
+        && !marks.contains(&Marker::Recovering)
         && !dir.is_joining
     {
         check_membership(dir, opened, identity.member_id, findings);

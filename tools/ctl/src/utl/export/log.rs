@@ -6,9 +6,9 @@ use std::sync::Arc;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::Applied;
-use etcd::{Cluster, Member, NewLog, Position};
-use replication::{EntryKind, Identity, Mark};
-use wal::{Entry, SegmentContent, Walk};
+use etcd::{Cluster, Member, LogWriter, Position};
+use replication::{EntryKind, Identity, Marker};
+use wal::{Entry, SegmentContent, WalkResult};
 
 /// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {
@@ -51,7 +51,7 @@ impl Log {
                 dir.display()
             ));
         }
-        let identity = replication::identity_of(&summary.metadata.0).map_err(|error| error.to_string())?;
+        let identity = replication::decode_identity(&summary.metadata.0).map_err(|error| error.to_string())?;
         Ok(Log { dir: dir.to_owned(), identity, changes })
     }
 
@@ -63,7 +63,7 @@ impl Log {
     ) -> Result<MemberRecord, String> {
         let changes = self.changes.iter().map(|(_, change)| change);
         let id = self.identity.member_id;
-        let member = etcd::sole_member(id, stored.iter().map(member_of), changes, cluster, &self.dir);
+        let member = etcd::single_member(id, stored.iter().map(member_of), changes, cluster, &self.dir);
         member.map(|member| record_of(&member)).map_err(crate::utl::import::with_advice)
     }
 
@@ -77,7 +77,7 @@ impl Log {
 
     /// Copies the entries after index `after` to etcd's log. Membership changes become empty entries, because the
     /// exported database already has the final membership.
-    pub(super) fn copy(&self, after: u64, new: &mut NewLog) -> Result<(), String> {
+    pub(super) fn copy(&self, after: u64, new: &mut LogWriter) -> Result<(), String> {
         let mut copied = Ok(());
         walk(&self.dir, &mut |entry| {
             if copied.is_ok() && entry.index > after {
@@ -93,14 +93,14 @@ impl Log {
 
 /// A marked member may lack entries that it has acknowledged, and etcd would not know that.
 fn reject_marked(dir: &Path) -> Result<(), String> {
-    match [Mark::Recovering, Mark::Wiped].map(|mark| dir.join(mark.name())).iter().find(|file| file.exists())
+    match [Marker::Recovering, Marker::Wiped].map(|mark| dir.join(mark.name())).iter().find(|file| file.exists())
     {
         Some(file) => Err(format!("{}: this member has lost data; export another one", file.display())),
         None => Ok(()),
     }
 }
 
-fn walk(dir: &Path, each: &mut dyn FnMut(Entry)) -> Result<Walk, String> {
+fn walk(dir: &Path, each: &mut dyn FnMut(Entry)) -> Result<WalkResult, String> {
     let walked = wal::walk(dir, Arc::new(wal::OsIo::new()), &mut |segment| {
         if let SegmentContent::Frames { frames, .. } = segment.content {
             frames.into_iter().flat_map(|frame| frame.entries).for_each(&mut *each);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::{Options, OsFile, Store, View};
-use etcd::{Beginning, Cluster, Identity, NewLog, Position};
-use snapshot::{Claims, LeaseTimes, Saving};
+use etcd::{LogStart, Cluster, Identity, LogWriter, Position};
+use snapshot::{SnapshotMeta, LeaseTimes, SnapshotWriter};
 
 use self::log::Log;
 use self::target::Target;
@@ -83,7 +83,7 @@ fn export(
     let target = Target::begin(to)?;
     let view = view(&member.database, &target)?;
     let revision = view.revision();
-    let mut claims = Claims::of(&view).map_err(|error| error.to_string())?;
+    let mut claims = SnapshotMeta::of(&view).map_err(|error| error.to_string())?;
     claims.version = version.to_owned();
     claims.leases = LeaseTimes::Whole;
     let log = Log::read(&member.wal, claims.applied)?;
@@ -93,15 +93,15 @@ fn export(
         claims.applied = log.first_entry()?;
     }
     let at = Position { index: claims.applied.index, term: claims.applied.term };
-    let beginning = Beginning {
+    let beginning = LogStart {
         identity: Identity { cluster_id: log.identity.cluster_id, member_id: log.identity.member_id },
         members: claims.members.iter().map(log::member_of).collect(),
         version: version.to_owned(),
         at,
     };
-    target.write_database(&Saving::claiming(view, claims).map_err(|error| error.to_string())?)?;
+    target.write_database(&SnapshotWriter::with_meta(view, claims).map_err(|error| error.to_string())?)?;
     let mut new =
-        NewLog::begin(&target.snap(), &target.wal(), &beginning).map_err(|error| error.to_string())?;
+        LogWriter::begin(&target.snap(), &target.wal(), &beginning).map_err(|error| error.to_string())?;
     log.copy(at.index, &mut new)?;
     new.finish().map_err(|error| error.to_string())?;
     target.complete()?;

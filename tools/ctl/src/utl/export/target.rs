@@ -5,7 +5,7 @@ use std::io::{self, BufWriter};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use snapshot::Saving;
+use snapshot::SnapshotWriter;
 
 use crate::utl::data_dir::path_error;
 
@@ -54,7 +54,7 @@ impl Target {
         Ok(copy)
     }
 
-    pub(super) fn write_database(&self, saving: &Saving) -> Result<(), String> {
+    pub(super) fn write_database(&self, saving: &SnapshotWriter) -> Result<(), String> {
         let path = self.snap().join("db");
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(|error| path_error(&path, &error))?;

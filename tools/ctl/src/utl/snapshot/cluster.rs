@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use api::graven::MemberRecord;
 use replication::{Identity, InitialMember};
-use snapshot::Beginning;
+use snapshot::InitialLog;
 
 /// Validates in etcd's order and with its error texts.
-pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) -> Result<Beginning, String> {
+pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) -> Result<InitialLog, String> {
     let mut advertised = advertised.split(',').map(peer_url).collect::<Result<Vec<_>, _>>()?;
     advertised.sort();
     let mut members = BTreeMap::<&str, Vec<String>>::new();
@@ -33,13 +33,13 @@ pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) 
     let initial = |(name, peer_urls): (&str, Vec<String>)| {
         let id = snapshot::member_id(&peer_urls, token, None);
         let record = MemberRecord { id, name: name.to_owned(), peer_urls, ..MemberRecord::default() };
-        InitialMember { id, context: snapshot::context_of(&record) }
+        InitialMember { id, context: snapshot::encode_member(&record) }
     };
     // Each member writes the first log entries itself, so they must be identical on all members.
     let mut members: Vec<_> = members.into_iter().map(initial).collect();
     members.sort_by_key(|member| member.id);
     let cluster_id = snapshot::cluster_id(&members.iter().map(|member| member.id).collect::<Vec<_>>());
-    Ok(Beginning { identity: Identity { cluster_id, member_id }, members, requests: Vec::new() })
+    Ok(InitialLog { identity: Identity { cluster_id, member_id }, members, requests: Vec::new() })
 }
 
 fn named(name: &str, urls: &[String]) -> String {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use snapshot::{Beginning, Compacted};
+use snapshot::{InitialLog, Compacted};
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;
@@ -40,7 +40,7 @@ pub(crate) const MARK_COMPACTED: Flag = Flag::new(
 pub(crate) struct Destination {
     pub(crate) data_dir: PathBuf,
     pub(crate) wal_dir: Option<PathBuf>,
-    pub(crate) beginning: Beginning,
+    pub(crate) beginning: InitialLog,
     pub(crate) compacted: Compacted,
 }
 

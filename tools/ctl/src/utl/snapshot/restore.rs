@@ -10,7 +10,7 @@ use std::thread;
 
 use bolt::Reader;
 use engine::{OsFile, Store};
-use snapshot::{Beginning, Compacted, NewMember, Saving};
+use snapshot::{InitialLog, Compacted, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
 use super::{hash_mismatch, hash_offset};
@@ -72,7 +72,7 @@ fn restore(
     skip_hash_check: bool,
     data_dir: &Path,
     wal_dir: Option<&Path>,
-    beginning: Beginning,
+    beginning: InitialLog,
     compacted: Compacted,
 ) -> Result<i64, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
@@ -89,7 +89,7 @@ fn restore(
         let checked = thread::Builder::new().spawn_scoped(scope, check).map_err(|error| failed(&error))?;
         let reader = Reader::open(file.try_clone().map_err(|error| failed(&error))?);
         let loaded =
-            reader.map_err(Into::into).and_then(|reader| snapshot::take(&reader, new.store(), compacted));
+            reader.map_err(Into::into).and_then(|reader| snapshot::restore(&reader, new.store(), compacted));
         // Report a hash mismatch first, because it explains any other error.
         checked.join().expect("hashing does not panic")?;
         loaded.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
@@ -109,7 +109,7 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
         Err(engine::Error::Io { .. }) if applied.index == 0 => return Ok(None),
         store => store?,
     };
-    if store.opened().generation == 0 {
+    if store.open_info().generation == 0 {
         return Err(snapshot::Error::Foreign("a member's database before its first checkpoint".into()));
     }
     write_err(&format!(
@@ -120,7 +120,7 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
     let name = scratch.join("snapshot");
     let file = File::create_new(&name)?;
     std::fs::remove_file(name)?;
-    Saving::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;
+    SnapshotWriter::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;
     Ok(Some(file))
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use measure::disks::{Counts, Disk, Stack};
+use measure::disks::{Counts, Disk, DeviceStack};
 use measure::units::number;
-use measure::{Mount, Place, Root, virtualization};
+use measure::{Mount, DirLocation, Root, virtualization};
 
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};
@@ -63,9 +63,9 @@ pub(super) enum Link {
 
 impl Evidence {
     /// Collects everything except the measurements.
-    pub(super) fn gather(root: &Root, place: &Place) -> Evidence {
+    pub(super) fn gather(root: &Root, place: &DirLocation) -> Evidence {
         let mount = Mount::of(&root.0, &place.path);
-        let stack = Stack::of(&root.0, place.device, mount.as_ref());
+        let stack = DeviceStack::of(&root.0, place.device, mount.as_ref());
         let (file_system, options) = mount.map_or_else(Default::default, |mount| (mount.kind, mount.options));
         Evidence {
             file_system,

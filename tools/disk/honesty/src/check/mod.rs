@@ -14,13 +14,13 @@ mod tests;
 
 use std::path::Path;
 
-use measure::{Maker, Place, Result, Root, Stop, WorkDir, guard, note, say};
+use measure::{DirOwner, DirLocation, Result, Root, Stop, WorkDir, guard, note, print_line};
 
 use super::Judgment;
 use evidence::Evidence;
 use judge::{Plausibility, judge};
 
-const MAKER: Maker = Maker { program: "graven-disk", option: "another DIR" };
+const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
 
 /// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Judgment> {
@@ -33,18 +33,18 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
     ));
     let work = WorkDir::create(dir, MAKER)?;
     let root = Root::real();
-    let mut evidence = Evidence::gather(&root, &Place::of(work.path()));
+    let mut evidence = Evidence::gather(&root, &DirLocation::of(work.path()));
     let (probe, counted) = probe::run(work.path(), &stop, &|| evidence.counts())?;
     evidence.measured(&counted, probe);
     drop(work);
     let verdict = judge(&evidence);
     for (name, value) in evidence.figures() {
-        say(format_args!("{name:<14}{value}"));
+        print_line(format_args!("{name:<14}{value}"));
     }
     for reason in &verdict.reasons {
-        say(format_args!("  {reason}"));
+        print_line(format_args!("  {reason}"));
     }
-    say(match verdict.result {
+    print_line(match verdict.result {
         Plausibility::Plausible => "plausible: nothing speaks against it; a power cut would prove it",
         Plausibility::Suspicious => "suspicious: see above",
         Plausibility::CannotTell => {

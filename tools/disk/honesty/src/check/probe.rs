@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{Aligned, Error, Latencies, Result, Stop};
+use measure::{AlignedBuffer, Error, Latencies, Result, Stop};
 use rustix::fs::OFlags;
 
 use super::intervals::{DeviceCounts, Intervals};
@@ -50,7 +50,7 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) ->
     let path = dir.join("honesty");
     let fail = || Error::io("write", &path);
     let file = File::options().create_new(true).read(true).write(true).open(&path).map_err(fail())?;
-    let mut block = Aligned::new(BLOCK);
+    let mut block = AlignedBuffer::new(BLOCK);
     for at in 0..BLOCKS {
         file.write_all_at(block.as_slice(), at * BLOCK as u64).map_err(fail())?;
     }

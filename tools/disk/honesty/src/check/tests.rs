@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::evidence::Evidence;
 use super::judge::{Plausibility, Verdict, judge};
 use super::probe::{IoCounts, Probe};
-use measure::{Place, Root};
+use measure::{DirLocation, Root};
 
 const SYNCS: u64 = 400;
 
@@ -119,7 +119,7 @@ impl Machine {
         write(&root.join("proc/cpuinfo"), flags);
         self.stat(&disk, 0, 0.0);
 
-        let at = Place { path: "/data".into(), device: (8, 1) };
+        let at = DirLocation { path: "/data".into(), device: (8, 1) };
         let mut evidence = Evidence::gather(&Root(root.to_owned()), &at);
         let mut counted = IoCounts::default();
         let begin = evidence.counts();

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use measure::{Aligned, WalMethod};
+use measure::{AlignedBuffer, WalMethod};
 use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync};
@@ -21,7 +21,7 @@ pub(crate) struct LaneWriter {
     started: Instant,
     os: OsIo,
     open: Option<(u64, Target)>,
-    memory: Aligned,
+    memory: AlignedBuffer,
 }
 
 /// The open file. It uses the log's I/O layer if that supports the sync method, and plain system calls otherwise.
@@ -32,7 +32,7 @@ enum Target {
 
 impl LaneWriter {
     pub(crate) fn new(dir: &Path, lane: Lane, run: u64, seed: u64, started: Instant) -> LaneWriter {
-        let memory = Aligned::new(usize::try_from(lane.block).expect("a block is small"));
+        let memory = AlignedBuffer::new(usize::try_from(lane.block).expect("a block is small"));
         LaneWriter { lane, dir: dir.to_owned(), run, seed, started, os: OsIo::new(), open: None, memory }
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use measure::{Error, Result, Stop, note, say};
+use measure::{Error, Result, Stop, note, print_line};
 
 use super::protocol::{Line, Run, read_line};
 use super::record::RecordFile;
@@ -28,7 +28,7 @@ pub(crate) fn run(listen: &str, record: &Path, limit: u64) -> Result<()> {
     })?;
     let record_file = RecordFile::open(record, limit)?;
     let address = listener.local_addr().map_err(Error::io("listen on", Path::new(listen)))?;
-    say(format_args!("listening on {address}, recording to {}", record.display()));
+    print_line(format_args!("listening on {address}, recording to {}", record.display()));
     let record_file = Arc::new(Mutex::new(record_file));
     std::thread::spawn(move || accept(&listener, &record_file));
     // Exiting during an append leaves a torn tail, which readers tolerate.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use measure::units::{bytes, number};
-use measure::{Error, Result, Stop, guard, note, say};
+use measure::{Error, Result, Stop, guard, note, print_line};
 
 use super::lane::LaneWriter;
 use super::location::{Uptime, location};
@@ -85,7 +85,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
             return Err(error);
         }
     };
-    say(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
+    print_line(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
     let failure = run_lanes(writers, &reporter, &stop, request.duration);
     if let Some((lane, error)) = failure {
         // Treat it like a power cut: the acknowledged writes must still exist.
