@@ -51,15 +51,20 @@ fn module_graph(src: &Path) -> Graph {
     let mut root_code = String::new();
     for (path, text) in production_sources(src) {
         let relative = path.strip_prefix(src).expect("below src").with_extension("");
-        let parts: Vec<_> = relative.iter().filter_map(|part| part.to_str()).filter(|p| *p != "mod").collect();
+        let parts: Vec<_> =
+            relative.iter().filter_map(|part| part.to_str()).filter(|p| *p != "mod").collect();
         let code = code_lines(&text).collect::<Vec<_>>().join("\n");
         match parts[0] {
             "lib" | "main" => root_code += &code,
             "deprecated" | "bin" => {}
             module => {
                 module_of_name.insert(module.to_owned(), module.to_owned());
-                let names = ["crate::".to_owned(), "super::".repeat(parts.len())].map(|to| first_names(&code, &to));
-                used_names.push((module.to_owned(), names.concat().into_iter().map(str::to_owned).collect::<Vec<_>>()));
+                let names =
+                    ["crate::".to_owned(), "super::".repeat(parts.len())].map(|to| first_names(&code, &to));
+                used_names.push((
+                    module.to_owned(),
+                    names.concat().into_iter().map(str::to_owned).collect::<Vec<_>>(),
+                ));
             }
         }
     }
@@ -119,11 +124,16 @@ fn finds_cycles_by_every_kind_of_path() {
     write(src, "top/mod.rs", "use super::left::Left;\nmod inner;\n");
     write(src, "top/inner.rs", "use super::ground;\nuse crate::left;\n");
     write(src, "left.rs", "// use crate::top;\nfn f(right: crate::right::Right) {}\n");
-    write(src, "right.rs", "use crate::ground::{Ground, top};\n#[cfg(test)]\nmod tests {\nuse crate::left;\n}\n");
+    write(
+        src,
+        "right.rs",
+        "use crate::ground::{Ground, top};\n#[cfg(test)]\nmod tests {\nuse crate::left;\n}\n",
+    );
     write(src, "ground.rs", "");
     assert_eq!(module_graph(src)["top"], BTreeSet::from(["left".to_owned()]));
     assert_eq!(cycles(module_graph(src)), Graph::new());
-    for import in ["crate::left::Left", "super::left", "crate::Left", "crate::{\nground::{A, B},\nOther,\n}"] {
+    for import in ["crate::left::Left", "super::left", "crate::Left", "crate::{\nground::{A, B},\nOther,\n}"]
+    {
         write(src, "right.rs", &format!("use {import};\n"));
         assert_eq!(cycles(module_graph(src)).keys().collect::<Vec<_>>(), ["left", "right"], "{import}");
     }

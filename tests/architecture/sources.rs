@@ -10,7 +10,11 @@ fn relative(path: &Path) -> String {
 
 /// The files among `sources` that have a matching line of code.
 fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> Vec<String> {
-    sources.iter().filter(|(_, text)| code_lines(text).any(&matches)).map(|(path, _)| relative(path)).collect()
+    sources
+        .iter()
+        .filter(|(_, text)| code_lines(text).any(&matches))
+        .map(|(path, _)| relative(path))
+        .collect()
 }
 
 fn with_tests(dir: &str) -> Vec<(PathBuf, String)> {
@@ -60,8 +64,11 @@ fn apply_reads_no_clock_and_never_waits() {
 
 #[test]
 fn unsafe_code_is_in_two_files() {
-    let sources: Vec<_> = product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
-    let files = files_with(&sources, |line| ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code)));
+    let sources: Vec<_> =
+        product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
+    let files = files_with(&sources, |line| {
+        ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
+    });
     assert_eq!(files, ["engine/src/mmap.rs", "wal/src/io/uring.rs"]);
 }
 

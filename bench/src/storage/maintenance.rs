@@ -3,7 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use engine::{CheckpointPolicy, MaintenanceInput, Maintainer, MemoryPressure, Store, BackgroundWriteOutcome, MaintenanceOutput, READ_AHEAD_BYTES, SliceKind, BackgroundWriter};
+use engine::{
+    BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, Maintainer, MaintenanceInput,
+    MaintenanceOutput, MemoryPressure, READ_AHEAD_BYTES, SliceKind, Store,
+};
 use measure::cpu;
 
 use super::prefetcher::Prefetcher;
@@ -79,8 +82,11 @@ impl Maintenance {
 
     /// Runs one iteration, which takes about a millisecond at most.
     pub(crate) fn run_once(&mut self, store: &mut Store) -> Result<Iteration> {
-        let given =
-            MaintenanceInput { written: self.writer.finished(), read: self.prefetcher.finished()?, ..MaintenanceInput::default() };
+        let given = MaintenanceInput {
+            written: self.writer.finished(),
+            read: self.prefetcher.finished()?,
+            ..MaintenanceInput::default()
+        };
         // The thread's CPU time at each clock reading.
         let mut readings = Vec::new();
         let mut clock = || {
@@ -97,7 +103,10 @@ impl Maintenance {
             self.prefetcher.read(ahead, store.reader())?;
         }
         let stored = self.count_taken(output.taken)?;
-        Ok(Iteration { again: output.again, release_before: stored.then(|| store.durable_applied().index + 1) })
+        Ok(Iteration {
+            again: output.again,
+            release_before: stored.then(|| store.durable_applied().index + 1),
+        })
     }
 
     fn count_slices(&mut self, output: &MaintenanceOutput, readings: &[(Instant, Duration)]) {

@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 
-use engine::{ReadAhead, Reader, READ_AHEAD_BYTES};
+use engine::{READ_AHEAD_BYTES, ReadAhead, Reader};
 
 use crate::error::{Error, Result};
 

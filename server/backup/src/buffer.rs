@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::{StoreEvent, Reader, Store, View};
+use engine::{Reader, Store, StoreEvent, View};
 
 use crate::effects::{Effect, Entry, Source, non_record_effects};
 use crate::point::{Point, Time};

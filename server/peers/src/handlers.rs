@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::pin::Pin;
 
-use front::http::{HttpResponse, HttpRequest};
+use front::http::{HttpRequest, HttpResponse};
 use replication::Message;
 
 use crate::codec::SnapshotHeader;

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use snapshot::{DOWNGRADE_KEY, VERSION_KEY, encode_member, decode_member};
+use snapshot::{DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 use crate::config::ClusterOptions;
 

@@ -16,7 +16,7 @@ mod routes;
 use std::borrow::Cow;
 
 use front::grpc::{Code, Metadata, Status};
-use front::http::{HttpRequest, HttpResponse, GatewayRpc};
+use front::http::{GatewayRpc, HttpRequest, HttpResponse};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::thread;
 use std::time::Duration;
 
-use engine::{ReadAhead, Reader, View, READ_AHEAD_BYTES};
+use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};

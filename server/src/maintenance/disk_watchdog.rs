@@ -190,7 +190,11 @@ mod tests {
         let limit = Duration::from_millis(300);
         let clock: Clock = Arc::new(Instant::now);
         let watched = vec![
-            WatchedDisk { writes: Writes::Database, watch: wal::SyncMonitor::default(), stalls: others.clone() },
+            WatchedDisk {
+                writes: Writes::Database,
+                watch: wal::SyncMonitor::default(),
+                stalls: others.clone(),
+            },
             WatchedDisk { writes: Writes::Log, watch: log_watch, stalls: stalls.clone() },
         ];
         let watchdog = Watchdog::start(watched, limit, clock, on_stall).unwrap();

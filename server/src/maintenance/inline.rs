@@ -1,6 +1,6 @@
 //! Runs the work of the writer and background threads inline, so that the simulation is deterministic.
 
-use engine::{MaintenanceInput, ReadAhead, Store, MaintenanceOutput, READ_AHEAD_BYTES, BackgroundWrite};
+use engine::{BackgroundWrite, MaintenanceInput, MaintenanceOutput, READ_AHEAD_BYTES, ReadAhead, Store};
 
 #[derive(Default)]
 pub(crate) struct Inline {
@@ -21,7 +21,11 @@ impl Inline {
     }
 
     /// Before an iteration: finishes the work that is due.
-    pub(super) fn give(&mut self, mut given: MaintenanceInput, store: &Store) -> Result<MaintenanceInput, engine::Error> {
+    pub(super) fn give(
+        &mut self,
+        mut given: MaintenanceInput,
+        store: &Store,
+    ) -> Result<MaintenanceInput, engine::Error> {
         if let Some(ahead) = self.read.take() {
             given.read = Some(ahead.read(&store.reader().view(), READ_AHEAD_BYTES)?);
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{
-    AutoDefragment, CheckpointPolicy, MaintenanceInput, Maintainer, MemoryPressure, Reader, Slice, Store, BackgroundWriteOutcome, TimedSlice, WriterEvent, MaintenanceOutput,
-    SliceKind, BackgroundWriter,
+    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, Maintainer, MaintenanceInput,
+    MaintenanceOutput, MemoryPressure, Reader, Slice, SliceKind, Store, TimedSlice, WriterEvent,
 };
 use replication::Maintenance;
 
@@ -188,8 +188,10 @@ impl Maintainer {
         }
         let next = store.durable_applied().index + 1;
         if let Some(taken) = turn.taken {
-            maintenance.short_of_space = matches!(taken, BackgroundWriteOutcome::NoRoom | BackgroundWriteOutcome::NoSpace { .. });
-            maintenance.release_before = matches!(taken, BackgroundWriteOutcome::Checkpoint { .. }).then_some(next);
+            maintenance.short_of_space =
+                matches!(taken, BackgroundWriteOutcome::NoRoom | BackgroundWriteOutcome::NoSpace { .. });
+            maintenance.release_before =
+                matches!(taken, BackgroundWriteOutcome::Checkpoint { .. }).then_some(next);
             self.log_write_outcome(&taken, store);
         }
         if self.log_corruption.is_some() {

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 };
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::Status;
-use peers::{Response, Request};
+use peers::{Request, Response};
 use prost::Message;
 use tokio::time::{sleep, timeout};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use front::grpc::{self, Status};
-use peers::{Response, Request};
+use peers::{Request, Response};
 use replication::{MembershipChange, MembershipKind};
 
 use super::Member;

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use front::grpc::{self, Status};
-use peers::{Response, Request};
+use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result};
-use backup::{Backup, Health, Key, Prepared, Role, ChangeBuffer};
+use backup::{Backup, ChangeBuffer, Health, Key, Prepared, Role};
 
 use crate::config::Config;
 use crate::member::Member;

@@ -48,7 +48,8 @@ pub(super) enum Audience {
 impl Sockets {
     pub(super) fn bind(config: &Config) -> Result<Sockets> {
         let clients = &config.clients;
-        let for_clients = if clients.http_listeners.is_empty() { Protocols::EVERYTHING } else { Protocols::GRPC };
+        let for_clients =
+            if clients.http_listeners.is_empty() { Protocols::EVERYTHING } else { Protocols::GRPC };
         let mut sockets = Vec::new();
         for (listeners, audience, serves) in [
             (&clients.listeners, Audience::Clients, for_clients),

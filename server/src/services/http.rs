@@ -1,6 +1,6 @@
 //! The plain HTTP endpoints of the client and metrics listeners.
 
-use front::http::{HttpOutcome, HttpRequest, HttpResponse, GatewayRpc};
+use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::Protocols;
 
 use super::debug;

@@ -31,7 +31,7 @@ impl PeerHttpHandler {
     }
 }
 
-impl peers::Pages for PeerHttpHandler {
+impl peers::HttpHandler for PeerHttpHandler {
     fn page(&self, request: HttpRequest) -> peers::HttpFuture {
         let member = self.0.upgrade();
         Box::pin(async move {

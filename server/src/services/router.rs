@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use front::grpc::{self, Call, Method, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpOutcome, HttpRequest, GatewayRpc};
+use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use front::loops::LoopId;
 
 use super::admission::{Admission, Attempt, Decode, StreamAdmission, no_validation};

@@ -8,7 +8,7 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use fake_disk::{Hooked, Operation};
 use front::http::HttpRequest;
-use peers::Pages;
+use peers::HttpHandler;
 use prost::Message;
 
 use crate::member::{Running, Setup, run};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
-use front::loops::{Listener, Loops, Options, Security, Protocols};
+use front::loops::{Listener, Loops, Options, Protocols, Security};
 use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
 use server::apply::{Applier, FailStop};
 use server::auth::Authorizer;
@@ -132,8 +132,11 @@ impl Running {
         }
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        let listeners =
-            vec![Listener { socket: socket.into(), serves: Protocols::EVERYTHING, security: Security::Plain }];
+        let listeners = vec![Listener {
+            socket: socket.into(),
+            serves: Protocols::EVERYTHING,
+            security: Security::Plain,
+        }];
         member.connect_metrics(&[]);
         let peer_handler = PeerHttpHandler::new(&member);
         let services = Arc::new(Router::new(member, config.clients.browsers));

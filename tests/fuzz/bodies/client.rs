@@ -1,7 +1,5 @@
 //! The HTTP/2 frames that the load generator's client receives from a server.
 
-
-
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use etcd::{LogStart, Cluster, Directory, Identity, Member, LogWriter, Position};
+use etcd::{Cluster, Directory, Identity, LogStart, LogWriter, Member, Position};
 
 const ENTRY: u8 = 2;
 const CHECKSUM: u8 = 4;

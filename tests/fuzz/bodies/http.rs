@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ::http::{Method, Request};
 use front::grpc::{Call, Outcome, Services, Status, Stream, StreamWaker};
-use front::http::{HttpResponse, HttpOutcome, HttpRequest};
+use front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use front::parsers;
 
 pub(super) fn heads() -> Vec<Vec<u8>> {

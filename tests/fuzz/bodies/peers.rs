@@ -1,6 +1,6 @@
 //! The input from peers: the two stream types and the snapshot header.
 
-use ::peers::{Decoder, Encoder, DecodeError, SnapshotHeader, StreamKind};
+use ::peers::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
 use bytes::BytesMut;
 use replication::{Entry, EntryKind, Membership, Message, MessageKind, Position};
 
@@ -60,7 +60,9 @@ fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> (Vec<Message>, Optio
 pub(super) fn heads() -> Vec<Vec<u8>> {
     let (at, membership) =
         (Position { index: 900, term: 3 }, Membership { voters: vec![1, 3], learners: vec![2] });
-    vec![SnapshotHeader { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode()]
+    vec![
+        SnapshotHeader { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode(),
+    ]
 }
 
 /// An accepted header has a membership that the replication crate can decode.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
 use test_support::{Signal, TIMEOUT, http, server_binary};
-use tls::testing::{TestCa, Identity, client_config};
+use tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;
 use crate::member::{Member, address_in};

@@ -14,7 +14,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
-use tls::testing::{TestCa, Identity, client_config};
+use tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
 use crate::member::{Member, graven};

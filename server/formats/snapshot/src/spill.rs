@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use engine::{Store, BackgroundWriter, BackgroundWrite, BackgroundWriteDone};
+use engine::{BackgroundWrite, BackgroundWriteDone, BackgroundWriter, Store};
 
 use crate::Error;
 

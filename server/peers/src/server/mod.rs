@@ -94,7 +94,10 @@ impl Server {
 
     /// Serves requests until the connection closes or an accepted stream takes it over.
     async fn serve_requests(self: Arc<Self>, wire: NetStream) -> Option<(NetStream, Stream)> {
-        let caller = Arc::new(Caller { secure: matches!(wire, NetStream::Tls(_)), certificate: PeerCertificate::from_stream(&wire) });
+        let caller = Arc::new(Caller {
+            secure: matches!(wire, NetStream::Tls(_)),
+            certificate: PeerCertificate::from_stream(&wire),
+        });
         let (grant, mut granted) = mpsc::channel(1);
         let service = service_fn(move |request| {
             let (server, caller, grant) = (Arc::clone(&self), Arc::clone(&caller), grant.clone());

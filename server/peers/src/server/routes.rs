@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::http::{HttpResponse, HttpRequest};
+use front::http::{HttpRequest, HttpResponse};
 use front::tls::PeerCertificate;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};

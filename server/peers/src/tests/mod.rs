@@ -13,8 +13,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use front::http::{HttpResponse, HttpRequest};
-use front::loops::{BoundSocket, Listener, Security, Protocols};
+use front::http::{HttpRequest, HttpResponse};
+use front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
 use test_support::http;
@@ -72,7 +72,12 @@ impl Member {
         Member::on((socket.into(), url), Security::Plain, dial_options(), options)
     }
 
-    fn on((socket, url): (BoundSocket, String), security: Security, dial: DialOptions, options: Options) -> Member {
+    fn on(
+        (socket, url): (BoundSocket, String),
+        security: Security,
+        dial: DialOptions,
+        options: Options,
+    ) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
         let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =

@@ -36,8 +36,8 @@ pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<InitialPe
         MemberSource::Listed(listed) => listed.clone()?,
         MemberSource::Service(_) => InitialCluster::of_one(name, peer_urls),
         MemberSource::Dns { domain, cluster, name_server } => {
-            let resolver =
-                name_server.map_or_else(Resolver::from_system, |server| Resolver::with_server(server, Vec::new()));
+            let resolver = name_server
+                .map_or_else(Resolver::from_system, |server| Resolver::with_server(server, Vec::new()));
             let found = discovery::members_in_dns(&resolver, domain, cluster, name, peer_urls);
             InitialCluster::parse(&found.context("error setting up initial cluster")?)?
         }

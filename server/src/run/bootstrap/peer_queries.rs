@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use peers::{Response, Client, Request};
+use peers::{Client, Request, Response};
 
 /// How long to wait for the other peers after the first valid response.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -27,8 +27,8 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
-    Call, CallId, CallTimer, Code, Frame, NestedStream, Metadata, Method, Outcome, Services, Status, StreamOut,
-    StreamWaker,
+    Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
+    StreamOut, StreamWaker,
 };
 
 use super::admission::Handler;

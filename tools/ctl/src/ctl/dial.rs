@@ -7,7 +7,7 @@
 use super::exit::Exit;
 use super::security::Security;
 use super::settings::Settings;
-use discovery::{Address, Target, Stream};
+use discovery::{Address, Stream, Target};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use std::io;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bolt::Reader;
 use etcd::{Cluster, Directory, State};
 use replication::{Identity, InitialMember};
-use snapshot::{InitialLog, Compacted, NewMember};
+use snapshot::{Compacted, InitialLog, NewMember};
 
 use super::export::log::record_of;
 use super::passwords;

@@ -17,7 +17,7 @@ mod tests;
 use std::time::Duration;
 
 use measure::disks::DeviceStack;
-use measure::{Mount, DirLocation, Result, Root, virtualization};
+use measure::{DirLocation, Mount, Result, Root, virtualization};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use show::{section, table};

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use measure::units::bytes;
-use measure::{Error, DirOwner, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
+use measure::{DirOwner, Error, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
 
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use measure::units::{micros, number};
-use measure::{Align, Error, DirOwner, Result, Stop, Table, WorkDir, guard, note, print_line};
+use measure::{Align, DirOwner, Error, Result, Stop, Table, WorkDir, guard, note, print_line};
 
 use super::RECIPES;
 use super::job::{Job, run_job};

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use measure::units::micros;
-use measure::{Error, Latencies, DirOwner, Result, Stop, WalMethod, WorkDir, guard, note, print_line, parse_duration};
+use measure::{
+    DirOwner, Error, Latencies, Result, Stop, WalMethod, WorkDir, guard, note, parse_duration, print_line,
+};
 
 use super::outcome::Outcome;
 use metrics::Metrics;

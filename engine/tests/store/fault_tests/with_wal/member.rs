@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use engine::{KeyRange, Store, View};
 use fake_disk::{Disk, Note};
-use wal::{Batch, Fill, Metadata, Start, Maintenance, Wal};
+use wal::{Batch, Fill, Maintenance, Metadata, Start, Wal};
 
 use crate::fault_tests::script::Values::{Large, LongKeys, Mixed, Small};
 use crate::fault_tests::script::{Entry, Log, Runner, options};

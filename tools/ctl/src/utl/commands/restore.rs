@@ -1,6 +1,6 @@
 //! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
-use backup::{Archive, Key, Point, Restored, HistoryRange, Target};
+use backup::{Archive, HistoryRange, Key, Point, Restored, Target};
 use serde_json::json;
 use snapshot::NewMember;
 

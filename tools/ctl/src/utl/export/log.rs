@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::Applied;
-use etcd::{Cluster, Member, LogWriter, Position};
+use etcd::{Cluster, LogWriter, Member, Position};
 use replication::{EntryKind, Identity, Marker};
 use wal::{Entry, SegmentContent, WalkResult};
 
@@ -51,7 +51,8 @@ impl Log {
                 dir.display()
             ));
         }
-        let identity = replication::decode_identity(&summary.metadata.0).map_err(|error| error.to_string())?;
+        let identity =
+            replication::decode_identity(&summary.metadata.0).map_err(|error| error.to_string())?;
         Ok(Log { dir: dir.to_owned(), identity, changes })
     }
 
@@ -93,7 +94,10 @@ impl Log {
 
 /// A marked member may lack entries that it has acknowledged, and etcd would not know that.
 fn reject_marked(dir: &Path) -> Result<(), String> {
-    match [Marker::Recovering, Marker::Wiped].map(|mark| dir.join(mark.name())).iter().find(|file| file.exists())
+    match [Marker::Recovering, Marker::Wiped]
+        .map(|mark| dir.join(mark.name()))
+        .iter()
+        .find(|file| file.exists())
     {
         Some(file) => Err(format!("{}: this member has lost data; export another one", file.display())),
         None => Ok(()),

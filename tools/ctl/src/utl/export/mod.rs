@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::{Options, OsFile, Store, View};
-use etcd::{LogStart, Cluster, Identity, LogWriter, Position};
-use snapshot::{SnapshotMeta, LeaseTimes, SnapshotWriter};
+use etcd::{Cluster, Identity, LogStart, LogWriter, Position};
+use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 
 use self::log::Log;
 use self::target::Target;

@@ -8,7 +8,12 @@ use replication::{Identity, InitialMember};
 use snapshot::InitialLog;
 
 /// Validates in etcd's order and with its error texts.
-pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) -> Result<InitialLog, String> {
+pub(super) fn cluster(
+    name: &str,
+    initial: &str,
+    token: &str,
+    advertised: &str,
+) -> Result<InitialLog, String> {
     let mut advertised = advertised.split(',').map(peer_url).collect::<Result<Vec<_>, _>>()?;
     advertised.sort();
     let mut members = BTreeMap::<&str, Vec<String>>::new();

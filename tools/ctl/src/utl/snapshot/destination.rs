@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use snapshot::{InitialLog, Compacted};
+use snapshot::{Compacted, InitialLog};
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;

@@ -10,7 +10,7 @@ use std::thread;
 
 use bolt::Reader;
 use engine::{OsFile, Store};
-use snapshot::{InitialLog, Compacted, NewMember, SnapshotWriter};
+use snapshot::{Compacted, InitialLog, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
 use super::{hash_mismatch, hash_offset};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use measure::disks::{Counts, Disk, DeviceStack};
+use measure::disks::{Counts, DeviceStack, Disk};
 use measure::units::number;
-use measure::{Mount, DirLocation, Root, virtualization};
+use measure::{DirLocation, Mount, Root, virtualization};
 
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};

@@ -14,7 +14,7 @@ mod tests;
 
 use std::path::Path;
 
-use measure::{DirOwner, DirLocation, Result, Root, Stop, WorkDir, guard, note, print_line};
+use measure::{DirLocation, DirOwner, Result, Root, Stop, WorkDir, guard, note, print_line};
 
 use super::Judgment;
 use evidence::Evidence;
