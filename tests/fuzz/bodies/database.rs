@@ -109,7 +109,8 @@ impl Base {
     }
 }
 
-fn seal_meta(page: &mut [u8], slot: u32) {
+/// Recomputes the checksums of a meta page.
+pub fn seal_meta(page: &mut [u8], slot: u32) {
     const SUMS: [usize; 3] = [12, 1020, 1532];
     let mut hasher = crc32fast::Hasher::new_with_initial(slot ^ 0x6d65_7461);
     let mut from = 0;

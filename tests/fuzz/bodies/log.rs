@@ -82,7 +82,7 @@ impl Base {
 }
 
 /// The seed that ties a header's checksum to its position.
-fn position_seed(segment: u64, position: u64) -> [u8; 8] {
+pub fn position_seed(segment: u64, position: u64) -> [u8; 8] {
     let mut x = segment.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
         ^ position.wrapping_mul(0xd1b5_4a32_d192_ed03);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -19,6 +19,9 @@ mod text;
 mod tls;
 mod traces;
 
+pub use database::seal_meta;
+pub use log::position_seed;
+
 /// The fuzz target of one parser.
 pub struct Target {
     /// The name that `tests/fuzz/run` accepts.

@@ -24,19 +24,13 @@ pub async fn populate(endpoint: &str, seed: u64, requests: usize) -> anyhow::Res
             Request::UnderAlarms(mut alarms, requests) => {
                 // An unknown alarm type crashes etcd 3.5.
                 alarms.retain(|alarm| alarm.alarm <= AlarmType::Corrupt as i32);
-                let alarm_request = |action: AlarmAction| {
-                    let alarm_request = move |alarm: &AlarmMember| {
-                        let action = action as i32;
-                        Request::Alarm(AlarmRequest {
-                            action,
-                            member_id: alarm.member_id,
-                            alarm: alarm.alarm,
-                        })
-                    };
-                    alarms.iter().map(alarm_request).collect::<Vec<_>>()
+                let changes = |action: AlarmAction| {
+                    let action = action as i32;
+                    let request =
+                        |it: &AlarmMember| AlarmRequest { action, member_id: it.member_id, alarm: it.alarm };
+                    alarms.iter().map(request).map(Request::Alarm).collect::<Vec<_>>()
                 };
-                [alarm_request(AlarmAction::Activate), requests, alarm_request(AlarmAction::Deactivate)]
-                    .concat()
+                [changes(AlarmAction::Activate), requests, changes(AlarmAction::Deactivate)].concat()
             }
             request => vec![request],
         };

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::{
-    WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request, watch_request,
+    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    watch_create_request, watch_request,
 };
 use api::mvccpb::{Event, event};
 use bytes::Bytes;
@@ -58,16 +59,18 @@ impl WatchStream {
     }
 
     pub(super) async fn create(&self, request: WatchCreateRequest) -> anyhow::Result<()> {
-        let union = watch_request::RequestUnion::CreateRequest(request);
-        Ok(self.requests.send(WatchRequest { request_union: Some(union) }).await?)
+        self.send(watch_request::RequestUnion::CreateRequest(request)).await
     }
 
     pub(super) async fn cancel(&self, id: i64) -> anyhow::Result<()> {
-        Ok(self.requests.send(cancel(id)).await?)
+        self.send(watch_request::RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id })).await
     }
 
     pub(super) async fn request_progress(&self) -> anyhow::Result<()> {
-        let union = watch_request::RequestUnion::ProgressRequest(api::etcdserverpb::WatchProgressRequest {});
+        self.send(watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {})).await
+    }
+
+    async fn send(&self, union: watch_request::RequestUnion) -> anyhow::Result<()> {
         Ok(self.requests.send(WatchRequest { request_union: Some(union) }).await?)
     }
 
@@ -132,12 +135,6 @@ impl WatchStream {
     pub(super) fn forget(&mut self, id: i64) {
         self.delivered.remove(&id);
     }
-}
-
-fn cancel(id: i64) -> WatchRequest {
-    let union =
-        watch_request::RequestUnion::CancelRequest(api::etcdserverpb::WatchCancelRequest { watch_id: id });
-    WatchRequest { request_union: Some(union) }
 }
 
 /// Determines which events a watcher must receive.

@@ -49,19 +49,12 @@ pub(crate) async fn all(clients: &mut Clients) -> Vec<(String, String)> {
     let (requests, outgoing) = mpsc::channel(8);
     // Before any watcher exists: a progress request, a cancel of an unknown id, and an empty request. None gets a
     // response.
-    requests
-        .send(WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) })
-        .await
-        .unwrap();
-    requests
-        .send(WatchRequest {
-            request_union: Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 5 })),
-        })
-        .await
-        .unwrap();
-    requests.send(WatchRequest { request_union: None }).await.unwrap();
-    let first = WatchCreateRequest { watch_id: 1, ..watch("w") };
-    requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(first)) }).await.unwrap();
+    let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+    let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 5 });
+    let first = RequestUnion::CreateRequest(WatchCreateRequest { watch_id: 1, ..watch("w") });
+    for request_union in [Some(progress), Some(cancel), None, Some(first)] {
+        requests.send(WatchRequest { request_union }).await.unwrap();
+    }
     let responses = clients.watch.watch(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let mut stream = Stream { requests, responses };
     let mut out = vec![(String::from("watch, after three requests for nothing"), stream.response().await)];

@@ -1,7 +1,9 @@
 //! A cluster keeps working without a minority of its members, and recovers when they return.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use cluster_tests::{Member, Plan, eventually};
+
+use super::retry::until;
 
 #[tokio::test]
 async fn acknowledged_writes_survive_killing_the_leader_and_then_all_members() -> Result<()> {
@@ -32,11 +34,7 @@ async fn a_partitioned_leader_steps_down_and_catches_up_later() -> Result<()> {
     let leader = cluster.leader().await?;
     let client = cluster[leader].client();
     cluster.network().isolate(&[leader]);
-    eventually("the leader steps down", async || {
-        ensure!(client.status().await?.leader == 0);
-        Ok(())
-    })
-    .await?;
+    until("the leader steps down", async || Ok(client.status().await?.leader == 0)).await?;
     cluster.put("key", "new").await?;
     assert_eq!(client.get_local("key").await?.as_deref(), Some("old"));
     cluster.network().heal();

@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::server_binary;
 
+use super::retry::until;
 use super::snapshots::etcd;
 
 const FLAGS: &[&str] = &["--scrub-interval=1s", "--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
@@ -110,14 +111,7 @@ async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<(
         if round < WHILE_DOWN.len() {
             cluster[victim].start()?;
         }
-        eventually(what, async || {
-            ensure!(
-                cluster[victim].log().matches(message).count() > count_before,
-                "the member has not logged {message:?}"
-            );
-            Ok(())
-        })
-        .await?;
+        until(what, async || Ok(cluster[victim].log().matches(message).count() > count_before)).await?;
         cluster.put("meanwhile", what).await?;
         cluster[victim].ready().await?;
         cluster.converged().await?;
@@ -164,11 +158,8 @@ async fn a_member_under_repair_does_not_vote_even_after_a_crash() -> Result<()> 
     let before = cluster[2].log().len();
     cluster[1].start()?;
     cluster[2].start()?;
-    eventually("the two members fail to elect a leader", async || {
-        ensure!(cluster[2].log()[before..].contains("failed to publish local member"));
-        Ok(())
-    })
-    .await?;
+    let has_failed = async || Ok(cluster[2].log()[before..].contains("failed to publish local member"));
+    until("the two members fail to elect a leader", has_failed).await?;
     cluster.start().await?;
     cluster.converged().await?;
     assert_eq!(cluster[1].client().get_local("acknowledged").await?.as_deref(), Some("by 0 and 1"));

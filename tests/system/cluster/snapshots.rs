@@ -80,15 +80,8 @@ async fn catch_up(mut cluster: Cluster) -> Result<()> {
     eventually("the member has the whole state", async || {
         client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
         ensure!(client.members().await? == cluster[0].client().members().await?);
-        ensure!(
-            client
-                .lease()
-                .lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true })
-                .await?
-                .get_ref()
-                .keys
-                == ["leased"]
-        );
+        let lease = client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true }).await?;
+        ensure!(lease.get_ref().keys == ["leased"]);
         Ok(())
     })
     .await
@@ -205,12 +198,8 @@ async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
         assert!(report["findings"].to_string().contains(marker), "{marker}: {report}");
     }
     let mut export = Command::new(binary("gravenutl"));
-    let output = export
-        .args(["export", "--data-dir"])
-        .arg(&data)
-        .arg("--to")
-        .arg(cluster.dir().join("out"))
-        .output()?;
+    export.args(["export", "--data-dir"]).arg(&data).arg("--to").arg(cluster.dir().join("out"));
+    let output = export.output()?;
     assert!(String::from_utf8_lossy(&output.stderr).contains("has lost data"), "{output:?}");
     Ok(())
 }
@@ -225,14 +214,11 @@ async fn beside_etcd_a_member_with_the_first_log_format_adds_a_learner() -> Resu
             Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../formats/5a968d9/{name}.tar.zst"));
         fs::create_dir_all(cluster[0].data_dir())?;
         let mut unpack = Command::new("tar");
-        ensure!(
-            unpack
-                .args(["--zstd", "--strip-components=1", "-xf"])
-                .arg(archive)
-                .current_dir(cluster[0].data_dir())
-                .status()?
-                .success()
-        );
+        unpack
+            .args(["--zstd", "--strip-components=1", "-xf"])
+            .arg(archive)
+            .current_dir(cluster[0].data_dir());
+        ensure!(unpack.status()?.success());
         cluster.start().await?;
         let moved =
             MemberUpdateRequest { id: cluster[0].id().await?, peer_urls: vec![cluster[0].peer_url()] };

@@ -35,29 +35,15 @@ pub(crate) fn cases() -> Vec<Case> {
     let mode = |path: &'static str, mode: u32| {
         move |data: &Path| fs::set_permissions(data.join(path), fs::Permissions::from_mode(mode)).unwrap()
     };
+    let unreadable = |what, path: &'static str| {
+        Case::new("access", what, Origin::FullWal, Expect::Unknown(path.to_owned()), mode(path, 0))
+    };
+    let rejected = |what, path| Case::new("access", what, Origin::FullWal, Expect::Rejected, mode(path, 0));
     let mut cases = vec![
-        Case::new(
-            "access",
-            "an unreadable database",
-            Origin::FullWal,
-            Expect::Unknown("member/db".to_owned()),
-            mode("member/db", 0),
-        ),
-        Case::new(
-            "access",
-            "an unreadable marker",
-            Origin::FullWal,
-            Expect::Unknown("GRAVEN".to_owned()),
-            mode("GRAVEN", 0),
-        ),
-        Case::new(
-            "access",
-            "an unreadable WAL directory",
-            Origin::FullWal,
-            Expect::Rejected,
-            mode("member/wal", 0),
-        ),
-        Case::new("access", "an inaccessible directory", Origin::FullWal, Expect::Rejected, mode("", 0)),
+        unreadable("an unreadable database", "member/db"),
+        unreadable("an unreadable marker", "GRAVEN"),
+        rejected("an unreadable WAL directory", "member/wal"),
+        rejected("an inaccessible directory", ""),
     ];
     if is_root() {
         let owner = |data: &Path| std::os::unix::fs::chown(data, Some(65_534), Some(65_534)).unwrap();

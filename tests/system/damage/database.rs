@@ -4,10 +4,11 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use fuzz::seal_meta;
 use tests::SeededRng;
 
 use super::base::Bases;
-use super::pages::{PAGE, Pages, seal_meta, u32_at};
+use super::pages::{PAGE, Pages, u32_at};
 use super::{Case, Expect, Origin};
 
 const DB: &str = "member/db";
@@ -170,33 +171,18 @@ fn whole_files(bases: &Bases, origin: Origin, cases: &mut Vec<Case>) {
     cases.push(Case::new("whole file", "the database as it was earlier", origin, expect, move |data| {
         fs::write(data.join(DB), &earlier).unwrap();
     }));
-    cases.push(Case::new(
-        "whole file",
-        "a text file instead of the database",
-        origin,
-        Case::corrupt_file(DB),
-        |data| {
-            fs::write(data.join(DB), "dear diary").unwrap();
-        },
-    ));
-    cases.push(Case::new(
-        "file",
-        "the database is a directory",
-        origin,
-        Expect::Unknown(DB.to_owned()),
-        |data| {
-            fs::remove_file(data.join(DB)).unwrap();
-            fs::create_dir(data.join(DB)).unwrap();
-        },
-    ));
-    cases.push(Case::new(
-        "file",
-        "the database is a link to itself",
-        origin,
-        Expect::Unknown(DB.to_owned()),
-        |data| {
-            fs::remove_file(data.join(DB)).unwrap();
-            std::os::unix::fs::symlink(data.join(DB), data.join(DB)).unwrap();
-        },
-    ));
+    let (what, expect) = ("a text file instead of the database", Case::corrupt_file(DB));
+    cases.push(Case::new("whole file", what, origin, expect, |data| {
+        fs::write(data.join(DB), "dear diary").unwrap();
+    }));
+    let (what, expect) = ("the database is a directory", Expect::Unknown(DB.to_owned()));
+    cases.push(Case::new("file", what, origin, expect, |data| {
+        fs::remove_file(data.join(DB)).unwrap();
+        fs::create_dir(data.join(DB)).unwrap();
+    }));
+    let (what, expect) = ("the database is a link to itself", Expect::Unknown(DB.to_owned()));
+    cases.push(Case::new("file", what, origin, expect, |data| {
+        fs::remove_file(data.join(DB)).unwrap();
+        std::os::unix::fs::symlink(data.join(DB), data.join(DB)).unwrap();
+    }));
 }

@@ -125,12 +125,9 @@ fn expected(segment: &Segment, newest: bool, offset: usize, end: usize) -> Expec
 /// Recomputes the header's checksum, which is seeded with a hash of the segment id and position 0.
 fn seal_header(lane: &mut [u8]) {
     let id = u64::from_le_bytes(lane[16..24].try_into().unwrap());
-    let mut x = id.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x = (x ^ (x >> 31)) | (0xff << 56);
+
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&x.to_le_bytes());
+    hasher.update(&fuzz::position_seed(id, 0));
     let end = lane.len() - 4;
     hasher.update(&lane[..end]);
     let sum = hasher.finalize();

@@ -44,19 +44,3 @@ impl Pages {
         self.free.iter().copied().collect()
     }
 }
-
-/// Recomputes the checksums of a meta page.
-pub(crate) fn seal_meta(page: &mut [u8], slot: u32) {
-    const SUMS: [usize; 3] = [12, 1020, 1532];
-    let mut hasher = crc32fast::Hasher::new_with_initial(slot ^ 0x6d65_7461);
-    let mut from = 0;
-    for at in SUMS {
-        hasher.update(&page[from..at]);
-        from = at + 4;
-    }
-    hasher.update(&page[from..PAGE]);
-    let sum = hasher.finalize().to_le_bytes();
-    for at in SUMS {
-        page[at..at + 4].copy_from_slice(&sum);
-    }
-}

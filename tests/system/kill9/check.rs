@@ -309,16 +309,12 @@ mod tests {
         let faults: &[Fault] = &[
             (
                 "acknowledged write lost at the end",
-                |r| {
-                    r.acks.push(ack(9, Write::Put("z".into(), "9".into(), 0)));
-                },
+                |r| r.acks.push(ack(9, Write::Put("z".into(), "9".into(), 0))),
                 "revision 8 after 9",
             ),
             (
                 "acknowledged write not in the history",
-                |r| {
-                    r.acks[2] = ack(8, Write::Put("q".into(), "9".into(), 0));
-                },
+                |r| r.acks[2] = ack(8, Write::Put("q".into(), "9".into(), 0)),
                 "no write explains revision 4",
             ),
             (
@@ -332,9 +328,7 @@ mod tests {
             ),
             (
                 "value altered in the state only",
-                |r| {
-                    r.after.keys.get_mut(&Bytes::from("a")).unwrap().value = "other".into();
-                },
+                |r| r.after.keys.get_mut(&Bytes::from("a")).unwrap().value = "other".into(),
                 "should be there, there is",
             ),
             (
@@ -369,9 +363,7 @@ mod tests {
             ("revision lower", |r| r.after.revision = 7, "the history ends with revision 8"),
             (
                 "one revision for two",
-                |r| {
-                    r.acks.push(ack(3, Write::Put("z".into(), "9".into(), 0)));
-                },
+                |r| r.acks.push(ack(3, Write::Put("z".into(), "9".into(), 0))),
                 "revision 3 was acknowledged for",
             ),
             ("lease gone", |r| _ = r.after.leases.remove(&9), "lease 9 should be there"),
