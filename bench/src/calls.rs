@@ -24,13 +24,11 @@ pub(crate) enum NextCall {
 }
 
 pub(crate) struct CallResult<'a> {
-    /// The index of the client.
     pub(crate) client: usize,
     /// When the call was submitted.
     pub(crate) sent: Instant,
     /// When its response was read.
     pub(crate) at: Instant,
-    /// The response message, or the failure.
     pub(crate) response: std::result::Result<&'a [u8], &'a Failure>,
 }
 
@@ -39,7 +37,6 @@ pub(crate) trait CallSource {
     /// Encodes the next call of `client` into `message`, which is empty on entry.
     fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall>;
 
-    /// Handles a completed call.
     fn done(&mut self, done: CallResult<'_>) -> Result<()>;
 }
 

@@ -9,7 +9,6 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
 
-/// The `format` field of every document.
 pub(crate) const FORMAT: &str = "graven-bench";
 /// Incremented when an older reader would misinterpret a document.
 pub(crate) const VERSION: u32 = 1;

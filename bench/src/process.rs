@@ -40,7 +40,6 @@ pub(crate) fn usage_of_all(pids: &[u32]) -> Usage {
     sum
 }
 
-/// The running processes of a process group.
 pub(crate) fn members(group: Pid) -> Vec<u32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());

@@ -69,7 +69,6 @@ pub struct OsFile {
     locked: bool,
 }
 
-/// The same file, opened with O_DIRECT.
 #[derive(Debug)]
 struct Direct {
     file: std::fs::File,

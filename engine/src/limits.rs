@@ -4,7 +4,6 @@
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Opaque bytes of the tree's user in the meta page.
 pub(crate) const USER_META_BYTES: usize = 256;
-/// Longest key.
 pub(crate) const MAX_KEY_BYTES: usize = 1800;
 /// Longest value: larger than any request the server admits.
 pub(crate) const MAX_VALUE_BYTES: usize = 64 << 20;
@@ -19,7 +18,6 @@ pub(crate) const MAX_PAGES: u64 = 1 << 31;
 pub(crate) const MERGE_BELOW_BYTES: usize = PAGE_BYTES / 4;
 /// A merged page keeps at least this many bytes free, so that the next put does not split it again.
 pub(crate) const MERGE_SLACK_BYTES: usize = PAGE_BYTES / 8;
-/// The maximum size of one write to the file.
 pub(crate) const WRITE_BYTES: usize = 256 << 10;
 /// An extent of records has at least this many bytes before it is closed, unless a checkpoint closes it.
 pub(crate) const EXTENT_MIN_BYTES: usize = 16 << 10;
@@ -28,7 +26,6 @@ pub(crate) const EXTENT_MAX_BYTES: usize = 64 << 10;
 /// Records in an extent.
 pub(crate) const EXTENT_MAX_RECORDS: usize = 1024;
 
-/// The maximum size of one truncation step.
 pub(crate) const TRUNCATE_BYTES: usize = 8 << 20;
 
 const _: () = assert!(WRITE_BYTES.is_multiple_of(PAGE_BYTES) && TRUNCATE_BYTES.is_multiple_of(PAGE_BYTES));

@@ -24,7 +24,6 @@ use rustix::mm::{MlockFlags, MprotectFlags};
 
 use crate::limits::PAGE_BYTES;
 
-/// The bytes of one page.
 pub(crate) type PageBytes = [u8; PAGE_BYTES];
 
 /// A file mapped read-only over address space reserved once.
@@ -219,7 +218,6 @@ pub(crate) struct PageBuffer {
 }
 
 impl PageBuffer {
-    /// An empty buffer with a capacity of `bytes` bytes.
     pub(crate) fn new(bytes: usize) -> io::Result<Self> {
         Ok(PageBuffer { bytes: MmapMut::map_anon(bytes)?, len: 0 })
     }
@@ -317,7 +315,6 @@ impl Arena {
         Ok((arena, writer))
     }
 
-    /// The capacity in slots.
     pub(crate) fn slots(&self) -> u32 {
         u32::try_from(self.map.len() / PAGE_BYTES).unwrap_or(u32::MAX).min(1 << 31)
     }
@@ -342,7 +339,6 @@ impl Arena {
         unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(start), end - start) }
     }
 
-    /// The page in `slot`.
     pub(crate) fn page(&self, slot: u32) -> &PageBytes {
         self.run(slot, 1).first_chunk().expect("the run is one page long")
     }
@@ -364,7 +360,6 @@ pub(crate) struct ArenaWriter {
 const FREE: u64 = u64::MAX;
 
 impl ArenaWriter {
-    /// The epoch being built.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -541,7 +536,6 @@ impl ArenaWriter {
     }
 }
 
-/// The size of a CPU cache line.
 const LINE_BYTES: usize = 64;
 
 /// Prefetches bytes into the CPU cache. Does nothing on other architectures than x86-64.

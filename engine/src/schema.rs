@@ -36,7 +36,6 @@ pub(crate) const DROPPED: Bucket = Bucket(12);
 /// Lease id BE8 + revision of a long key's newest record -> nothing: the long keys attached to a lease.
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
 
-/// Every bucket with its display name.
 pub(crate) const ALL: [(Bucket, &str); 14] = [
     (KEYS, "keys"),
     (REVISIONS, "revisions"),
@@ -57,7 +56,6 @@ pub(crate) const ALL: [(Bucket, &str); 14] = [
 const _: () = assert!(ALL.len() <= BUCKETS);
 
 impl Bucket {
-    /// The bucket's name, for messages.
     pub(crate) fn name(self) -> &'static str {
         ALL.iter().find(|(bucket, _)| *bucket == self).map_or("unknown", |(_, name)| name)
     }

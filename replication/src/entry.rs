@@ -54,7 +54,6 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Bytes that the log needs for it.
     pub(crate) fn size(&self) -> usize {
         self.data.len() + ENTRY_OVERHEAD
     }

@@ -58,7 +58,6 @@ fn malformed_change(why: impl Into<String>) -> Error {
 }
 
 impl MembershipChange {
-    /// Encodes the entry's data.
     pub(crate) fn encode(&self) -> Bytes {
         let number = match self.kind {
             MembershipKind::AddVoter => 0,

@@ -122,7 +122,6 @@ pub struct Node {
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
     recovery: Option<Recovery>,
-    /// Proposals for the next call of `propose`.
     staged: Vec<RaftEntry>,
     staged_bytes: usize,
 }

@@ -104,7 +104,6 @@ impl Message {
         }
     }
 
-    /// Bytes that the log needs for its entries.
     pub(crate) fn entry_bytes(&self) -> usize {
         self.entries.iter().map(Entry::size).sum()
     }

@@ -17,7 +17,6 @@ use prost::Message;
 pub struct ActiveAlarms(Vec<AlarmMember>);
 
 impl ActiveAlarms {
-    /// Loads the alarms from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<ActiveAlarms, engine::Error> {
         let stored = contents.system_range(SystemBucket::Alarm)?.into_iter();
         // The page passed its checksum, so the key decodes.
@@ -35,7 +34,6 @@ impl ActiveAlarms {
         self.0.contains(alarm)
     }
 
-    /// Whether any member has an active alarm of this type.
     pub(crate) fn any(&self, kind: AlarmType) -> bool {
         self.0.iter().any(|alarm| alarm.alarm == kind as i32)
     }

@@ -26,7 +26,6 @@ pub(crate) fn limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// The maximum number of client connections.
 pub(crate) fn for_connections() -> usize {
     for_all() - for_peers()
 }

@@ -61,10 +61,8 @@ pub(crate) fn unsent_bytes(memory: u64) -> usize {
     (memory / 8).clamp(32 << 20, 256 << 20) as usize
 }
 
-/// The maximum number of watchers on a member.
 pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
-/// The maximum number of event loops.
 pub(crate) const MAX_LOOPS: usize = 256;
 
 const _: () = assert!(min_segment_bytes(MAX_REQUEST_BYTES) <= SEGMENT_BYTES);

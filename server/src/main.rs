@@ -145,7 +145,6 @@ fn reject(error: &FlagError) -> ExitCode {
     }
 }
 
-/// A configuration error that prevents the start.
 struct StartError {
     reason: String,
     exit_code: u8,

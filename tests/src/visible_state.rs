@@ -37,7 +37,6 @@ pub struct VisibleState {
     pub members: BTreeMap<u64, Vec<String>>,
 }
 
-/// A connection and its auth token.
 struct Caller {
     channel: Channel,
     token: Option<String>,

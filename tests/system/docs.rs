@@ -7,7 +7,6 @@ use std::process::Command;
 
 use test_support::{Server, http, server_binary};
 
-/// The maximum width of a line of prose.
 const WIDTH: usize = 120;
 
 /// The page that lists flags and metrics.
@@ -66,7 +65,6 @@ fn flags(help: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     (etcds.into_iter().map(|(name, _)| name).chain(own.iter().cloned()).collect(), own)
 }
 
-/// The metric families in a `/metrics` response.
 fn families(metrics: &str) -> BTreeSet<String> {
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     types.map(str::to_owned).collect()
@@ -121,7 +119,6 @@ fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// Why a link on the page `from` is broken, if it is.
 fn link_error(root: &Path, from: &str, target: &str) -> Option<String> {
     if target.starts_with("https://") || target.starts_with("http://") {
         return None;
@@ -217,7 +214,6 @@ fn documented_commands_and_paths_exist() {
     }
 }
 
-/// Each of the checks above detects a planted error.
 #[test]
 fn each_check_detects_a_planted_error() {
     let text = "# A page: `x`, twice\n| `--a` | 1 |\n## Flags\n\n| flag |\n|---|\n| `--b` | `--c` |\n\

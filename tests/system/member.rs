@@ -104,7 +104,6 @@ pub(crate) struct Launcher {
     pub(crate) flags: Vec<String>,
 }
 
-/// The result of [`Launcher::serve`].
 pub(crate) enum Outcome {
     /// With the log.
     Exited(ExitStatus, String),

@@ -16,7 +16,6 @@ use crate::segment::sector::BLOCK;
 /// The methods in order of preference. In measurements, direct writes were never slower than the others, and io_uring
 /// was no faster with one write in flight.
 const PREFERRED: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
-/// The maximum number of measured rounds.
 const ROUNDS: usize = 48;
 /// Unmeasured first rounds, in which a method may turn out to be unsupported.
 const WARM_UP: usize = 1;

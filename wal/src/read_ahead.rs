@@ -30,14 +30,12 @@ pub struct RecoveredBatch {
     pub hard_state: Option<HardState>,
 }
 
-/// The receiver of batches during recovery.
 pub(crate) struct BatchConsumer<'a> {
     /// Entries up to this index need not be delivered.
     pub(crate) after: u64,
     pub(crate) on_batch: &'a mut dyn FnMut(RecoveredBatch),
 }
 
-/// One file to read.
 pub(crate) enum Job<'a> {
     Segment(&'a SegmentHeader, Successor<'a>),
     Blank(ReadRequest),
@@ -184,7 +182,6 @@ impl<'a> ReadAhead<'a> {
         }
     }
 
-    /// Reads the preallocated segment.
     pub(crate) fn blank(&mut self, request: ReadRequest) -> Result<ReadSegment, Error> {
         match self.take(request.id) {
             Some(JobResult::Blank(read)) => read,

@@ -16,7 +16,6 @@ const READERS: usize = 3;
 /// Up to this size, a thread costs more than it saves.
 pub(crate) const SINGLE_THREAD_BYTES: u64 = 4 << 20;
 
-/// A file to read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadRequest {
     pub(crate) id: u64,

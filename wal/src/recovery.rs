@@ -19,7 +19,6 @@ use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, LaneWriter, Mark, SECTOR, offset_of};
 use crate::terms::{Terms, runs};
 
-/// The index range of a live segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
     pub(crate) id: u64,
@@ -34,7 +33,6 @@ impl SegmentInfo {
         Self { id, highest: start.index, floor: start }
     }
 
-    /// Adds a frame with entries.
     pub(crate) fn extend(&mut self, before: Position, last: u64) {
         self.highest = self.highest.max(last);
         if before.index < self.floor.index {
@@ -52,15 +50,12 @@ pub(crate) struct Blank {
     pub(crate) recycled: bool,
 }
 
-/// The recovered state of a directory.
 pub(crate) struct RecoveredState {
     pub(crate) metadata: Metadata,
     pub(crate) start: Position,
     /// Empty unless [`Keep::Entries`] was requested.
     pub(crate) entries: Vec<Entry>,
-    /// The position of the last entry.
     pub(crate) last: Position,
-    /// The terms of all entries.
     pub(crate) terms: Terms,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) segments: Vec<SegmentInfo>,

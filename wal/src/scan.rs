@@ -44,7 +44,6 @@ pub(crate) enum Successor<'a> {
     Started(&'a SegmentHeader),
 }
 
-/// A scanned segment.
 pub(crate) struct Scanned {
     pub(crate) path: PathBuf,
     pub(crate) header: SegmentHeader,
@@ -63,7 +62,6 @@ pub(crate) struct Scanned {
 /// Why there is no valid frame at a position.
 struct NoFrame {
     reason: &'static str,
-    /// The header, if it is valid.
     header: Option<FrameHeader>,
     contradiction: bool,
 }

@@ -36,12 +36,10 @@ pub struct ScrubProgress {
     pub round_done: bool,
 }
 
-/// The scrub's position within one segment.
 struct Cursor {
     path: PathBuf,
     file: Box<dyn File>,
     header: SegmentHeader,
-    /// File offset of the next read.
     offset: u64,
     /// The position after the last valid frame, and that frame's sequence, in this or an earlier segment.
     end: u64,
@@ -58,7 +56,6 @@ struct PartialFrame {
     sum: FrameHasher,
 }
 
-/// The result of verifying one chunk.
 enum Outcome {
     /// Valid up to the end of the chunk.
     Valid,

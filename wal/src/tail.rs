@@ -65,7 +65,6 @@ impl Tail {
         (self.base, self.end, self.capacity) = (0, 0, lane_bytes(file_bytes));
     }
 
-    /// Whether a frame of this size fits after the last one.
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
         frame::start_at(self.end) + frame_bytes <= self.capacity
     }
@@ -84,7 +83,6 @@ impl Tail {
         self.capacity.saturating_sub(frame::start_at(self.end))
     }
 
-    /// The largest frame that fits into a file of this length.
     pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
         lane_bytes(file_bytes) - LANE as u64
     }
@@ -99,7 +97,6 @@ impl Tail {
         Encoded { offset: 0, bytes, checksum: header.previous_checksum, end: self.end }
     }
 
-    /// Appends a frame to the buffer.
     pub(crate) fn encode(
         &mut self,
         header: &FrameHeader,

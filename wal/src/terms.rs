@@ -32,13 +32,11 @@ impl Terms {
         }
     }
 
-    /// Forgets everything after an index.
     pub(crate) fn truncate(&mut self, index: u64) {
         let after = self.0.partition_point(|run| run.index <= index);
         self.0.truncate(after.max(1));
     }
 
-    /// Drops the runs that end before `index`.
     pub(crate) fn forget_before(&mut self, index: u64) {
         let after = self.0.partition_point(|run| run.index <= index);
         self.0.drain(..after.saturating_sub(1));

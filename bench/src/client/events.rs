@@ -28,7 +28,6 @@ enum StoredOutcome {
     Failed(Box<Failure>),
 }
 
-/// An event on a call or stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event<'e> {
     pub(crate) connection: usize,
@@ -44,11 +43,9 @@ pub(crate) struct Event<'e> {
 pub(crate) enum Outcome<'e> {
     /// A unary call succeeded with this message.
     Response(&'e [u8]),
-    /// A stream delivered a message.
     Message(&'e [u8]),
     /// A stream ended with status 0.
     Ended,
-    /// A call or stream failed.
     Failed(&'e Failure),
 }
 
@@ -81,7 +78,6 @@ impl Events {
         self.bytes.clear();
     }
 
-    /// A recorder for an event of the call with this tag.
     pub(super) fn for_call(&mut self, connection: usize, tag: u64, at: Instant) -> EventRecorder<'_> {
         EventRecorder { events: self, connection, tag, at }
     }

@@ -21,7 +21,6 @@ pub(crate) enum Method {
 impl Method {
     pub(super) const COUNT: usize = Method::Authenticate as usize + 1;
 
-    /// The `:path` header of a request.
     pub(crate) const fn path(self) -> &'static str {
         match self {
             Method::Range => "/etcdserverpb.KV/Range",

@@ -50,7 +50,6 @@ impl FromStr for Endpoint {
 }
 
 impl Endpoint {
-    /// The value of the `:authority` header.
     pub(super) fn authority(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -74,7 +73,6 @@ pub(crate) struct Target {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// The name to verify certificates against, instead of each endpoint's host.
     pub(crate) server_name: Option<String>,
-    /// The token from `Authenticate`.
     pub(crate) token: Option<Arc<str>>,
 }
 

@@ -27,7 +27,6 @@ const PLACEHOLDERS: [&str; 10] = [
 pub(super) struct Command {
     /// `--a`, for messages.
     pub(super) flag: String,
-    /// The name in the results.
     pub(super) name: String,
     line: String,
 }

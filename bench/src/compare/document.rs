@@ -11,7 +11,6 @@ use crate::document;
 use crate::load::{Ending, FailureCount};
 use crate::terminal::print_line;
 
-/// The `kind` field of these documents.
 pub(crate) const KIND: &str = "compare";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,7 +53,6 @@ pub(super) struct Settings {
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) command: String,
-    /// The version that the server reports.
     pub(super) version: String,
     pub(super) durability: Durability,
     /// The number of rounds in which the disk baseline was stable. The medians cover these rounds.
@@ -86,13 +84,10 @@ pub(super) struct Load {
     pub(super) written_bytes: Option<f64>,
     pub(super) rss_anon_bytes: f64,
     pub(super) rss_file_bytes: f64,
-    /// Failed requests in all rounds.
     pub(super) failed: u64,
-    /// The latencies of all rounds.
     pub(super) latency: Latencies,
 }
 
-/// One server's turn in a round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Turn {
     pub(super) round: u32,
@@ -107,7 +102,6 @@ pub(super) struct Turn {
     pub(super) samples: Vec<Sample>,
 }
 
-/// One load in one turn.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub(super) name: String,

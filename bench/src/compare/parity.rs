@@ -45,7 +45,6 @@ pub(super) enum Verdict {
     Unknown,
 }
 
-/// A verdict and its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Durability {
     pub(super) verdict: Verdict,

@@ -106,7 +106,6 @@ pub(super) fn baseline(document: &Document) -> String {
     text
 }
 
-/// A warning if the comparison ended early.
 pub(super) fn early_end_text(document: &Document) -> Option<String> {
     let why = match &document.ending {
         Ending::Complete => return None,

@@ -15,7 +15,6 @@ use super::stats::{EMPTY_READS, Stats, Streamed};
 use super::{page, table};
 use crate::document::{self, FORMAT, VERSION};
 
-/// The `kind` field of these documents.
 pub(crate) const KIND: &str = "load";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -34,7 +33,6 @@ pub(crate) struct Document {
     pub(crate) results: Results,
 }
 
-/// The servers under load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Server {
     pub(crate) endpoints: Vec<String>,
@@ -416,7 +414,6 @@ impl Document {
         self.lag_warning().into_iter().chain(empty).collect()
     }
 
-    /// Whether the error is a lost server or connection.
     pub(crate) fn lost_a_server(&self) -> bool {
         let Results { wrong, lost_connections, .. } = &self.results;
         matches!(self.ending, Ending::Lost(_)) || *wrong == 0 && *lost_connections > 0

@@ -25,7 +25,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the operations in flight may take to finish, in a scenario that needs draining.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One thread's share of a load.
 pub(super) struct ThreadShare {
     /// The limit on operations in flight.
     pub(super) clients: usize,
@@ -39,7 +38,6 @@ pub(super) struct ThreadShare {
 pub(super) struct Clock {
     /// The start of the warm-up.
     pub(super) begin: Instant,
-    /// The start of the measurement.
     pub(super) start: Instant,
 }
 
@@ -65,7 +63,6 @@ pub(super) struct Driver<'a, W> {
     clock: Clock,
     /// The intended start of each client's current operation.
     intended: Vec<Instant>,
-    /// The idle clients.
     free: Vec<usize>,
     /// The due times of operations that wait for an idle client.
     backlog: VecDeque<Instant>,

@@ -48,7 +48,6 @@ pub(crate) enum Kind {
     },
     Lease(LeaseLoad),
     Login {
-        /// Use wrong passwords.
         wrong: bool,
     },
     Stm(StmLoad),
@@ -68,7 +67,6 @@ impl Kind {
     pub(crate) const SNAPSHOT: &'static str = "snapshot";
     pub(crate) const KUBERNETES: &'static str = "kubernetes";
 
-    /// The name on the command line.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Kind::Put => "put",
@@ -177,7 +175,6 @@ pub(crate) enum End {
     After(Duration),
 }
 
-/// All parameters of a load.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) kind: Kind,
@@ -200,7 +197,6 @@ pub(crate) struct Plan {
     pub(crate) files: Files,
 }
 
-/// The output files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
     pub(crate) json: Option<PathBuf>,
@@ -356,7 +352,6 @@ impl Plan {
         }
     }
 
-    /// One thread's share of `all`.
     pub(crate) fn share(&self, thread: usize, all: usize) -> usize {
         all / self.threads + usize::from(thread < all % self.threads)
     }
@@ -386,7 +381,6 @@ impl Files {
     }
 }
 
-/// The read options of `range`.
 pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
     let fixed = arguments.key.as_ref().map(|key| {
         let key = key.as_bytes().to_vec();
@@ -420,7 +414,6 @@ pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
     ReadOptions { fixed: None, limit, serializable, count_only, keys_only }
 }
 
-/// The fraction of reads and the read options of `mixed`.
 pub(crate) fn mixed_options(arguments: &MixedArguments) -> Result<(f64, ReadOptions)> {
     Ok((arguments.reads / 100.0, range_options(&arguments.range)?))
 }

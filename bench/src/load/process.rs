@@ -4,7 +4,6 @@ use crate::error::{Error, Result};
 use crate::process::{self, Usage};
 use crate::terminal::note;
 
-/// A process on this machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process {
     pid: u32,

@@ -130,7 +130,6 @@ fn key_of(kv: &[u8]) -> Result<&[u8], Malformed> {
 pub(crate) struct Txn {
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
-    /// The number of operation responses.
     pub(crate) responses: u64,
     /// At least one read found a key.
     pub(crate) has_found: bool,

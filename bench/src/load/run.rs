@@ -122,7 +122,6 @@ fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     }
 }
 
-/// The merged results of all threads.
 struct LoadResult {
     stats: Stats,
     ending: driver::Ending,

@@ -5,7 +5,6 @@ use super::streams::Streams;
 use super::workload::{Expected, Violation, Workload};
 use crate::client::{Client, Event, Failure, Outcome};
 
-/// A client's finished operation.
 pub(super) struct FinishedOp {
     pub(super) client: usize,
     pub(super) result: OpResult,
@@ -18,13 +17,11 @@ pub(super) enum OpResult {
     Empty(usize),
     /// The server sent a wrong response.
     Wrong(Violation),
-    /// A call failed.
     Failed(Failure),
 }
 
 /// Runs the operations of many clients on one thread. The tag of a call is the index of its client.
 pub(super) trait Scenario {
-    /// The names of the kinds of operations.
     fn kinds(&self) -> &'static [&'static str];
 
     /// Starts the next operation of `client` on `connection`.

@@ -16,7 +16,6 @@ pub(crate) enum RngPurpose {
 
 const PURPOSES: u64 = 3;
 
-/// The generator for one thread and purpose.
 pub(crate) fn random(seed: u64, thread: usize, purpose: RngPurpose) -> ChaCha8Rng {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(thread as u64 * PURPOSES + purpose as u64);

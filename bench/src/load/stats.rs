@@ -84,12 +84,10 @@ impl Stats {
         *duration = (*duration).max(since + latency);
     }
 
-    /// The duration of a kind that ran during the setup.
     pub(crate) fn setup_duration(&self, kind: &str) -> Option<Duration> {
         self.before.get(kind).copied()
     }
 
-    /// Records a failure.
     pub(crate) fn failure(&mut self, text: &str, completed_at: Duration) {
         self.add_failures(text, 1);
         self.duration = self.duration.max(completed_at);
@@ -146,7 +144,6 @@ impl Stats {
         all.filter(move |(at, _)| primary(at)).map(|(_, (_, timeline))| timeline)
     }
 
-    /// The name and timeline of each kind.
     pub(crate) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Timeline)> {
         self.kinds.iter().map(|(name, timeline)| (*name, timeline))
     }

@@ -25,7 +25,6 @@ pub(super) trait Streams {
     /// Sets the due time of the next operation.
     fn due(&mut self, intended: Instant);
 
-    /// Moves the samples from the streams into `stats`.
     fn flush_to(&mut self, stats: &mut Stats);
 
     /// The number of writes or watches that still wait for events. `is_ending` means that no more operations will

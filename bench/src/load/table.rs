@@ -32,7 +32,6 @@ pub(super) fn latencies(results: &Results) -> Table {
     table
 }
 
-/// A one-line description of the load.
 pub(super) fn describe(load: &Settings) -> String {
     let Settings { name, key_space, key_bytes, value_bytes, distribution, .. } = load;
     let details = if load.details.is_empty() { String::new() } else { format!(" ({})", load.details) };

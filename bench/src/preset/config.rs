@@ -6,17 +6,14 @@ use crate::load::Server;
 
 pub(crate) struct CheckConfig<'a> {
     pub(crate) size: Size,
-    /// The prefix of the check's keys.
     pub(crate) prefix: &'a str,
     pub(crate) auto_compact: bool,
     pub(crate) auto_defrag: bool,
     pub(crate) target: Target,
-    /// The version that the first endpoint reports.
     pub(crate) version: String,
 }
 
 impl CheckConfig<'_> {
-    /// The `server` field of the document.
     pub(super) fn server(&self) -> Server {
         let endpoints = (0..self.target.endpoints.len()).map(|at| self.target.name(at)).collect();
         Server { endpoints, version: self.version.clone(), tls: self.target.tls.is_some() }

@@ -11,7 +11,6 @@ use crate::document::{self, FORMAT, VERSION};
 use crate::load::{FailureCount, Server};
 use crate::terminal::print_line;
 
-/// The `kind` field of these documents.
 pub(crate) const PERF: &str = "perf";
 pub(crate) const DATASCALE: &str = "datascale";
 
@@ -20,7 +19,6 @@ pub(crate) struct Document {
     pub(super) format: String,
     pub(super) version: u32,
     pub(super) kind: String,
-    /// The version of `graven-bench`.
     pub(super) program: String,
     /// The start, in seconds since the Unix epoch.
     pub(super) started: f64,
@@ -62,7 +60,6 @@ pub(super) struct Results {
     pub(super) latency_from_due: Latencies,
     /// Puts that were due but never sent, because the queue (one slot per client) was full.
     pub(super) skipped: u64,
-    /// The standard deviation of `latency`.
     pub(super) deviation_seconds: f64,
     pub(super) failures: Vec<FailureCount>,
     /// The growth of the server's resident memory, for `datascale`.
@@ -93,7 +90,6 @@ impl Document {
         }
     }
 
-    /// A one-line description of the check.
     fn describe(&self) -> String {
         let Settings { clients, per_second, seconds, keys, key_bytes, value_bytes, load, .. } =
             &self.settings;

@@ -51,7 +51,6 @@ pub(super) struct PutStats {
     /// The sum of the latencies in seconds, for the standard deviation.
     sum: f64,
     sum_of_squares: f64,
-    /// The count of each error message.
     pub(super) errors: BTreeMap<String, u64>,
     /// From the first put to the last response.
     pub(super) duration: Duration,
@@ -227,7 +226,6 @@ impl PutStats {
         lines
     }
 
-    /// The `results` field of the document.
     pub(super) fn results(&self, memory_bytes: Option<f64>) -> Results {
         let count = |(what, count): (&String, &u64)| FailureCount { what: what.clone(), count: *count };
         Results {

@@ -11,7 +11,6 @@ use super::{EXIT_GRACE, POLL_INTERVAL, START_TIMEOUT, Server};
 use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 
-/// The name and ports of one member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberAddresses {
     pub(crate) name: String,

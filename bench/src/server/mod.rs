@@ -39,10 +39,8 @@ pub(crate) struct Server {
     group: Pid,
     /// The flag that specified this server, for messages.
     flag: String,
-    /// The name in the results.
     pub(crate) name: String,
     pub(crate) target: Target,
-    /// The version that the server reports.
     pub(crate) version: String,
     log_tail: LogTail,
     reaper: Rc<Reaper>,

@@ -38,12 +38,10 @@ impl Reaper {
         Ok(Reaper { child, pipe })
     }
 
-    /// Registers a process group.
     pub(super) fn add(&self, group: Pid) {
         self.notify('+', group);
     }
 
-    /// Unregisters a process group that has exited.
     pub(super) fn remove(&self, group: Pid) {
         self.notify('-', group);
     }

@@ -13,7 +13,6 @@ const NAME_BYTES: usize = 25;
 const PUT: u8 = 0;
 const DELETE: u8 = 1;
 
-/// Encodes changes into one WAL entry.
 pub(crate) struct Batch {
     data: BytesMut,
     count: u32,
@@ -69,7 +68,6 @@ impl Batch {
     }
 }
 
-/// A change decoded from a WAL entry.
 pub(crate) enum Change {
     Put { key: Bytes, value: Bytes },
     Delete { key: Bytes },

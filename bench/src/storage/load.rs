@@ -66,7 +66,6 @@ impl Arrivals {
         Some(arrived)
     }
 
-    /// The time of the next arrival.
     pub(crate) fn next(&self) -> Instant {
         self.next
     }

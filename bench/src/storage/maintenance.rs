@@ -23,7 +23,6 @@ pub(crate) struct Counters {
     pub(crate) checkpoints: u64,
     /// The records removed by compaction.
     pub(crate) dropped: u64,
-    /// The longest slice of each kind.
     pub(crate) swap: MaxSliceTime,
     pub(crate) compact: MaxSliceTime,
     pub(crate) defragment: MaxSliceTime,
@@ -168,7 +167,6 @@ impl Maintenance {
         self.keeper.is_defragmenting()
     }
 
-    /// Runs all remaining compaction slices.
     pub(crate) fn compact(&mut self, store: &mut Store) -> Result<()> {
         while store.compaction_pending() {
             if let Some(ahead) = store.compaction_read_ahead() {

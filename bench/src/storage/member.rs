@@ -22,7 +22,6 @@ pub(crate) struct MemberOptions {
     pub(crate) policy: CheckpointPolicy,
 }
 
-/// The term of all entries.
 pub(crate) const TERM: u64 = 1;
 
 pub(crate) struct Member {
@@ -53,7 +52,6 @@ pub(crate) struct MaxTimes {
     pub(crate) maintenance: Duration,
 }
 
-/// The timings of a recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OpenStats {
     /// Opening the engine's file, up to the first view.
@@ -62,12 +60,10 @@ pub(crate) struct OpenStats {
     pub(crate) tail: Duration,
     /// The part of `tail` spent applying. The rest was spent waiting for the WAL.
     pub(crate) applying: Duration,
-    /// The number of changes applied.
     pub(crate) changes: u64,
 }
 
 impl Member {
-    /// Creates a member in an empty directory.
     pub(crate) fn create(dir: &Path, options: MemberOptions) -> Result<Member> {
         let log_dir = dir.join("wal");
         std::fs::create_dir(&log_dir).map_err(Error::io("create", &log_dir))?;
@@ -177,7 +173,6 @@ impl Member {
         Ok(self.wal.seal()?)
     }
 
-    /// Writes a full checkpoint now.
     pub(crate) fn checkpoint(&mut self) -> Result<()> {
         self.store.publish();
         let index = self.maintenance.checkpoint(&mut self.store)?;
@@ -189,7 +184,6 @@ impl Member {
         Ok(self.wal.close()?)
     }
 
-    /// A handle to the latest view.
     pub(crate) fn reader(&self) -> Reader {
         self.store.reader()
     }
@@ -198,7 +192,6 @@ impl Member {
         self.store.revision()
     }
 
-    /// The sizes of the engine's file.
     pub(crate) fn sizes(&self) -> Sizes {
         self.store.sizes()
     }

@@ -37,7 +37,6 @@ use rows::RowKind;
 use crate::error::{Error, Result};
 use crate::terminal::{note, print_line};
 
-/// The state shared by all rows.
 pub(crate) struct Bench {
     arguments: Arguments,
     sizes: Sizes,
@@ -176,7 +175,6 @@ fn size_text(bytes: u64) -> String {
     }
 }
 
-/// The list of rows for the help text.
 pub(crate) fn rows_help() -> String {
     let mut text = "Rows, and the minutes each takes at full size:\n".to_owned();
     for kind in rows::ALL {

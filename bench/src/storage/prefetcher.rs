@@ -35,7 +35,6 @@ impl Prefetcher {
         Ok(Prefetcher { jobs, results })
     }
 
-    /// The result of a finished prefetch, if there is one.
     pub(crate) fn finished(&self) -> Result<Option<ReadAhead>> {
         match self.results.try_recv() {
             Ok(ahead) => Ok(Some(ahead?)),

@@ -18,7 +18,6 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) struct Report {
     /// [`FORMAT`].
     pub(crate) format: u32,
-    /// The version of `graven-bench`.
     pub(crate) version: String,
     /// The run used smoke-test sizes, so its results are meaningless.
     pub(crate) quick: bool,
@@ -33,7 +32,6 @@ pub(crate) struct Row {
     /// The name for `--only`.
     pub(crate) name: String,
     pub(crate) title: String,
-    /// A description of the sizes and counts.
     pub(crate) conditions: String,
     /// The disk baseline before and after the row.
     pub(crate) floor: BaselineProbes,
@@ -62,7 +60,6 @@ pub(crate) struct Rounds {
     pub(crate) unsteady: usize,
 }
 
-/// One measured quantity of a row.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Measure {
     /// The measured store, in old reports that compared several. Otherwise empty.
@@ -91,7 +88,6 @@ pub(crate) enum Goal {
 pub(crate) enum Verdict {
     Reached,
     Missed,
-    /// The measure has no goal.
     Shown,
     NotMeasured,
 }
@@ -146,7 +142,6 @@ impl Measure {
 }
 
 impl Report {
-    /// Reads the report of an earlier run.
     pub(crate) fn read(path: &Path) -> Result<Report> {
         let rejected = |why: String| Error::Usage(format!("{}: {why}", path.display()));
         let text = measure::read_text(path)?;

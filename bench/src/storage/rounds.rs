@@ -7,7 +7,6 @@ use super::report::{BaselineProbes, Measure, Rounds, Row, Spec};
 use crate::error::Result;
 use measure::Probe;
 
-/// Collects the values of one row.
 pub(crate) struct RowBuilder<'b, const N: usize> {
     bench: &'b mut Bench,
     specs: [Spec; N],
@@ -82,7 +81,6 @@ impl<'b, const N: usize> RowBuilder<'b, N> {
     }
 }
 
-/// A row that was skipped, with the reason.
 pub(crate) fn skipped(name: &str, title: &str, why: &str) -> Row {
     Row {
         name: name.to_owned(),

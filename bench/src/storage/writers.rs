@@ -128,7 +128,6 @@ impl Mailbox {
         self.lock().owner = Some(owner);
     }
 
-    /// Moves `items` into the mailbox.
     fn put(&self, items: &mut Vec<usize>) {
         self.change(|state| {
             if state.items.is_empty() {

@@ -19,12 +19,10 @@ fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> C
     command
 }
 
-/// A short comparison in `dir`.
 pub(crate) fn compare(dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
     compare_for("200ms", dir, a, b, &[&["--key-space", "100"], more].concat())
 }
 
-/// A command line for `compare` that starts a Graven member.
 pub(crate) fn graven_command() -> String {
     format!(
         "{} --name m --data-dir {{dir}}/data --listen-client-urls http://{{endpoint}} --advertise-client-urls \
@@ -132,7 +130,6 @@ fn uses_tls_for_a_command_with_https() {
     });
 }
 
-/// The parity samples of all turns.
 fn parity_samples(turns: &[Value]) -> impl Iterator<Item = &Value> {
     turns.iter().flat_map(|turn| turn["parity"].as_array().unwrap())
 }

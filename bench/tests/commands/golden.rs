@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-/// The path of a file in `tests/reports`.
 pub(crate) fn file(name: &str) -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports")).join(name)
 }
@@ -25,7 +24,6 @@ pub(crate) fn expected(name: &str) -> String {
     fs::read_to_string(path).unwrap()
 }
 
-/// The fields of `document`, in the same format.
 pub(crate) fn fields(document: &Value) -> String {
     let mut found = Vec::new();
     walk(document, "", &mut found);

@@ -61,7 +61,6 @@ fn measured(mut command: Command, code: i32) -> (Value, Output) {
     (json(&path), output)
 }
 
-/// The text and count of each failure.
 fn failures(document: &Value) -> Vec<(String, u64)> {
     let list = document["results"]["failures"].as_array().unwrap();
     list.iter()
@@ -79,7 +78,6 @@ fn counts(document: &Value) -> Vec<(String, u64)> {
     kinds.iter().map(|kind| (kind["name"].as_str().unwrap().to_owned(), count(kind))).collect()
 }
 
-/// The sorted file names in `dir`.
 fn entries(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).unwrap();
     let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -51,13 +51,11 @@ impl<'t> Cursor<'t> {
         self.build_key(found)
     }
 
-    /// Moves to the first key.
     pub(crate) fn first(&mut self) -> Result<bool, Error> {
         let found = self.try_end(Direction::Forward);
         self.build_key(found)
     }
 
-    /// Moves to the last key.
     #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn last(&mut self) -> Result<bool, Error> {
         let found = self.try_end(Direction::Back);
@@ -204,7 +202,6 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// Updates `key` after a move.
     fn build_key(&mut self, found: Result<bool, Error>) -> Result<bool, Error> {
         self.key.clear();
         match (&found, self.frames.last()) {

@@ -67,7 +67,6 @@ enum Phase {
     Truncate(u64),
 }
 
-/// A defragmentation in progress.
 pub(crate) struct Defragmenter {
     phase: Phase,
     /// Target length of the file, in pages.
@@ -80,14 +79,12 @@ pub(crate) struct Defragmenter {
     lowest: BTreeMap<u32, u32>,
     /// How many more holes this slice may examine.
     hole_budget: usize,
-    /// Total number of holes examined.
     pub(super) holes_examined: usize,
     bucket: usize,
     /// The key at which the walk resumes in `bucket`.
     position: Vec<u8>,
     /// Pages marked dirty since the last checkpoint.
     moved: usize,
-    /// The epoch of the last move.
     last_move: u64,
     /// The checkpoint generation to wait for before `holes` is refreshed.
     refresh_holes_at: Option<u64>,
@@ -102,7 +99,6 @@ pub(crate) struct Defragmenter {
     wants_space: bool,
 }
 
-/// The result of a search for a hole.
 #[derive(Clone, Copy)]
 enum Hole {
     At(u32),
@@ -112,7 +108,6 @@ enum Hole {
     OutOfBudget,
 }
 
-/// How a walk ended.
 enum WalkResult {
     /// A page or run at this key lies beyond the target.
     Beyond(Vec<u8>),
@@ -242,7 +237,6 @@ impl Tree {
         Some(read_ahead.ahead(job.target, job.min_unfit_pages))
     }
 
-    /// Records that a range was read ahead.
     pub(crate) fn defragment_finish_read_ahead(&mut self, ahead: DefragmentReadAhead) {
         if let Some(read_ahead) = self.defragmenter.as_mut().and_then(|job| job.read_ahead.as_mut()) {
             read_ahead.extend(ahead);

@@ -14,14 +14,12 @@ use crate::error::Error;
 use crate::limits::{MAX_LEVEL, PAGE_BYTES};
 use crate::schema::Bucket;
 
-/// A key and, if known, the path to it.
 pub(crate) struct Descent<'k> {
     pub(super) bucket: Bucket,
     pub(super) key: &'k [u8],
     path: Option<RecordedPath>,
 }
 
-/// The path recorded by a lookup.
 struct RecordedPath {
     /// The bucket's change counter at the time of the lookup.
     changes: u64,
@@ -32,12 +30,10 @@ struct RecordedPath {
 }
 
 impl<'k> Descent<'k> {
-    /// A descent that has to search.
     pub(super) fn unknown(bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
         Descent { bucket, key, path: None }
     }
 
-    /// The index of the child of `branch` that covers the key.
     pub(super) fn child_of(&self, branch: Page<'_>) -> usize {
         match &self.path {
             Some(path) => usize::from(path.children[usize::from(branch.level()) - 1]),
@@ -45,7 +41,6 @@ impl<'k> Descent<'k> {
         }
     }
 
-    /// The key's index in its leaf, or its insertion point.
     pub(super) fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
         match &self.path {
             Some(path) => path.found,

@@ -43,7 +43,6 @@ struct Candidate {
     pages: usize,
 }
 
-/// A large value in the arena, and its key.
 struct EarlyValue {
     bucket: Bucket,
     key: Vec<u8>,
@@ -56,7 +55,6 @@ struct EarlyValue {
 pub(super) struct EarlyValues {
     /// Oldest first. Some may have been removed from the working state since.
     waiting: VecDeque<Candidate>,
-    /// Total pages of the queued values.
     pages: usize,
     in_flight: InFlight,
 }
@@ -84,7 +82,6 @@ pub(crate) struct EarlyWrite {
     pub(crate) overlap_read_back: bool,
 }
 
-/// The result of an early write, for [`Tree::end_early`].
 #[must_use = "no checkpoint can start until the tree receives this"]
 pub(crate) struct EarlyWriteDone {
     shared: Arc<Shared>,
@@ -123,7 +120,6 @@ impl EarlyWrite {
 }
 
 impl Tree {
-    /// Queues the large value under `key` for an early write.
     pub(super) fn queue_early_write(&mut self, bucket: Bucket, key: Vec<u8>, run: RunRef) {
         let pages = run.pages() as usize;
         self.early.pages += pages;
@@ -135,7 +131,6 @@ impl Tree {
         !self.early.in_flight.values.is_empty()
     }
 
-    /// Bytes of the values that are queued for an early write.
     pub(crate) fn early_bytes(&self) -> usize {
         self.early.pages * PAGE_BYTES
     }

@@ -72,7 +72,6 @@ pub(crate) fn entry(page: Page<'_>, index: usize) -> Entry<'_> {
     Entry { prefix, suffix: page.suffix(index), fixed, value }
 }
 
-/// Length of the common prefix of two keys.
 pub(crate) fn common_prefix_len(a: &Entry<'_>, b: &Entry<'_>) -> usize {
     let left = a.prefix.iter().chain(a.suffix);
     let right = b.prefix.iter().chain(b.suffix);
@@ -149,7 +148,6 @@ pub(crate) fn put_u64(bytes: &mut [u8], at: usize, number: u64) {
     bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
 }
 
-/// Encodes a child for a branch cell.
 pub(crate) fn child_bytes(child: Child) -> [u8; 16] {
     let mut bytes = [0; 16];
     put_u32(&mut bytes, 0, child.page.0);
@@ -275,13 +273,11 @@ pub(crate) fn replace(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[
     true
 }
 
-/// Overwrites the child reference at `index` of a branch.
 pub(crate) fn set_child(bytes: &mut PageBytes, index: usize, child: Child) {
     let at = Page::new(bytes).cell_at(index) + 2;
     bytes[at..at + 16].copy_from_slice(&child_bytes(child));
 }
 
-/// Overwrites the run reference at `index` of a leaf.
 pub(crate) fn set_run(bytes: &mut PageBytes, index: usize, run: RunRef) {
     let page = Page::new(bytes);
     let end = page.cell_at(index) + page.cell_len(index);

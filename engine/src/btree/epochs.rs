@@ -40,7 +40,6 @@ struct Pin {
 /// The writer's page allocator, for arena slots and file pages, with the retired pages that are not yet free.
 pub(crate) struct Epochs {
     arena: ArenaWriter,
-    /// Free slots of the arena.
     slots: Space,
     /// The free slots that are still backed by physical memory.
     resident: Space,
@@ -119,7 +118,6 @@ impl Epochs {
         }
     }
 
-    /// The epoch being built.
     pub(crate) fn epoch(&self) -> u64 {
         self.arena.epoch()
     }
@@ -129,7 +127,6 @@ impl Epochs {
         self.dirty
     }
 
-    /// The newest published view.
     pub(crate) fn newest(&self) -> &Arc<View> {
         &self.pins.last().expect("the newest view is never dropped").view
     }
@@ -159,7 +156,6 @@ impl Epochs {
         self.arena.run_mut(slot, pages)
     }
 
-    /// The arena's writer, for runs that grow in place.
     pub(crate) fn arena(&mut self) -> &mut ArenaWriter {
         &mut self.arena
     }
@@ -414,7 +410,6 @@ impl Epochs {
         Some((space, self.pending_free.clone()))
     }
 
-    /// Lends the free pages to an early write.
     pub(crate) fn lend_for_early_write(&mut self) -> Option<Space> {
         self.space.take()
     }

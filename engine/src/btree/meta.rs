@@ -19,7 +19,6 @@ const MAGIC: &[u8; 8] = b"\x8aGRAVEN\n";
 /// The format version that this release reads and writes.
 const VERSION: u32 = 2;
 
-/// The root page of a bucket's tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Root {
     pub(crate) page: Ref,
@@ -35,7 +34,6 @@ impl Root {
 
 pub(crate) type Roots = [Root; BUCKETS];
 
-/// A durable state of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     /// Counts checkpoints. Its parity selects the meta page.
@@ -58,7 +56,6 @@ const CHECKSUMS_AT: [usize; 3] = [12, 2 * SECTOR_BYTES - 4, 3 * SECTOR_BYTES - 4
 const ROOTS_PER_SECTOR: usize = (SECTOR_BYTES - 4) / ROOT_BYTES;
 const _: () = assert!(USER_AT + USER_META_BYTES <= SECTOR_BYTES && BUCKETS <= 2 * ROOTS_PER_SECTOR);
 
-/// The offset of a bucket's root in the meta page.
 fn root_at(bucket: usize) -> usize {
     ROOTS_AT + bucket / ROOTS_PER_SECTOR * SECTOR_BYTES + bucket % ROOTS_PER_SECTOR * ROOT_BYTES
 }
@@ -99,7 +96,6 @@ impl Meta {
         bytes
     }
 
-    /// Decodes and validates meta page `slot`.
     pub(crate) fn decode(bytes: &PageBytes, slot: u32) -> Result<Meta, Error> {
         let corrupt = |reason: String| Error::corrupt(slot.into(), reason);
         if &bytes[..8] != MAGIC {
@@ -157,7 +153,6 @@ fn checksum(bytes: &PageBytes, slot: u32) -> u32 {
     hasher.finalize()
 }
 
-/// The state of a file according to its two meta pages.
 #[derive(Debug)]
 pub(crate) enum FileState {
     /// The file is empty, or its creation was interrupted.

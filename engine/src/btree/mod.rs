@@ -207,7 +207,6 @@ pub(crate) enum Weight {
     Dead,
 }
 
-/// Options of a tree.
 #[derive(Clone, Debug)]
 pub(crate) struct TreeOptions {
     /// Address space reserved for the file, in bytes; the file cannot grow beyond.

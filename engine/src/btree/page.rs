@@ -26,15 +26,11 @@ const VALUE_LENGTH: u16 = 0x3fff;
 /// Bytes of a numeric key.
 pub(crate) const NUMBER_BYTES: usize = 16;
 
-/// The page type, as stored in the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// Keys and values.
     Leaf = 1,
-    /// Separators and children.
     Branch = 2,
-    /// A bitmap or directory of the free map.
     FreeMap = 3,
 }
 
@@ -60,7 +56,6 @@ impl Ref {
     }
 }
 
-/// A child reference in a branch cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
     pub(crate) page: Ref,
@@ -70,7 +65,6 @@ pub(crate) struct Child {
     pub(crate) count: u64,
 }
 
-/// A reference to a large value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunRef {
     pub(crate) page: Ref,
@@ -89,7 +83,6 @@ pub(crate) fn run_pages(len: usize) -> u32 {
     u32::try_from((len + RUN_HEADER_BYTES).div_ceil(PAGE_BYTES)).expect("values are below 64 MiB")
 }
 
-/// A value as stored in a leaf.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     Inline(&'a [u8]),
@@ -426,7 +419,6 @@ impl<'a> Page<'a> {
     }
 }
 
-/// The number of value bytes in a cell, from its value word.
 fn value_bytes(word: u16) -> usize {
     if word & VALUE_IN_RUN != 0 { RUN_CELL_BYTES } else { usize::from(word & VALUE_LENGTH) }
 }

@@ -165,7 +165,6 @@ impl Tree {
         self.pages.slots_in_use() * PAGE_BYTES as u64
     }
 
-    /// Length of the file.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.shared.file_pages() * PAGE_BYTES as u64
     }

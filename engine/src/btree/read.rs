@@ -35,7 +35,6 @@ impl ReadTxn {
         self.bucket(bucket).get(key)
     }
 
-    /// A cursor over one bucket.
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {
         Cursor::new(self.bucket(bucket))
     }
@@ -45,7 +44,6 @@ impl ReadTxn {
         self.bucket(bucket).count(from, to)
     }
 
-    /// The user's bytes in this state.
     #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn meta(&self) -> &UserMeta {
         &self.view.meta
@@ -67,7 +65,6 @@ impl ReadTxn {
     }
 }
 
-/// An entry found by a search.
 #[derive(Clone, Copy)]
 pub(crate) struct Floor<'t> {
     pub(super) page: Page<'t>,
@@ -81,7 +78,6 @@ impl<'t> Floor<'t> {
         self.page.number(self.index)
     }
 
-    /// Replaces the contents of `into` with the entry's key.
     pub(crate) fn key(&self, into: &mut Vec<u8>) {
         self.page.key(self.index, into);
     }
@@ -100,7 +96,6 @@ impl<'t> Floor<'t> {
 /// The bytes at the start of a page that a search probes: the header and most slots.
 pub(super) const SEARCHED_BYTES: usize = 640;
 
-/// One bucket of a state.
 #[derive(Clone, Copy)]
 pub(crate) struct BucketView<'t> {
     pub(crate) shared: &'t Shared,
@@ -109,7 +104,6 @@ pub(crate) struct BucketView<'t> {
 }
 
 impl<'t> BucketView<'t> {
-    /// The root page; `None` if the bucket is empty.
     pub(crate) fn root_page(&self) -> Result<Option<Page<'t>>, Error> {
         let Root { page, checksum, level, .. } = self.root;
         if page.is_none() {
@@ -237,7 +231,6 @@ impl<'t> BucketView<'t> {
         Ok(())
     }
 
-    /// The first entry in a child's subtree.
     fn first_in(&self, branch: Page<'t>, index: usize) -> Result<Floor<'t>, Error> {
         let mut page = self.child(branch, index)?;
         while !page.is_leaf() {
@@ -246,7 +239,6 @@ impl<'t> BucketView<'t> {
         Ok(Floor { page, index: 0 })
     }
 
-    /// The weight of `key`, without reading its value.
     pub(crate) fn weight(&self, key: &[u8]) -> Result<Option<Weight>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
         Ok(leaf.search(key).ok().map(|index| leaf.weight(index)))

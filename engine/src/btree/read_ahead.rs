@@ -16,7 +16,6 @@ use super::read::{BucketView, ReadTxn};
 /// A position in a walk over all buckets: bucket and key.
 type Position = (usize, Vec<u8>);
 
-/// How far the read-ahead has come.
 #[derive(Debug)]
 pub(super) struct ReadAheadWindow {
     round: u64,
@@ -39,12 +38,10 @@ impl ReadAheadWindow {
         (bucket, key) >= (self.from.0, &self.from.1) && self.to.0 < buckets
     }
 
-    /// The next range to read.
     pub(super) fn ahead(&self, target: u64, min_unfit_pages: u32) -> DefragmentReadAhead {
         DefragmentReadAhead { round: self.round, target, min_unfit_pages, position: self.to.clone() }
     }
 
-    /// Records that a range was read.
     pub(super) fn extend(&mut self, ahead: DefragmentReadAhead) {
         if ahead.round == self.round && ahead.position > self.to {
             self.from = std::mem::replace(&mut self.to, ahead.position);

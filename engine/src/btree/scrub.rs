@@ -89,7 +89,6 @@ fn buffer(bytes: usize) -> Result<PageBuffer, Error> {
 }
 
 impl Scrub<'_> {
-    /// Reads file pages into the buffer.
     fn read(&mut self, first: u32, pages: u32) -> Result<&[u8], Error> {
         let bytes = pages as usize * PAGE_BYTES;
         if self.buffer.capacity() < bytes {

@@ -34,7 +34,6 @@ pub(crate) struct Shared {
     file_pages: AtomicU64,
     verified: Verified,
     poisoned: AtomicBool,
-    /// The file's name in errors.
     name: String,
     /// For reads that bypass the map; `None` in a check, which reads each page once.
     device: Option<Device>,
@@ -64,7 +63,6 @@ impl Shared {
         self
     }
 
-    /// Reads whole pages from the device, starting at `first`.
     pub(crate) fn read_device(&self, first: u32, into: &mut [u8]) -> Result<(), Error> {
         let (offset, pages) = (u64::from(first) * PAGE_BYTES as u64, into.len() / PAGE_BYTES);
         let end = u64::from(first) + pages as u64;
@@ -85,12 +83,10 @@ impl Shared {
         }
     }
 
-    /// The file's name in errors.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// A corruption error for this file.
     pub(crate) fn corrupt(&self, page: u64, reason: impl Into<String>) -> Error {
         Error::corrupt(page, reason).with_file_name(&self.name)
     }
@@ -261,7 +257,6 @@ impl Shared {
         Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    /// The bytes of a value.
     pub(crate) fn value<'a>(&'a self, value: Value<'a>) -> Result<&'a [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
@@ -416,7 +411,6 @@ impl Shared {
     }
 }
 
-/// Whether a page has the expected kind, bucket and level.
 #[inline]
 fn has_expected_header(page: Page<'_>, expect: ExpectedPage) -> bool {
     let kind = if expect.level == 0 { Kind::Leaf } else { Kind::Branch };

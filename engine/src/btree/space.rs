@@ -20,10 +20,8 @@ pub(crate) struct Space {
     runs_from: [usize; MAX_INDEXED_RUN + 1],
 }
 
-/// The result of a search for a free run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Search {
-    /// The first page of the run.
     Found(u32),
     /// No run is long enough.
     None,
@@ -258,7 +256,6 @@ impl Space {
         }
     }
 
-    /// The lowest free page from `from` on.
     fn next_free(&self, from: usize) -> Option<usize> {
         let (mut level, mut at) = (0, from);
         loop {
@@ -310,7 +307,6 @@ impl Space {
     }
 }
 
-/// A reference to the root page of the free map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MapRoot {
     pub(crate) page: u32,
@@ -321,13 +317,11 @@ pub(crate) struct MapRoot {
 
 /// Bytes of bitmap or directory in a page.
 const BODY_BYTES: usize = PAGE_BYTES - HEADER_BYTES;
-/// The number of pages that one bitmap page covers.
 pub(crate) const PAGES_PER_BITMAP: u64 = BODY_BYTES as u64 * 8;
 const ENTRIES_PER_DIRECTORY: usize = BODY_BYTES / 8;
 /// The bucket number in the header of free map pages.
 const NO_BUCKET: u8 = 0xff;
 
-/// The size in pages of a free map that covers `pages` pages.
 pub(crate) fn map_pages(pages: u64) -> u64 {
     let mut level = pages.div_ceil(PAGES_PER_BITMAP).max(1);
     let mut sum = level;

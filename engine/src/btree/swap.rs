@@ -31,7 +31,6 @@ use super::page::{Child, Ref, RunRef};
 use super::read::ReadTxn;
 use super::shared::ExpectedPage;
 
-/// A swap in progress.
 pub(crate) struct Swap {
     /// The checkpoint's view, which keeps placed slots from being reused.
     txn: ReadTxn,
@@ -59,7 +58,6 @@ struct Visited {
 }
 
 impl Tree {
-    /// Whether this tree started the checkpoint.
     pub(crate) fn has_begun(&self, done: &CheckpointDone) -> bool {
         Arc::ptr_eq(&done.txn.view.shared, &self.shared)
     }

@@ -25,7 +25,6 @@ use super::{Tree, Weight};
 /// Bytes of the key of an open value.
 pub(crate) const OPEN_KEY_BYTES: usize = 16;
 
-/// The writer's state of the open value.
 #[derive(Debug)]
 pub(crate) struct OpenValue {
     key: [u8; OPEN_KEY_BYTES],
@@ -45,7 +44,6 @@ impl OpenValue {
     }
 }
 
-/// The bounds of the open value in one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenView {
     key: [u8; OPEN_KEY_BYTES],
@@ -64,7 +62,6 @@ impl OpenView {
     }
 }
 
-/// The bytes of the open value that are visible in one state.
 #[derive(Clone, Copy)]
 pub(crate) struct OpenBytes<'t> {
     pub(crate) key: [u8; OPEN_KEY_BYTES],
@@ -77,7 +74,6 @@ pub(crate) struct OpenBytes<'t> {
 }
 
 impl Tree {
-    /// The open value in the working state.
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
         self.open.as_ref().map(|open| open.view().bytes(&self.shared))
     }

@@ -39,7 +39,6 @@ pub(crate) struct Tree {
     pub(super) durable: Meta,
     /// The pages that store the free map of the last completed checkpoint.
     pub(super) durable_map: Vec<u32>,
-    /// The epoch of the last completed checkpoint.
     pub(super) durable_epoch: u64,
     /// The epoch of the last swap. Older views still refer to arena pages that are now in the file, so a checkpoint of
     /// such a view would write them again.
@@ -143,12 +142,10 @@ impl Tree {
         })
     }
 
-    /// The value of `key` in the working state.
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         self.bucket(bucket).get(key)
     }
 
-    /// A cursor over the working state.
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {
         Cursor::new(self.bucket(bucket))
     }

@@ -80,7 +80,6 @@ pub enum MemoryPressure {
     Overfull,
 }
 
-/// Bounds of [`CheckpointPolicy::dirty_bytes_for`].
 const DIRTY_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=256 << 20;
 
 impl CheckpointPolicy {
@@ -141,9 +140,7 @@ fn has_space(backlog: CheckpointBacklog) -> bool {
 /// How urgently another component needs a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// Not needed.
     No,
-    /// As soon as the spacing allows.
     Soon,
     /// Immediately, because a client is waiting.
     Now,
@@ -154,17 +151,14 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The checkpoint schedule of a running member.
 #[derive(Debug)]
 pub(super) struct Schedule {
     policy: CheckpointPolicy,
-    /// When the last checkpoint started.
     last: Instant,
     /// The current minimum time between two starts.
     spacing: Duration,
     /// After a checkpoint ran out of space: the time of the retry and the current backoff.
     retry: Option<(Instant, Duration)>,
-    /// Whether a checkpoint is in progress.
     is_running: bool,
     /// An early write ran out of space, so a checkpoint is due while it still fits.
     extents_out_of_space: bool,
@@ -186,7 +180,6 @@ impl Schedule {
         &self.policy
     }
 
-    /// Whether a checkpoint should start.
     pub(super) fn is_due(&self, now: Instant, backlog: CheckpointBacklog, urgency: Urgency) -> bool {
         if let Some((not_before, _)) = self.retry {
             return now >= not_before;
@@ -231,7 +224,6 @@ impl Schedule {
         self.extents_out_of_space = true;
     }
 
-    /// Records the start of a checkpoint.
     pub(super) fn begun(&mut self, now: Instant) {
         self.last = now;
         self.is_running = true;

@@ -46,7 +46,6 @@ impl Defragmentation {
         !self.needs_checkpoint && !blocked
     }
 
-    /// The next read-ahead, if one is due.
     pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         match self.stage {
             Stage::Repack(_) => store.repack_read_ahead(DEAD_PERCENT),
@@ -54,12 +53,10 @@ impl Defragmentation {
         }
     }
 
-    /// Whether the run is waiting for a checkpoint.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         self.needs_checkpoint
     }
 
-    /// Records that a checkpoint and its swap are complete.
     pub(crate) fn checkpoint_completed(&mut self) {
         self.needs_checkpoint = false;
         if let Stage::Repack(packed) = &mut self.stage {

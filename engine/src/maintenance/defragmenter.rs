@@ -87,12 +87,10 @@ impl Defragmenter {
         Some(DefragmentStarted { automatic: !requested, before })
     }
 
-    /// Whether a slice should run now.
     pub(super) fn wants_slice(&self, store: &Store, now: Instant) -> bool {
         self.run.as_ref().is_some_and(|run| now >= run.not_before && run.steps.wants_slice(store))
     }
 
-    /// The next read-ahead, if one is due.
     pub(super) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         self.run.as_ref().and_then(|run| run.steps.next_read_ahead(store))
     }

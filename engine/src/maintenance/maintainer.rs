@@ -30,9 +30,7 @@ pub struct Maintainer {
     slices: SliceScheduler,
     defragmenter: Defragmenter,
     rate: Arc<AtomicU64>,
-    /// A background write is in progress.
     writing: bool,
-    /// A read-ahead is in progress.
     reading: bool,
     /// The swap after a checkpoint is in progress.
     swapping: bool,
@@ -274,7 +272,6 @@ impl Maintainer {
         Ok(more)
     }
 
-    /// The next read-ahead, unless one is in progress.
     fn next_read_ahead(&mut self, store: &Store) -> Option<ReadAhead> {
         if self.reading {
             return None;

@@ -12,7 +12,6 @@
 
 use std::time::{Duration, Instant};
 
-/// The time budget of a step on an idle member.
 const IDLE_BUDGET: Duration = Duration::from_millis(1);
 
 /// The time budget of a step under load.
@@ -94,14 +93,12 @@ impl SliceScheduler {
         (now >= self.pause_until).then_some(BUSY_BUDGET)
     }
 
-    /// The order of the kinds in this step.
     pub(super) fn order(&self) -> [SliceKind; KINDS.len()] {
         let mut order = KINDS;
         order.rotate_left(self.first);
         order
     }
 
-    /// The size of the next slice of this kind.
     pub(super) fn size(&self, kind: SliceKind) -> usize {
         self.sizes[kind as usize]
     }

@@ -165,7 +165,6 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// Reads a value of a leaf.
     #[inline]
     pub(crate) fn value(&self, value: Value<'v>) -> Result<&'v [u8], Error> {
         match value {
@@ -295,7 +294,6 @@ impl<'v> Contents<'v> {
     }
 }
 
-/// A key's state at a revision.
 pub(crate) struct KeyState<'v> {
     pub(crate) head: Head,
     pub(crate) stored: Stored<'v>,
@@ -388,7 +386,6 @@ pub(crate) fn parse_record(revision: Revision, bytes: &[u8]) -> Result<Record<'_
         .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))
 }
 
-/// The error for intact pages with inconsistent contents.
 pub(crate) fn inconsistent(what: std::fmt::Arguments<'_>) -> Error {
     Error::inconsistent(what.to_string())
 }

@@ -52,14 +52,12 @@ use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE
 
 /// Bytes of an extent before its records.
 pub(crate) const HEAD_BYTES: usize = 8;
-/// Bytes of a directory entry.
 pub(crate) const DIR_ENTRY_BYTES: usize = 8;
 /// Bytes that the tree puts before a value in a run.
 const RUN_HEADER_BYTES: usize = 16;
 
 /// The weight of an extent whose records are still at their original locations.
 pub(crate) const AS_APPENDED: Weight = Weight::Live;
-/// The weight of a repacked extent.
 pub(crate) const REPACKED: Weight = Weight::Dead;
 
 /// The location in its extent at which a record was appended.
@@ -85,7 +83,6 @@ impl Location {
     }
 }
 
-/// A read-only extent.
 #[derive(Clone, Copy)]
 pub(crate) struct Extent<'v> {
     pub(crate) first: Revision,
@@ -113,7 +110,6 @@ impl<'v> Extent<'v> {
         Extent { first, span: (last >> 32) as u32, records, directory }
     }
 
-    /// The number of records.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.directory.len() / DIR_ENTRY_BYTES
@@ -161,7 +157,6 @@ impl<'v> Extent<'v> {
         Some(Revision::new(self.first.main.checked_add(delta)?, base.checked_add(sub)?))
     }
 
-    /// The index of the record of `revision`, if this extent has it.
     #[inline]
     pub(crate) fn find(&self, revision: Revision) -> Option<usize> {
         let wanted = dir_entry(self.first, revision, 0)?;
@@ -291,7 +286,6 @@ pub(crate) fn head(count: usize, span: u32) -> [u8; HEAD_BYTES] {
     head
 }
 
-/// The size of the run for `count` records with `records` bytes in total.
 pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
     RUN_HEADER_BYTES + HEAD_BYTES + records + count * DIR_ENTRY_BYTES
 }
@@ -307,7 +301,6 @@ pub(crate) fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty * 100 <= before
 }
 
-/// Builds an extent in memory.
 #[derive(Default)]
 pub(crate) struct ExtentBuilder {
     pub(crate) first: Revision,
@@ -380,7 +373,6 @@ impl Dropped {
         [&self.records.to_le_bytes()[..], &self.bytes.to_le_bytes(), &self.bits].concat()
     }
 
-    /// Whether a record was dropped.
     pub(crate) fn has(&self, index: usize) -> bool {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }

@@ -73,7 +73,6 @@ pub(crate) fn level_of(ordinal: u64) -> usize {
     ((ordinal.trailing_zeros() / SKIP_WIDTH.trailing_zeros()) as usize).min(SKIP_LEVELS)
 }
 
-/// A key's entry in the bucket `keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoredHead {
     pub(crate) head: Head,

@@ -80,7 +80,6 @@ impl KeyRange {
         }
     }
 
-    /// Whether one of its bounds is a long key.
     pub(crate) fn is_long(&self) -> bool {
         is_long(&self.start) || matches!(&self.end, End::Before(end) if is_long(end))
     }

@@ -29,7 +29,6 @@ pub(super) fn decode(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// A label between two others, if there is one.
 fn between(below: u64, above: u64) -> Option<u64> {
     let half = above.checked_sub(below)? / 2;
     let step = half.min(STEP);

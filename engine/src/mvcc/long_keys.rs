@@ -29,18 +29,15 @@ use crate::btree::Floor;
 use crate::error::Error;
 use crate::{limits, schema};
 
-/// The longest key that is stored without a label.
 pub(crate) const MAX_SHORT_KEY_BYTES: usize = limits::MAX_KEY_BYTES - LABEL_BYTES;
 /// Keys are compared in chunks of this size until a chunk differs.
 const CHUNK_BYTES: usize = 1024;
 
-/// Whether the key needs a label.
 #[inline]
 pub(crate) fn is_long(key: &[u8]) -> bool {
     key.len() > MAX_SHORT_KEY_BYTES
 }
 
-/// The tree key of a long key with this label.
 pub(super) fn labeled(key: &[u8], label: u64) -> Vec<u8> {
     [&key[..MAX_SHORT_KEY_BYTES], &label.to_be_bytes()].concat()
 }
@@ -54,7 +51,6 @@ pub(super) struct LabelPosition<'v> {
     pub(super) above: u64,
 }
 
-/// A search for a long key.
 struct Search<'k, 'v> {
     key: &'k [u8],
     contents: Contents<'v>,
@@ -62,12 +58,10 @@ struct Search<'k, 'v> {
     /// The length of the prefix that the key shares with each current bound.
     common_below: usize,
     common_above: usize,
-    /// A buffer for tree keys.
     entry: Vec<u8>,
 }
 
 impl<'v> Search<'_, 'v> {
-    /// Whether an entry is below the key.
     fn is_below(&mut self, entry: Floor<'v>) -> Result<bool, Error> {
         entry.key(&mut self.entry);
         let Some((start, label)) = self.entry.split_at_checked(MAX_SHORT_KEY_BYTES) else { return Ok(false) };
@@ -91,7 +85,6 @@ impl<'v> Search<'_, 'v> {
 }
 
 impl<'v> Contents<'v> {
-    /// The stored head of a key.
     #[inline]
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         if is_long(key) {
@@ -100,7 +93,6 @@ impl<'v> Contents<'v> {
         self.lookup(schema::KEYS, key)
     }
 
-    /// Searches for a long key.
     pub(super) fn find_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
         let position = LabelPosition { found: None, below: labels::NONE_BELOW, above: labels::NONE_ABOVE };
         let (from, to) = (labeled(key, position.below), labeled(key, position.above));
@@ -111,7 +103,6 @@ impl<'v> Contents<'v> {
         Ok(search.position)
     }
 
-    /// The tree key of a key; `None` for a long key that has no head.
     pub(super) fn tree_key_of(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         if is_long(key) {
             return Ok(self.find_label(key)?.found.map(|(label, _)| labeled(key, label)));
@@ -119,7 +110,6 @@ impl<'v> Contents<'v> {
         Ok(Some(key.to_vec()))
     }
 
-    /// Converts a range of keys to a range of tree keys.
     pub(super) fn tree_range_of(&self, range: &KeyRange) -> Result<KeyRange, Error> {
         // The first entry that is not below the key.
         let bound = |key: &Bytes| match is_long(key) {
@@ -137,7 +127,6 @@ impl<'v> Contents<'v> {
         Ok(KeyRange { start: bound(&range.start)?, end })
     }
 
-    /// The full key for a tree key and its encoded head.
     pub(super) fn full_key<'k>(&self, entry: &'k [u8], head: &[u8]) -> Result<&'k [u8], Error>
     where
         'v: 'k,
@@ -150,7 +139,6 @@ impl<'v> Contents<'v> {
         self.long_item(entry, newest.head, Stored::At(newest.location)).map(|item| item.key)
     }
 
-    /// The item of a long key, from its tree key and head.
     #[cold]
     pub(super) fn long_item(
         &self,
@@ -173,7 +161,6 @@ impl<'v> Contents<'v> {
         Ok(Item::new(key, head, *self, Stored::Event(event)))
     }
 
-    /// Appends the long keys that are attached to a lease.
     pub(super) fn long_lease_keys(&self, lease: i64, keys: &mut Vec<Bytes>) -> Result<(), Error> {
         let prefix = lease.to_be_bytes();
         let mut cursor = self.cursor(schema::LONG_LEASE_KEYS);
@@ -190,7 +177,6 @@ impl<'v> Contents<'v> {
     }
 }
 
-/// The length of the common prefix of two keys.
 fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     let chunks = one.chunks(CHUNK_BYTES).zip(other.chunks(CHUNK_BYTES));
     let same = chunks.take_while(|(one, other)| one == other).count() * CHUNK_BYTES;

@@ -14,7 +14,6 @@ use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;
 use crate::mmap::prefetch;
 
-/// The maximum number of keys in a batch.
 pub(crate) const BATCH: usize = 32;
 /// The bytes prefetched per record. The hardware prefetcher loads the rest of a longer record.
 const RECORD_BYTES: usize = 1024;
@@ -77,12 +76,10 @@ impl<'v> Prefetch<'v> {
         self.keys.len()
     }
 
-    /// Whether all keys were returned.
     pub(crate) fn is_empty(&self) -> bool {
         self.next == self.keys.len()
     }
 
-    /// Adds a key with its state at the range's revision.
     #[inline]
     pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: KeyState<'v>) {
         let KeyState { head, stored } = found;

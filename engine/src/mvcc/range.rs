@@ -18,14 +18,11 @@ pub struct Range<'v> {
     position: Position,
     /// The current leaf, and its unvisited indexes within the range.
     leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
-    /// Whether the next leaf was prefetched.
     next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
-    /// The size of the next batch of keys.
     batch: usize,
     /// Whether the caller will read the records.
     records: bool,
-    /// A buffer for keys.
     key: Vec<u8>,
     failed: Option<Error>,
 }

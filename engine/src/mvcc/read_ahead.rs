@@ -41,7 +41,6 @@ pub(super) struct ReadAheadWindows {
     pub(super) pack: ReadAheadWindow,
 }
 
-/// How far the read-ahead has come.
 #[derive(Debug, Default)]
 pub(super) struct ReadAheadWindow {
     /// Whether slices must stop at `to`.

@@ -99,7 +99,6 @@ fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
     }
 }
 
-/// An event, and the key in it.
 pub(crate) type KeyedEvent<'v> = (&'v [u8], &'v [u8]);
 
 /// A stored record, split into flags, links and event.
@@ -203,7 +202,6 @@ impl<'v> Record<'v> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BadLink;
 
-/// The fields of a stored `KeyValue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyValue<'v> {
     pub(crate) key: &'v [u8],

@@ -9,7 +9,6 @@ use crate::error::Error;
 use crate::schema;
 
 impl<'v> Contents<'v> {
-    /// The open extent, unless it is empty.
     pub(crate) fn open_extent(&self) -> Option<Extent<'v>> {
         self.open_extent_with_weight().map(|(open, _)| open)
     }
@@ -34,7 +33,6 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// The dropped records of the extent that starts at `first`.
     pub(crate) fn dropped(&self, first: Revision) -> Result<Option<Dropped>, Error> {
         if first.main > self.compact_revision() {
             return Ok(None);
@@ -62,7 +60,6 @@ pub(crate) struct RecordFinder<'v> {
 
 /// The result of following a head's location.
 pub(crate) enum Located<'v> {
-    /// The record's bytes.
     Record(&'v [u8]),
     /// The record must be searched in the open extent, which continues a repacked one.
     Open(Extent<'v>),
@@ -71,14 +68,12 @@ pub(crate) enum Located<'v> {
 }
 
 impl<'v> RecordFinder<'v> {
-    /// A finder for one lookup.
     #[inline]
     pub(crate) fn new(contents: &Contents<'v>) -> RecordFinder<'v> {
         let bucket = contents.bucket(schema::REVISIONS);
         RecordFinder { bucket, root_page: None, open: contents.open_extent_with_weight() }
     }
 
-    /// A finder for many lookups.
     pub(crate) fn for_many(contents: &Contents<'v>) -> Result<RecordFinder<'v>, Error> {
         let finder = RecordFinder::new(contents);
         Ok(RecordFinder { root_page: finder.bucket.root_page()?, ..finder })
@@ -133,7 +128,6 @@ impl<'v> RecordFinder<'v> {
     }
 }
 
-/// The record of a revision that must be in the extent.
 pub(crate) fn record_of<'v>(extent: &Extent<'v>, revision: Revision) -> Result<Record<'v>, Error> {
     let index = extent.find(revision).ok_or_else(|| missing(revision))?;
     record_in(extent, index)
@@ -168,7 +162,6 @@ pub(crate) fn revision_of(key: &[u8]) -> Result<Revision, Error> {
         .ok_or_else(|| inconsistent(format_args!("\"{}\" is not a revision", key.escape_ascii())))
 }
 
-/// The record at `index` in an extent.
 #[inline]
 pub(crate) fn record_in<'v>(extent: &Extent<'v>, index: usize) -> Result<Record<'v>, Error> {
     let first = extent.first;

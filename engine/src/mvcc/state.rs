@@ -23,9 +23,7 @@ pub struct Applied {
     pub term: u64,
 }
 
-/// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
-/// The compact revision of a store that was never compacted.
 pub(crate) const NEVER_COMPACTED: i64 = -1;
 
 /// Heads include the location of the newest record.
@@ -70,7 +68,6 @@ impl State {
         self.scan_pending() || self.sweep != Revision::END
     }
 
-    /// Whether the compaction scan is unfinished.
     pub(crate) fn scan_pending(&self) -> bool {
         self.scan.main <= self.compact
     }

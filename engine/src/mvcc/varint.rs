@@ -2,7 +2,6 @@
 
 use bytes::BufMut;
 
-/// Appends `value`.
 pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8(value as u8 | 0x80);
@@ -41,7 +40,6 @@ pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
     i64::try_from(take(bytes)?).ok()
 }
 
-/// Bytes that [`put`] needs for `value`.
 pub(crate) fn length(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }

@@ -300,7 +300,6 @@ mod tests {
     use crate::limits::PAGE_BYTES;
     use crate::{Error, Options, OsFile, Store, schema};
 
-    /// The offset of the bucket number in a page.
     const BUCKET_AT: usize = 5;
 
     #[test]

@@ -17,7 +17,6 @@ fn reserved() -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// The child process.
 #[test]
 fn child() {
     let Ok(what) = std::env::var(CHILD) else { return };

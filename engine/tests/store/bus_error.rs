@@ -20,7 +20,6 @@ fn read_all(store: &Store) -> usize {
     store.reader().view().system_range(SystemBucket::Members).unwrap().len()
 }
 
-/// The child process.
 #[test]
 fn child() {
     let Ok(what) = std::env::var(CHILD) else { return };

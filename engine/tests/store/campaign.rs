@@ -53,12 +53,10 @@ fn text(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
 }
 
-/// A database file in memory.
 pub(crate) fn memory_file() -> OsFile {
     OsFile::new(fake_disk::memory_file())
 }
 
-/// Plants a fault for the rest of this thread.
 pub(crate) fn plant(fault: EngineFault) {
     mutants::plant_fault(Some(fault.into()));
 }

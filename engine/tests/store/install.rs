@@ -9,7 +9,6 @@ fn open(path: &Path) -> Store {
     Store::open(Arc::new(OsFile::open(path).unwrap()), Options::default()).unwrap()
 }
 
-/// Puts `count` keys with this prefix and value, and publishes.
 fn fill(store: &mut Store, prefix: &str, count: usize, value: &[u8]) {
     for key in 0..count {
         let mut write = store.begin();

@@ -25,7 +25,6 @@ pub(crate) struct MemoryLog {
     totals: VecDeque<u64>,
     /// A snapshot taken now includes at least this index.
     pub(crate) applied: u64,
-    /// Peers in snapshot backoff.
     pub(crate) snapshots_paused: Vec<u64>,
     /// The state at startup. Raft reads it once.
     initial: RaftState,
@@ -61,7 +60,6 @@ impl MemoryLog {
         self.bytes_after(0)
     }
 
-    /// Bytes of the entries kept after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let skipped = index.min(self.last()).saturating_sub(self.before.index);
         self.totals[self.entries.len()] - self.totals[skipped as usize]

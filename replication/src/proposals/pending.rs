@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::entry::Position;
 use crate::proposals::batch::Caller;
 
-/// The callers of consecutive entries.
 pub(crate) struct AppendedBatch<T> {
     /// Position of the next caller's entry.
     next: Position,
@@ -20,7 +19,6 @@ pub(crate) struct AppendedBatch<T> {
     pub(crate) bytes: usize,
 }
 
-/// A proposal that was forwarded to the leader.
 pub(crate) struct Forwarded<T> {
     pub(crate) ticket: T,
     pub(crate) bytes: usize,
@@ -57,7 +55,6 @@ impl<T> PendingProposals<T> {
         self.forwarded.insert(id, Forwarded { ticket, bytes, sent: at })
     }
 
-    /// Takes the ticket of the committed entry at this position.
     pub(crate) fn take_by_position(&mut self, at: Position) -> Option<T> {
         let batch = self.appended.front_mut()?;
         if batch.next != at {
@@ -71,7 +68,6 @@ impl<T> PendingProposals<T> {
         !self.forwarded.is_empty()
     }
 
-    /// Takes the forwarded proposal of a committed entry.
     pub(crate) fn take_by_id(&mut self, id: u64) -> Option<Forwarded<T>> {
         self.forwarded.remove(&id)
     }

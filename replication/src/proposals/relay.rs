@@ -14,7 +14,6 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Memory in use.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + (self.proposals.len() + self.changes.len()) * size_of::<(u64, Entry)>()
     }

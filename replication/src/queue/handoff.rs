@@ -14,12 +14,10 @@ use std::time::Duration;
 
 use super::sync::{Mutex, MutexGuard, OnceLock, Thread, current, park_timeout};
 
-/// The inputs that callers add.
 pub(crate) trait Input: Default {
     fn is_empty(&self) -> bool;
 }
 
-/// When to wake the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
     Now,
@@ -153,7 +151,6 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         self.shared().closed = Some(why);
     }
 
-    /// Drops the queued inputs.
     pub(crate) fn clear(&self) {
         // Destructors may run arbitrary code, so drop outside the lock.
         let left = mem::take(&mut self.shared().inputs);

@@ -37,7 +37,6 @@ pub(crate) struct Inputs<T> {
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
 }
 
-/// How the driver stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// Complete everything queued, then close the log.
@@ -126,7 +125,6 @@ impl From<SpaceEffect> for Admission {
 /// What the driver should do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Wait for input.
     Wait,
     /// Run another iteration at once.
     Continue,
@@ -170,7 +168,6 @@ pub(crate) type DriverSlot<T> = WorkerSlot<Inputs<T>, DriverState<T>>;
 pub(crate) struct Queue<T> {
     handoff: Handoff<Inputs<T>, RejectReason, DriverState<T>>,
     limits: Limits,
-    /// The number and bytes of pending proposals.
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
     rejected: AtomicU64,
@@ -178,7 +175,6 @@ pub(crate) struct Queue<T> {
     low_space: AtomicBool,
 }
 
-/// Initial capacity of a batch.
 const INITIAL_BATCH_BYTES: usize = 1 << 10;
 /// A proposal of this size is copied into its own batch before the queue is locked.
 const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
@@ -265,7 +261,6 @@ impl<T> Queue<T> {
         Rejected { ticket: ticket.expect("a closed queue returns the ticket"), why }
     }
 
-    /// Releases the reservation of completed proposals.
     pub(crate) fn release(&self, count: usize, bytes: usize) {
         self.pending.fetch_sub(count, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);

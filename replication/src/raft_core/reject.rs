@@ -32,7 +32,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// Rejects all appended and forwarded proposals.
     pub(super) fn reject_in_flight(&mut self, why: RejectReason) {
         let (placed, forwarded) = self.pending.drain();
         for batch in placed {

@@ -11,7 +11,6 @@ use crate::state_machine::RejectReason;
 pub(crate) struct PendingReads {
     /// Reads for the next request, each with its arrival tick.
     queued: Vec<(ReadCallback, u64)>,
-    /// Reads of the request in flight.
     in_flight: Vec<(ReadCallback, u64)>,
     is_in_flight: bool,
     last_request: u64,
@@ -34,7 +33,6 @@ impl PendingReads {
         }
     }
 
-    /// Starts a request for the queued reads, and returns its ID.
     pub(crate) fn start_request(&mut self) -> u64 {
         mem::swap(&mut self.queued, &mut self.in_flight);
         self.is_in_flight = true;

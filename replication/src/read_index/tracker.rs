@@ -60,7 +60,6 @@ impl ReadIndexTracker {
         ReadIndexTracker { id, incarnation, ..ReadIndexTracker::default() }
     }
 
-    /// Returns a new counter value and its context.
     pub(crate) fn fresh_context(&mut self) -> (u64, Bytes) {
         self.counter += 1;
         let mut context = Vec::with_capacity(24);
@@ -78,7 +77,6 @@ impl ReadIndexTracker {
         ours.then(|| context.get_u64_le())
     }
 
-    /// Starts a local request.
     pub(crate) fn begin(&mut self, round: u64) {
         if self.leadership.is_leader {
             self.queued.push(Requester::Local(round));

@@ -20,7 +20,6 @@ use crate::state_machine::ReplicatedState;
 use crate::storage::markers::{Marker, Markers};
 use crate::storage::{Storage, hard_state_to_wal};
 
-/// Maximum bytes of bootstrap entries in one append.
 const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
 
 /// An opened or newly created log, before the driver starts.

@@ -162,7 +162,6 @@ impl Storage {
         Ok(())
     }
 
-    /// Releases the log's extra spare segments.
     pub(crate) fn release_spares(&mut self) {
         self.wal.trim_spares();
     }

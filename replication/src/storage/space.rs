@@ -12,7 +12,6 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::storage::Storage;
 
-/// The log's reserves.
 #[derive(Debug)]
 pub(crate) struct SpaceBudget {
     /// Bytes unavailable to proposals that need space.

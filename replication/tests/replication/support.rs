@@ -19,7 +19,6 @@ pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x
 /// Only a failing test waits this long.
 pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
-/// The content of a snapshot.
 pub(crate) type State = Vec<(Position, Bytes)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,7 +261,6 @@ pub(crate) fn start(config: Config, state: Recorder) -> Result<Driver<Recorder>,
     replication::start(config, io(), state, Box::new(NoPeers))
 }
 
-/// Polls until `condition` is true.
 #[track_caller]
 pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) {
     let started = std::time::Instant::now();
@@ -305,7 +303,6 @@ impl Callers {
     }
 }
 
-/// The applied proposals, in log order.
 pub(crate) fn proposals(journal: &Mutex<Journal>) -> Vec<Bytes> {
     journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect()
 }

@@ -85,7 +85,6 @@ fn await_leader(members: &[Running]) -> &Running {
     leader.unwrap()
 }
 
-/// Does a linearizable read on this member, and returns its state.
 fn read(member: &Running) -> Vec<Bytes> {
     let (done, response) = channel();
     loop {

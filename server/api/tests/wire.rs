@@ -46,7 +46,6 @@ fn has_exactly_the_services_and_methods_of_etcd() {
     assert_eq!(METHODS.len(), 49 + 3, "49 of etcd's own, three of gRPC health");
 }
 
-/// Asserts that `message` encodes to `expected` and decodes back.
 fn assert_encodes_to<M: Message + Default + PartialEq + std::fmt::Debug>(message: M, expected: &[u8]) {
     assert_eq!(message.encode_to_vec(), expected, "{message:?}");
     assert_eq!(M::decode(expected).expect("what was just encoded"), message);

@@ -207,7 +207,6 @@ impl History {
         }
     }
 
-    /// Explains why no checkpoint precedes the target.
     fn explain_no_checkpoint(&self, target: Target) -> String {
         let Catalog { history, checkpoints, .. } = &self.catalog;
         match checkpoints.iter().rfind(|one| !target.precedes(one.at)).and_then(|one| one.missing()) {

@@ -37,7 +37,6 @@ pub(crate) struct Entries {
     chunks: VecDeque<(Point, Arc<Vec<u8>>)>,
 }
 
-/// The store's observer.
 struct Recorder {
     buffer: ChangeBuffer,
     point: Point,
@@ -63,7 +62,6 @@ impl ChangeBuffer {
         buffer
     }
 
-    /// Marks the end of replay.
     pub(crate) fn go_live(&self) {
         self.is_live.store(true, Ordering::Relaxed);
     }
@@ -73,7 +71,6 @@ impl ChangeBuffer {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Releases entries up to `index`.
     pub(crate) fn release(&self, index: u64) {
         // Pop one chunk at a time, and free it outside the lock.
         let next = || self.recent().pop_until(index);

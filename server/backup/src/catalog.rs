@@ -7,16 +7,13 @@ use crate::object;
 use crate::point::{Point, Time};
 use crate::remote::Remote;
 
-/// A parsed object name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    /// A part of a checkpoint, numbered from 0.
     Part { at: Point, number: usize, is_last: bool },
     /// The entries after `from`, up to and including `to`.
     Log { from: Point, to: Point },
 }
 
-/// An object's name and stored size.
 pub(crate) type Listed = (Name, u64);
 
 pub(crate) struct Catalog {
@@ -84,7 +81,6 @@ impl Name {
 }
 
 impl Checkpoint {
-    /// The first missing part.
     pub(crate) fn missing(&self) -> Option<Name> {
         let part = |number, is_last| Name::Part { at: self.at, number, is_last };
         let numbered = self.parts.iter().enumerate();
@@ -108,7 +104,6 @@ impl Catalog {
         Ok(Catalog { history: history.to_owned(), checkpoints, log })
     }
 
-    /// The checkpoints that have all their parts.
     pub(crate) fn complete(&self) -> impl DoubleEndedIterator<Item = &Checkpoint> {
         self.checkpoints.iter().filter(|checkpoint| checkpoint.missing().is_none())
     }

@@ -22,7 +22,6 @@ pub(crate) const BUCKETS: [SystemBucket; 5] = [
     SystemBucket::AuthRoles,
 ];
 
-/// One change to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
     Record(EtcdRecord<'a>),
@@ -42,7 +41,6 @@ pub(crate) enum Source {
     Reconstructed = 2,
 }
 
-/// The effects of one log entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     pub(crate) point: Point,

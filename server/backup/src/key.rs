@@ -44,7 +44,6 @@ impl Key {
         u64::from_be_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")).max(1)
     }
 
-    /// Derives the key of the object with this salt.
     pub(crate) fn derive(&self, salt: &[u8]) -> LessSafeKey {
         let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(&self.0);
         let derived = secret.expand(&[b"graven backup piece"], &AES_256_GCM);

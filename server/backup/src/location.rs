@@ -103,7 +103,6 @@ fn absolute(text: &str) -> std::io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Whether `name` can be part of a host name.
 pub(crate) fn is_host_label(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))

@@ -88,7 +88,6 @@ impl Remote {
         })
     }
 
-    /// The directories directly under the location.
     pub(crate) fn directories(&self) -> Result<Vec<String>> {
         let listed = self.request("list", "", async || self.store.list_with_delimiter(None).await)?;
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())

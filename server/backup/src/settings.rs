@@ -14,7 +14,6 @@ use crate::location::{Cloud, is_host_label};
 /// Error messages from a store are truncated to this length.
 const MAX_ERROR_CHARS: usize = 600;
 
-/// The environment variables of one cloud.
 #[derive(Default)]
 pub(crate) struct Settings(Vec<(String, String)>);
 

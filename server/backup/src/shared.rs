@@ -129,7 +129,6 @@ impl Shared {
         self.state().session.clone()
     }
 
-    /// Updates the session, unless it has ended.
     pub(crate) fn update_session(&self, session: &WriterSession, change: impl FnOnce(&mut WriterSession)) {
         self.state().session.as_mut().filter(|now| now.started == session.started).map(change);
     }

@@ -135,7 +135,6 @@ impl IncomingConnection {
     }
 }
 
-/// A listener that is registered with a runtime.
 enum AsyncListener {
     Tcp(tokio::net::TcpListener),
     Unix(tokio::net::UnixListener),

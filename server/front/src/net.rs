@@ -49,7 +49,6 @@ impl Protocols {
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) serves: Protocols,
-    /// Whether the connection uses TLS.
     pub(crate) secure: bool,
     /// The common name of the client certificate, if it authenticates the user.
     pub(crate) common_name: Option<Arc<str>>,
@@ -64,7 +63,6 @@ pub(crate) enum Accepted {
     Unix(std::os::unix::net::UnixStream),
 }
 
-/// A server address, for trace attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalAddress {
     /// An IP address or the path of a Unix socket.

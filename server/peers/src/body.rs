@@ -37,7 +37,6 @@ impl Body for ChunkStream {
     }
 }
 
-/// The next chunk; `None` at the end.
 pub(crate) async fn next(body: &mut Incoming, timeout: Duration) -> Result<Option<Bytes>, Error> {
     let frame = time::timeout(timeout, body.frame()).await?.transpose()?;
     Ok(frame.and_then(|frame| frame.into_data().ok()))

@@ -125,7 +125,6 @@ struct Inner {
     _running: oneshot::Sender<()>,
 }
 
-/// The connections to one URL.
 struct Pool {
     idle: Mutex<Vec<(Instant, Connection)>>,
     permits: Semaphore,

@@ -84,7 +84,6 @@ impl Peer {
         (peer, queued)
     }
 
-    /// Registers the tasks that `stop` aborts.
     pub(crate) fn set_tasks(&self, tasks: Vec<AbortHandle>) {
         lock(&self.state).tasks = tasks;
     }

@@ -68,7 +68,6 @@ impl Rejection {
     }
 }
 
-/// The subject of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Topic {
     Rejected,
@@ -82,7 +81,6 @@ pub(crate) enum Topic {
 pub(crate) struct LogLimiter(Mutex<HashMap<(Topic, u64), Instant>>);
 
 impl LogLimiter {
-    /// Whether to log this topic now.
     pub(crate) fn is_due(&self, topic: Topic, id: u64) -> bool {
         self.is_due_at(topic, id, Instant::now())
     }

@@ -2,7 +2,6 @@
 
 use crate::error::Error;
 
-/// A peer's address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Url {
     pub(crate) secure: bool,
@@ -33,7 +32,6 @@ impl Url {
         Ok(Url { secure, unix, address: address.to_owned() })
     }
 
-    /// The value of the `Host` header.
     pub(crate) fn authority(&self) -> &str {
         if self.address.contains('/') { "localhost" } else { &self.address }
     }

@@ -28,7 +28,6 @@ impl AlarmApplier {
         Ok(applier)
     }
 
-    /// Replaces the set of active alarms.
     pub(super) fn replace(&mut self, active: ActiveAlarms) {
         let active = Arc::new(active);
         let before = std::mem::replace(&mut self.active, Arc::clone(&active));
@@ -42,7 +41,6 @@ impl AlarmApplier {
         self.metrics.debugging_server_alarms.with_label_values(&labels.map(String::as_str)).set(is_active);
     }
 
-    /// Returns an error if an active alarm forbids the proposal.
     pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
         if self.active.all().is_empty() {
             return Ok(());

@@ -24,7 +24,6 @@ pub(super) struct AuthApplier {
     rights: Arc<Authorizer>,
 }
 
-/// An auth entry to apply.
 pub(super) struct Entry<'e> {
     pub(super) index: u64,
     /// The entry with its header, if authentication is enabled.
@@ -59,7 +58,6 @@ impl AuthApplier {
         self.changed = true;
     }
 
-    /// Whether authentication is enabled.
     pub(super) fn is_on(&self) -> bool {
         self.policy.enabled
     }

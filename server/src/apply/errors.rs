@@ -38,7 +38,6 @@ pub(super) enum InstallError {
     Damaged(#[from] engine::Error),
 }
 
-/// The client's error for a rejected proposal or read.
 pub(crate) fn rejection(why: RejectReason) -> Status {
     match why {
         RejectReason::NoLeader | RejectReason::NotLeader => grpc::NO_LEADER,

@@ -79,7 +79,6 @@ pub(super) fn checkpoint(
     Ok(())
 }
 
-/// Every lease in the store.
 pub(super) fn stored(store: &Store) -> Result<Vec<leasepb::Lease>, engine::Error> {
     let records = store.contents().system_range(SystemBucket::Lease)?.into_iter();
     Ok(records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok()).collect())

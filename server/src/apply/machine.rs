@@ -100,7 +100,6 @@ pub struct Applier {
     sizes: Arc<StoreSizes>,
     quota: Arc<Quota>,
     metrics: Arc<Metrics>,
-    /// The operations of this batch.
     executed: Executed,
     stopwatch: Stopwatch,
     upkeep: Maintainer,

@@ -78,7 +78,6 @@ impl MembershipApplier {
         Ok(())
     }
 
-    /// Publishes a new membership.
     pub(super) fn replace(&self, membership: Membership) {
         assert!(!self.changed, "a membership is replaced between two batches");
         log_differences(&self.shared.get(), &membership);

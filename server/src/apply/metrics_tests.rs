@@ -37,7 +37,6 @@ fn counts(rig: &Rig) -> [u64; 5] {
     ]
 }
 
-/// What `request` adds to the counts.
 fn added(rig: &mut Rig, operation: Operation, request: &impl Message) -> [u64; 5] {
     let before = counts(rig);
     let _ = rig.propose(operation, request).expect("a response");

@@ -21,7 +21,6 @@ impl TaskNotifier {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a receiver for the result of the proposal with this id.
     pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
         self.pending().insert(id, sender);

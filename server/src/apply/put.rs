@@ -29,7 +29,6 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Whether the put reads the previous key-value.
 pub(super) fn needs_previous(request: &PutRequest) -> bool {
     request.ignore_value || request.ignore_lease || request.prev_kv
 }

@@ -9,7 +9,6 @@ use crate::wire::build;
 
 /// The result of applying a request. There is a response frame only if a local caller waits.
 pub(super) enum ApplyResult {
-    /// Applied.
     Done(Option<Frame>),
     /// Applied, but the caller waits for the physical compaction to finish.
     AfterCompaction,
@@ -17,13 +16,11 @@ pub(super) enum ApplyResult {
     TooLarge(Status),
 }
 
-/// Encodes responses.
 pub(super) struct ResponseWriter<'m> {
     /// The arena for frames; empty between responses.
     pub(super) buffer: &'m mut BytesMut,
     /// The ids and the term for every header.
     pub(super) header: ResponseHeader,
-    /// Whether a local caller waits for the response.
     pub(super) has_caller: bool,
 }
 
@@ -32,7 +29,6 @@ impl ResponseWriter<'_> {
         ResponseHeader { revision, ..self.header }
     }
 
-    /// Responds with a complete message.
     pub(super) fn message(&mut self, message: &impl prost::Message) -> ApplyResult {
         ApplyResult::Done(self.has_caller.then(|| Frame::encode(message, self.buffer)))
     }

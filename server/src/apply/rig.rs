@@ -50,7 +50,6 @@ pub(crate) struct Rig {
     dir: tempfile::TempDir,
 }
 
-/// The response message or the error of a proposal.
 pub(crate) type ProposalResult = Result<Bytes, Status>;
 
 impl Rig {
@@ -62,13 +61,11 @@ impl Rig {
         Rig::open(tempfile::tempdir().unwrap(), policy)
     }
 
-    /// Opens the store in `dir`.
     pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         Rig::over(Arc::new(file), dir, checkpoints)
     }
 
-    /// Opens the store in `file`.
     pub(crate) fn over(
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
@@ -238,7 +235,6 @@ impl Rig {
         *self.clock.lock().unwrap() += time;
     }
 
-    /// Runs maintenance until `done` returns true.
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Rig) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
         while started.elapsed() < Duration::from_secs(60) {

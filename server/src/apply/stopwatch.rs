@@ -25,7 +25,6 @@ pub(super) struct Stopwatch {
     /// When the last proposal of this batch ended.
     applied: Option<Instant>,
     log: LogTimes,
-    /// The waiters of this batch.
     waiting: Vec<WaiterGroup>,
     /// Traced proposals that were applied during their log write, with the time of the apply.
     unwritten: Vec<(Span, Instant)>,
@@ -35,7 +34,6 @@ pub(super) struct Stopwatch {
 /// The log write of the entries being applied.
 #[derive(Clone, Copy, Default)]
 struct LogTimes {
-    /// When the write started.
     started: Option<Instant>,
     is_written: bool,
     /// When the first entry was applied, if the write had finished by then.
@@ -122,7 +120,6 @@ impl Stopwatch {
         }
     }
 
-    /// The caller's span, if the call is traced.
     fn traced(&self, ticket: Ticket) -> Option<Span> {
         self.metrics.traced.take(ticket.caller()?)
     }
@@ -185,7 +182,6 @@ impl Stopwatch {
         );
     }
 
-    /// Records a rejected proposal.
     pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
         drop(self.traced(waiter.ticket));
         let took = (self.clock)().duration_since(waiter.since);

@@ -25,7 +25,6 @@ use super::rig::{ProposalResult, Rig};
 use super::{InternalProposal, Ticket};
 use crate::kv::{Failure, Operation, append_range, check_delete, check_message, check_put, check_range};
 
-/// The tokens of a command.
 struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,
 }

@@ -113,7 +113,6 @@ impl Caller {
         self.0.as_ref().is_some_and(|known| !matches!(known.by, Evidence::Nothing))
     }
 
-    /// The header of the caller's proposal.
     pub(crate) fn header(&self, id: u64) -> Header<'_> {
         let Principal { name, revision } = self.principal();
         Header { id, username: name, auth_revision: revision }
@@ -140,7 +139,6 @@ impl Authorizer {
         })
     }
 
-    /// The current policy.
     pub(crate) fn policy(&self) -> Arc<AuthPolicy> {
         self.policy.load_full()
     }
@@ -160,7 +158,6 @@ impl Authorizer {
         self.revocations.load(Ordering::Acquire)
     }
 
-    /// Authenticates and authorizes a request.
     pub(crate) fn admit(
         &self,
         credentials: Credentials<'_>,
@@ -231,7 +228,6 @@ impl Authorizer {
         }
     }
 
-    /// The caller for the member's own proposals.
     pub(crate) fn own(&self) -> Caller {
         if !self.is_on.load(Ordering::Acquire) {
             return Caller::default();
@@ -298,7 +294,6 @@ impl Authorizer {
     }
 }
 
-/// Uniformly distributed letters.
 fn random_letters() -> String {
     let mut letters = String::with_capacity(PREFIX_LETTERS);
     while letters.len() < PREFIX_LETTERS {

@@ -29,7 +29,6 @@ const MAX_RECORD_BYTES: usize = 32 << 20;
 
 const _: () = assert!(MAX_RECORD_BYTES < engine::MAX_PUT_BYTES);
 
-/// One change of the policy and of its stored form.
 pub(crate) struct Change<'s> {
     pub(crate) policy: &'s mut AuthPolicy,
     pub(crate) store: &'s mut Store,

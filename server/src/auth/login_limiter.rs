@@ -31,7 +31,6 @@ pub(super) struct LoginAttempt {
     pub(super) fingerprint: [u8; 32],
 }
 
-/// The limiter's decision for a password that is not cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoginDecision {
     /// Verify the password now.
@@ -52,7 +51,6 @@ struct RateLimit {
 const PER_USER: RateLimit = RateLimit { max: 10, each: Duration::from_millis(100) };
 const PER_ADDRESS: RateLimit = RateLimit { max: 20, each: Duration::from_millis(200) };
 
-/// The state of one user or address.
 #[derive(Clone, Copy)]
 struct Record {
     /// When all its failures have expired.
@@ -104,7 +102,6 @@ impl<K: Eq + Hash> Records<K> {
     }
 }
 
-/// The login budgets of all users and addresses.
 pub(super) struct LoginLimiter(Mutex<State>);
 
 struct State {

@@ -17,10 +17,8 @@ const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
 /// With more addresses than this, the list is cleared.
 const MAX_ADDRESSES: usize = 4096;
 
-/// The cache for one user's current password.
 #[derive(Debug, Default)]
 pub(super) struct PasswordCache {
-    /// The fingerprint of the verified password.
     fingerprint: Option<[u8; 32]>,
     /// For each address that has logged in: when the cache is enabled again.
     known_addresses: HashMap<Option<IpAddr>, Option<Instant>>,
@@ -28,7 +26,6 @@ pub(super) struct PasswordCache {
 }
 
 impl PasswordCache {
-    /// Records a successful login.
     pub(super) fn learn(&mut self, attempt: &LoginAttempt) {
         self.fingerprint = Some(attempt.fingerprint);
         if self.known_addresses.len() > MAX_ADDRESSES {

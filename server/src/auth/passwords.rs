@@ -35,7 +35,6 @@ pub(super) const NO_PASSWORD_USER: Status =
 /// The name of an unknown user is truncated to this length for logging.
 const MAX_UNKNOWN_NAME_CHARS: usize = 64;
 
-/// The in-memory state of one user's current password.
 #[derive(Debug)]
 pub(super) struct PasswordState {
     /// Unique within the process.
@@ -51,7 +50,6 @@ impl Default for PasswordState {
 }
 
 impl User {
-    /// Identifies the user's current password.
     pub(crate) fn password_id(&self) -> u64 {
         self.password_state.number
     }
@@ -61,7 +59,6 @@ impl User {
     }
 }
 
-/// A user name and a password to verify.
 pub(crate) struct LoginRequest {
     user: Option<Arc<User>>,
     password: Box<[u8]>,
@@ -80,7 +77,6 @@ impl LoginRequest {
     }
 }
 
-/// Hashes and verifies passwords.
 pub(crate) struct Passwords {
     cost: u32,
     clock: Clock,
@@ -120,7 +116,6 @@ impl Passwords {
         self.signers.run(job)
     }
 
-    /// The number of passwords compared with a hash.
     pub(crate) fn compared(&self) -> u64 {
         self.compared.load(Ordering::Relaxed)
     }
@@ -130,7 +125,6 @@ impl Passwords {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// Prepares a login from the address `from`.
     pub(crate) fn login(
         &self,
         policy: &AuthPolicy,
@@ -212,7 +206,6 @@ impl Passwords {
         true
     }
 
-    /// Hashes a password for storage.
     pub(crate) fn hash(&self, password: &str) -> Result<String, Status> {
         check_password(password)?;
         let hashed = bcrypt::hash_with_result(password, self.cost);

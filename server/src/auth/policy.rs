@@ -26,7 +26,6 @@ pub(crate) const ROOT: &str = "root";
 pub(super) const ENABLED: &[u8] = b"authEnabled";
 pub(super) const REVISION: &[u8] = b"authRevision";
 
-/// The auth revision of a new store.
 const FIRST_REVISION: u64 = 1;
 
 /// Opens the store only for requests that involve a lease: a view costs more than the rest of the check.
@@ -78,7 +77,6 @@ impl User {
         User { record, password_state: Arc::default(), merged_permissions: OnceLock::new() }
     }
 
-    /// The same user and password, with other roles.
     pub(super) fn with_roles(&self, roles: Vec<String>) -> User {
         let record = authpb::User { roles, ..self.record.clone() };
         User { record, password_state: Arc::clone(&self.password_state), merged_permissions: OnceLock::new() }
@@ -94,7 +92,6 @@ impl User {
 }
 
 impl AuthPolicy {
-    /// Loads the policy from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<AuthPolicy, engine::Error> {
         let mut policy = AuthPolicy::default();
         if let Some([flag, ..]) = contents.system_get(SystemBucket::Auth, ENABLED)? {
@@ -311,7 +308,6 @@ enum PermissionKind {
     Write,
 }
 
-/// A user's current key permissions.
 #[derive(Clone, Copy)]
 struct UserAccess<'r> {
     /// `None` for root.

@@ -59,7 +59,6 @@ impl Login {
     }
 }
 
-/// All tokens of a member.
 pub(super) struct Tokens {
     ttl: Duration,
     max: usize,
@@ -115,7 +114,6 @@ impl Tokens {
         at.saturating_duration_since(self.began).as_millis() as u64
     }
 
-    /// Adds the simple token of a login.
     pub(super) fn assign(&self, text: &str, user: Arc<str>) {
         let now = self.millis((self.clock)());
         let expires_at = now + self.ttl.as_millis() as u64;
@@ -207,7 +205,6 @@ impl Tokens {
         true
     }
 
-    /// Removes expired tokens.
     pub(super) fn sweep(&self) {
         let now = self.millis((self.clock)());
         self.all().evict(now, self.max);

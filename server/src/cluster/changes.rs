@@ -11,16 +11,13 @@ use snapshot::decode_member;
 
 use super::members::{Membership, store_member};
 
-/// The effect of a valid change.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
-    /// Add or update the member.
     Upsert(MemberRecord),
     /// Remove the member. Its id is never used again.
     Remove(u64),
 }
 
-/// The context of the change that promotes a learner.
 pub(crate) fn promotion_context(id: u64) -> Bytes {
     format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
 }

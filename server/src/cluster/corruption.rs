@@ -1,13 +1,11 @@
 //! Compares the members' hashes to find corrupt members, by the rules of etcd's corruption checks.
 
-/// A member's hash of its history up to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberHash {
     pub(crate) member: u64,
     pub(crate) hash: u32,
     /// The start of the hashed history. Only hashes with the same start are comparable.
     pub(crate) compact_revision: i64,
-    /// The member's current revision.
     pub(crate) revision: i64,
 }
 
@@ -35,7 +33,6 @@ pub(crate) fn first_offender(
     peers.iter().flatten().find(offends).map(|peer| peer.member)
 }
 
-/// The result of comparing the hashes of one compaction.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     /// All members agree.

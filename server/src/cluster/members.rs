@@ -36,7 +36,6 @@ struct Downgrade {
 }
 
 impl Membership {
-    /// Loads the membership from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<Membership, engine::Error> {
         let mut members = Vec::new();
         for (_, record) in contents.system_range(SystemBucket::Members)? {
@@ -64,7 +63,6 @@ impl Membership {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
-    /// All members except `id`.
     pub(crate) fn others(&self, id: u64) -> impl Iterator<Item = &MemberRecord> {
         self.members.iter().filter(move |member| member.id != id)
     }
@@ -100,7 +98,6 @@ pub(crate) fn members_to_json(members: &[MemberRecord]) -> String {
     format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
 }
 
-/// Decodes the body of `/members`.
 pub(crate) fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
     each.iter().map(|member| decode_member(&serde_json::to_vec(member).ok()?)).collect()
@@ -149,12 +146,10 @@ impl Members {
     }
 }
 
-/// Loads raft's `ConfState`.
 pub(crate) fn conf_state(contents: Contents<'_>) -> Result<Vec<u8>, engine::Error> {
     Ok(contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?.unwrap_or_default().to_vec())
 }
 
-/// Stores raft's `ConfState` if it has changed.
 pub(crate) fn store_conf_state(store: &mut Store, conf_state: &[u8]) -> Result<(), engine::Error> {
     if store.system_get(SystemBucket::Cluster, CONF_STATE_KEY)? == Some(conf_state) {
         return Ok(());

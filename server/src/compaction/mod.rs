@@ -52,7 +52,6 @@ pub(crate) struct Compactor {
     next_check: Instant,
     /// The revision and start time of the compaction in flight.
     in_flight: Option<(i64, Instant)>,
-    /// The revision of the last compaction.
     last: i64,
 }
 

@@ -77,7 +77,6 @@ pub struct Flags {
     pub(super) remarks: Vec<ConfigNote>,
 }
 
-/// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Line,
@@ -166,7 +165,6 @@ impl Flags {
         Ok(Line::Run)
     }
 
-    /// Stores a validated value.
     pub(super) fn set(&mut self, flag: &'static Flag, value: String, source: Source) {
         if is_quoted(&value) {
             let place = match source {
@@ -246,7 +244,6 @@ pub(super) fn default_of(name: &str) -> &'static str {
     FLAGS.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default)
 }
 
-/// A flag's value without passwords, for logging.
 pub(super) fn redacted(flag: &Flag, value: &str) -> String {
     match flag.name {
         "discovery-user" | "discovery-password" => "...".to_owned(),
@@ -298,7 +295,6 @@ pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
     read.map_err(|reason| with_quote_hint(reason, value))
 }
 
-/// Adds a hint if an invalid value is in quotes.
 pub(super) fn with_quote_hint(reason: String, value: &str) -> String {
     match is_quoted(value) {
         true => format!("{reason} (the quotes are part of the value, as docker --env-file passes them on)"),

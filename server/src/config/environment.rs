@@ -19,7 +19,6 @@ const NO_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
 const SPECIAL: &str = "ETCD_VERSION";
 
 impl Flags {
-    /// The configuration file that the command line or the environment names.
     pub(super) fn config_file(&self, environment: &[(String, String)]) -> Option<PathBuf> {
         let variable = || find(environment, &env_name("config-file"));
         Some(self.text("config-file")).filter(|path| !path.is_empty()).or_else(variable).map(PathBuf::from)

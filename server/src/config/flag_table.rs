@@ -61,7 +61,6 @@ const fn flag(
     Flag { name, kind, default, effect, help, own: false }
 }
 
-/// A flag that exists only in Graven.
 const fn own(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
     Flag { own: true, ..flag(name, kind, default, Used, help) }
 }

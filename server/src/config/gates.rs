@@ -99,7 +99,6 @@ pub(super) fn is_on(gates: &[FeatureGate], name: &str) -> bool {
     gates.iter().any(|gate| gate.name == name && gate.enabled)
 }
 
-/// Rejects conflicting gates.
 pub(super) fn check(gates: &[FeatureGate]) -> Result<(), ConfigError> {
     match is_on(gates, "LeaseCheckpointPersist") && !is_on(gates, "LeaseCheckpoint") {
         true => reject(
@@ -118,7 +117,6 @@ pub(super) fn notices(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
     )
 }
 
-/// The lines for `--help`.
 pub(super) fn help() -> String {
     let mut text = String::new();
     for known in &KNOWN {

@@ -144,7 +144,6 @@ fn scheme(path: &str) -> Option<&str> {
     (begins && letters.all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))).then_some(scheme)
 }
 
-/// Reads `--log-rotation-config-json`.
 fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
     let files = names.iter().filter(|name| !["default", "stderr", "stdout"].contains(name)).count();
     if files > 1 || files == 0 && names.len() == 1 {

@@ -159,7 +159,6 @@ impl Config {
     }
 }
 
-/// Rejects values that etcd rejects too.
 fn reject_meaningless_values(flags: &Flags) -> Result<(), ConfigError> {
     if flags.text("discovery-fallback") == "proxy" {
         return reject("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"");
@@ -200,7 +199,6 @@ mod tests {
         }
     }
 
-    /// The error for a new member with this command line.
     fn rejection(line: &str) -> String {
         match Flags::parse(line.split_whitespace().map(str::to_owned), []) {
             Ok(_) => initial(line).unwrap_err().to_string(),
@@ -208,7 +206,6 @@ mod tests {
         }
     }
 
-    /// The initial members for this command line.
     fn initial(line: &str) -> Result<Vec<InitialMember>, ConfigError> {
         match config(line)?.cluster.bootstrap.source {
             MemberSource::Listed(members) => Ok(members?.0),

@@ -30,7 +30,6 @@ pub struct SelfSigned {
     pub years: u64,
 }
 
-/// The flag names for client or peer listeners.
 struct FlagNames {
     endpoint: Endpoint,
     /// The prefix of each flag.

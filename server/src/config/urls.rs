@@ -31,7 +31,6 @@ pub enum Address {
 }
 
 impl Address {
-    /// Whether the system chooses the port.
     pub(super) fn is_any_port(&self) -> bool {
         matches!(self, Address::Tcp(address) if address.port() == 0)
     }
@@ -76,13 +75,11 @@ fn address(url: &Url) -> Result<Address, ConfigError> {
     }
 }
 
-/// Validates the value of a URL flag.
 pub(super) fn check(list: &str) -> Result<(), String> {
     let mut given = list.split(',').filter(|_| !list.is_empty()).map(str::trim);
     given.try_for_each(|given| Url::parse(given).map(drop))
 }
 
-/// The URLs of a flag, sorted.
 pub(super) fn of_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, ConfigError> {
     // An empty list means the default, which may be empty too.
     let list = Some(flags.text(name)).filter(|list| !list.is_empty()).unwrap_or_else(|| default_of(name));

@@ -14,7 +14,6 @@ pub(super) fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// A signed integer of 64 bits.
 pub(super) fn signed(text: &str) -> Result<i64, &'static str> {
     let (digits, sign) = match text.strip_prefix('-') {
         Some(digits) => (digits, -1),

@@ -7,7 +7,6 @@ use front::http::{GatewayCodec, HttpResponse};
 
 use super::json::{self, Values, append_text, escape_for_html};
 
-/// The JSON codec of one call.
 pub(super) struct Json {
     call: &'static Call,
     kind: Kind,

@@ -64,7 +64,6 @@ impl Describe for Txn {
     }
 }
 
-/// Describes a committed request.
 pub(crate) fn describe(operation: Operation, body: Bytes) -> String {
     match operation {
         Operation::Put => format!("put:<{}>", decoded::<PutRequest>(body).describe()),

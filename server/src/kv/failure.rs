@@ -2,10 +2,8 @@
 
 use front::grpc::Status;
 
-/// An error for the client, or a storage failure.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The request is rejected with this status.
     Rejected(Status),
     /// Storage is corrupt, and the member must stop.
     Storage(engine::Error),

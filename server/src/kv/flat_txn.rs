@@ -85,7 +85,6 @@ const TOO_DEEP: Status = Status::fixed(
 const MAX_LEVELS: usize = 10_000;
 
 impl Txn {
-    /// Decodes a client's `TxnRequest`.
     pub(crate) fn decode_request(bytes: Bytes) -> Result<Txn, Undecodable> {
         Decoder::run(bytes, MAX_LEVELS)
     }
@@ -111,7 +110,6 @@ impl Txn {
 }
 
 impl Part {
-    /// The operations of both branches.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &Op> {
         self.success.iter().chain(&self.failure)
     }
@@ -236,7 +234,6 @@ impl Decoder {
     }
 }
 
-/// The contents of a message field.
 fn contents(wire_type: WireType, bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
     let mut contents = Bytes::new();
     prost::encoding::bytes::merge(wire_type, &mut contents, bytes, DecodeContext::default())?;

@@ -21,7 +21,6 @@ struct Sorter<F> {
     less: F,
 }
 
-/// The order that choosing a pivot suggests.
 #[derive(PartialEq, Eq)]
 enum OrderHint {
     Ascending,

@@ -61,7 +61,6 @@ impl CompactionHashes {
         self.kept().iter().rev().filter(|hash| hash.revision > revision).copied().collect()
     }
 
-    /// The cached hash for a revision.
     pub(crate) fn at(&self, revision: i64) -> Option<HashKv> {
         self.kept().iter().find(|hash| hash.revision == revision).copied()
     }

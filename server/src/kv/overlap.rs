@@ -32,7 +32,6 @@ pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
     Ok(())
 }
 
-/// The keys that a branch writes.
 #[derive(Default)]
 struct WriteSet<'r> {
     puts: BTreeSet<&'r [u8]>,

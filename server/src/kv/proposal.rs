@@ -250,7 +250,6 @@ impl Proposal {
         Ok(Proposal { operation, body: bytes })
     }
 
-    /// Whether the proposal is rejected on a full disk.
     pub(crate) fn space_effect(self) -> SpaceEffect {
         match self.operation {
             Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {

@@ -10,7 +10,6 @@ use super::{Op, StoreSizes, Txn};
 /// The overhead of a key, beyond its name and value.
 const KEY_BYTES: u64 = 256;
 
-/// The cost of a lease.
 const LEASE_BYTES: u64 = 64;
 
 /// The size at which this member rejects requests that add data. It applies only before a request is proposed: a
@@ -40,7 +39,6 @@ impl Quota {
         self.bytes
     }
 
-    /// Whether a request of this cost may be proposed.
     pub(crate) fn has_capacity(&self, cost: u64) -> bool {
         cost == 0 || !self.is_enforced || self.sizes.file_bytes() + cost < self.bytes.unsigned_abs()
     }

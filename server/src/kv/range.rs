@@ -27,7 +27,6 @@ const COUNT: u32 = 4;
 /// grpc-go's maximum size of a sent message.
 pub(crate) const MAX_MESSAGE_BYTES: usize = if cfg!(test) { 1 << 20 } else { i32::MAX as usize };
 
-/// Appends a `RangeResponse` for a validated request.
 pub(crate) fn append_response(
     view: Contents<'_>,
     request: &RangeRequest,
@@ -183,7 +182,6 @@ impl SortedKeys {
     }
 }
 
-/// Appends one key in the requested projection.
 pub(crate) fn append_one(
     view: Contents<'_>,
     request: &RangeRequest,

@@ -51,12 +51,10 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Appends the stored record as field `tag`.
 pub(crate) fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
     wire::bytes(out, tag, record);
 }
 
-/// Appends the record without its value as field `tag`.
 pub(crate) fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
     prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);

@@ -25,12 +25,10 @@ pub(crate) struct Path<'t> {
     txn: &'t Txn,
     /// The result for each part; `None` for parts that are not reached.
     succeeded: Vec<Option<bool>>,
-    /// The number of compares evaluated.
     pub(crate) compared: u64,
 }
 
 impl<'t> Path<'t> {
-    /// Evaluates all compares.
     pub(crate) fn of(view: Contents<'_>, txn: &'t Txn) -> Result<Path<'t>, engine::Error> {
         let parts = txn.parts();
         let mut path = Path { txn, succeeded: vec![None; parts.len()], compared: 0 };
@@ -52,12 +50,10 @@ impl<'t> Path<'t> {
         Ok(path)
     }
 
-    /// Whether the compares of the outermost transaction succeeded.
     pub(crate) fn succeeded(&self) -> bool {
         self.succeeded[0] == Some(true)
     }
 
-    /// The steps to execute, in order.
     pub(crate) fn steps(&self) -> Steps<'t, '_> {
         Steps { path: self, here: self.branch(0).iter(), outer: Vec::new() }
     }
@@ -69,7 +65,6 @@ impl<'t> Path<'t> {
     }
 }
 
-/// One step of an execution.
 #[derive(Debug)]
 pub(crate) enum Step<'t> {
     /// Any operation except a transaction.
@@ -112,12 +107,10 @@ impl Txn {
         self.outermost().operations().all(|op| matches!(op, Op::Range(_)))
     }
 
-    /// Whether every operation is a serializable range.
     pub(crate) fn is_serializable(&self) -> bool {
         self.outermost().operations().all(|op| matches!(op, Op::Range(range) if range.serializable))
     }
 
-    /// Whether any branch contains a put.
     pub(crate) fn may_put(&self) -> bool {
         self.operations().any(|op| matches!(op, Op::Put(_)))
     }

@@ -106,7 +106,6 @@ pub(crate) fn is_default_order(request: &RangeRequest) -> bool {
         || (request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Ascend as i32)
 }
 
-/// Whether any of the four revision filters is on.
 pub(crate) fn has_revision_filters(request: &RangeRequest) -> bool {
     request.min_mod_revision != 0
         || request.max_mod_revision != 0

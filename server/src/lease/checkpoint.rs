@@ -17,7 +17,6 @@ pub(crate) fn checkpoint_interval(leases: usize) -> Duration {
     Duration::from_secs((leases as u64 / 100).clamp(1, MAX_DRIFT.unsigned_abs()))
 }
 
-/// How a leader treats checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointMode {
     /// Keep them up to date.
@@ -26,7 +25,6 @@ pub(crate) enum CheckpointMode {
     Cleared,
 }
 
-/// The checkpoint state of one lease.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoint {
     /// The applied remaining TTL; 0 if there is no checkpoint.

@@ -21,7 +21,6 @@ const SPREAD_THRESHOLD: usize = 1000;
 /// The rate to which they are spread.
 const MAX_EXPIRIES_PER_SECOND: usize = 750;
 
-/// Leases and their deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     leases: HashMap<i64, Lease>,
@@ -46,25 +45,21 @@ impl Lease {
     }
 }
 
-/// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
     /// Renewed, with this TTL in seconds.
     Renewed(i64),
     /// Renewed, but a new leader would give it less time. Clear the checkpoint in `term` before responding.
     Checkpointed { term: u64 },
-    /// No such lease.
     Unknown,
     /// Expired, but not revoked yet. The response must wait for the revocation.
     Expiring,
-    /// This member is not the primary lessor.
     NotPrimary,
 }
 
 /// The TTL of a lease, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Remaining {
-    /// The granted TTL.
     pub(crate) ttl: i64,
     /// Seconds until the deadline, rounded toward zero; negative after it.
     pub(crate) seconds: i64,
@@ -79,7 +74,6 @@ impl Deadlines {
         }
     }
 
-    /// Replaces all leases.
     pub(crate) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
         *self = Deadlines { term: self.term, ..Deadlines::default() };
         for lease in leases {
@@ -116,7 +110,6 @@ impl Deadlines {
         }
     }
 
-    /// Forgets all deadlines.
     pub(crate) fn demote(&mut self) {
         if self.term.take().is_none() {
             return;
@@ -146,7 +139,6 @@ impl Deadlines {
         self.leases.len()
     }
 
-    /// Records an applied checkpoint.
     pub(crate) fn checkpointed(&mut self, id: i64, seconds: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.checkpoint.seconds = seconds;

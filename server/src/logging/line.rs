@@ -48,7 +48,6 @@ impl Visit for Fields {
     }
 }
 
-/// One formatted event.
 pub(super) struct Line {
     pub(super) level: Level,
     pub(super) caller: String,

@@ -37,7 +37,6 @@ pub(super) struct Background {
 
 /// A finished job that the maintainer must handle.
 pub(super) enum Completion {
-    /// The read-ahead is done.
     Warmed(ReadAhead),
     /// Scrubbing found corruption and stopped.
     Damaged(Corruption, Box<Scrubber>),

@@ -80,7 +80,6 @@ impl DefragmentCalls {
         DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
     }
 
-    /// Passes new requests to the engine.
     pub(super) fn poll(&mut self, keeper: &mut Maintainer, now: Instant) {
         let (calls, closed) = {
             let mut queued = self.queued.queued();
@@ -102,7 +101,6 @@ impl DefragmentCalls {
         self.metrics.disk_defrag_inflight.set(i64::from(!self.waiting.is_empty()));
     }
 
-    /// Logs the start of a run.
     pub(super) fn begun(run: DefragmentStarted) {
         tracing::info!(
             automatic = run.automatic,

@@ -8,7 +8,6 @@ use engine::MemoryPressure;
 #[derive(Debug, Default)]
 pub struct MemoryPressure(AtomicU8);
 
-/// The effect of a proposal on memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoryEffect {
     /// Adds data.

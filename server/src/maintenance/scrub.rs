@@ -39,14 +39,12 @@ pub struct ScrubParts {
     pub sizes: Arc<StoreSizes>,
 }
 
-/// Where corruption was found.
 #[derive(Debug)]
 pub(super) enum Corruption {
     Engine(engine::Error),
     Log(wal::Error),
 }
 
-/// The retry delay after a transient error.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Why a slice could not be read.
@@ -90,7 +88,6 @@ pub(super) struct Scrubber {
     clock: Clock,
     events: Events,
     pass: Option<Pass>,
-    /// When the next slice is due.
     due: Instant,
 }
 
@@ -123,7 +120,6 @@ impl Scrubber {
         self.due.saturating_duration_since((self.clock)())
     }
 
-    /// Reads one slice.
     pub(super) fn slice(&mut self) -> Result<(), Corruption> {
         let Err(error_kind) = self.read() else { return Ok(()) };
         let transient = match error_kind.classify() {

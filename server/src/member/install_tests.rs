@@ -107,7 +107,6 @@ fn store(rig: &mut Rig) {
     });
 }
 
-/// A member that is ahead, and its snapshot.
 fn ahead() -> (Rig, Snapshot<engine::View>) {
     let mut rig = Rig::new();
     begin(&mut rig);

@@ -90,7 +90,6 @@ impl Member {
 
 type Listeners = HashMap<u64, Box<dyn FnOnce() + Send>>;
 
-/// Callbacks for the next loss of the leader.
 #[derive(Default)]
 pub(crate) struct LeaderLossListeners(Mutex<Listeners>);
 

@@ -25,7 +25,6 @@ pub(crate) const WAITS_HEADER: &str = "x-graven-waits";
 /// The body of the 503 response that means [`RenewResult::Expiring`] to such a follower.
 pub(crate) const EXPIRING: &str = "lease is being revoked";
 
-/// The result of a renewal on the leader.
 pub(crate) enum RenewResult {
     /// The new TTL; 0 if the lease does not exist.
     Seconds(i64),
@@ -115,7 +114,6 @@ impl Member {
         }
     }
 
-    /// Queries the leader for a lease's TTL.
     pub(crate) async fn time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
         let read = |response: Response| match response.status {
             200 => {
@@ -137,7 +135,6 @@ impl Member {
         (self.lessor.term() == Some(term)).then_some(found)
     }
 
-    /// The TTL according to the local lessor.
     pub(crate) fn local_time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
         let (id, view) = (request.id, self.reader.view());
         let Some(left) = self.lessor.remaining(id) else { return Ok(None) };

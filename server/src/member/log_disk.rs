@@ -25,7 +25,6 @@ impl LogDisk {
         self.log.in_flight((self.clock)()).unwrap_or_default()
     }
 
-    /// Returns an error if the disk hangs.
     pub(crate) fn check(&self) -> Result<(), String> {
         match self.stall_duration() {
             stall_duration if stall_duration < STALL_THRESHOLD => Ok(()),

@@ -139,7 +139,6 @@ impl Member {
         }
     }
 
-    /// A response header at the current revision.
     pub(crate) fn header_now(&self) -> ResponseHeader {
         self.header(self.reader.view().revision())
     }

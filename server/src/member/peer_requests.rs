@@ -32,7 +32,6 @@ impl ForwardLimiter {
         ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
     }
 
-    /// Runs `request` once a permit is available.
     pub(super) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
         let permit = self.fast.acquire().await;
         let move_to_slow = async {

@@ -110,7 +110,6 @@ impl Member {
         Outcome::Pending(Timeout { limit: 2 * self.limits.request_timeout, late: grpc::TIMEOUT })
     }
 
-    /// Applies the request timeout.
     pub(crate) async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,

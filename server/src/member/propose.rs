@@ -27,7 +27,6 @@ use crate::metrics;
 const MAX_UNAPPLIED_ENTRIES: u64 = 5000;
 
 impl Member {
-    /// Proposes a client's request.
     pub(crate) fn propose(
         &self,
         call: Call<'_>,
@@ -142,7 +141,6 @@ impl Member {
         self.wait_for_proposal(operation.kind(), propose).await
     }
 
-    /// Calls `propose` with a new proposal id, and waits for the result.
     pub(crate) async fn wait_for_proposal(
         &self,
         kind: metrics::Request,
@@ -164,13 +162,11 @@ impl Member {
     }
 }
 
-/// A client's request to propose.
 #[derive(Clone, Copy)]
 struct ProposalRequest<'r> {
     operation: Operation,
     request: &'r [u8],
     space_effect: SpaceEffect,
-    /// The call's span, if it is traced.
     span: Option<&'r Span>,
 }
 

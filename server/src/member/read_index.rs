@@ -46,7 +46,6 @@ impl Member {
         self.with_timeout(async { result.await.unwrap_or(Err(grpc::STOPPED)) }).await
     }
 
-    /// Runs a read, and records its duration.
     pub(crate) fn read<T, E>(
         &self,
         caller: ReadCaller,
@@ -74,7 +73,6 @@ impl Member {
         response
     }
 
-    /// Responds with a serializable read.
     pub(crate) fn read_now<Q: Describe>(
         &self,
         call: Call<'_>,
@@ -128,7 +126,6 @@ impl Member {
         self.request_timeout()
     }
 
-    /// Runs a parked read, or fails it if the ReadIndex request failed.
     fn run_parked_read(&self, caller: ReadCaller, result: Result<(), Status>, read: Read) {
         if caller.received_at.elapsed() > SLOW_READ_INDEX {
             self.metrics.server_slow_read_indexes_total.inc();

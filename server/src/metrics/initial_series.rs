@@ -43,7 +43,6 @@ pub(super) fn begin(families: &Families) {
     }
 }
 
-/// Initializes the series labeled with this member's hexadecimal id.
 pub(crate) fn init_for_member(families: &Families, id: &str) {
     for alarm in ["NOSPACE", "CORRUPT"] {
         families.debugging_server_alarms.with_label_values(&[id, alarm]);

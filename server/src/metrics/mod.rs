@@ -107,7 +107,6 @@ impl Metrics {
         self.families.cluster_version.with_label_values(&[shown]).set(1);
     }
 
-    /// The histograms of the apply thread.
     pub(crate) fn applying(&self) -> &Times {
         &self.times[self.times.len() - 1]
     }

@@ -5,7 +5,6 @@
 
 use super::Families;
 
-/// The operations of one store transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Operations {
     /// Ranges, including reads for a compare or a previous value.
@@ -26,7 +25,6 @@ pub(crate) struct Executed {
 }
 
 impl Executed {
-    /// Adds a transaction.
     pub(crate) fn add(&mut self, one: Operations) {
         let Operations { ranges, puts, deletes, put_bytes } = one;
         self.txns += u64::from(ranges + puts + deletes > 1);
@@ -36,7 +34,6 @@ impl Executed {
         self.operations.put_bytes += put_bytes;
     }
 
-    /// Whether anything was put.
     pub(crate) fn has_puts(&self) -> bool {
         self.operations.puts > 0
     }
@@ -61,7 +58,6 @@ impl Executed {
 }
 
 impl Operations {
-    /// Reports a single transaction.
     pub(crate) fn report(self, families: &Families) {
         let mut executed = Executed::default();
         executed.add(self);

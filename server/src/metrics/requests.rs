@@ -70,17 +70,14 @@ pub(crate) struct ReadTimes {
 
 /// Call these only on the owning thread.
 impl Times {
-    /// Records `count` finished requests.
     pub(crate) fn request(&self, kind: Request, success: bool, took: Duration, count: u64) {
         self.requests.0[kind as usize][usize::from(success)].add(took, count);
     }
 
-    /// Records an applied proposal.
     pub(crate) fn apply(&self, kind: Request, success: bool, took: Duration) {
         self.applies.0[kind as usize][usize::from(success)].add(took, 1);
     }
 
-    /// Records a range read.
     pub(crate) fn range(&self, success: bool, took: Duration) {
         self.ranges[usize::from(success)].add(took, 1);
     }

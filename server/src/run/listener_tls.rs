@@ -9,7 +9,6 @@ use tracing::{info, warn};
 use super::self_signed;
 use crate::config::{self, Config, Listener, Security};
 
-/// The TLS settings for clients and for peers.
 #[derive(Default)]
 pub(super) struct ListenerTls {
     clients: Option<Arc<Tls>>,

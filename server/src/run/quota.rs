@@ -15,7 +15,6 @@ use crate::config::Storage;
 use crate::kv::{Quota, StoreSizes};
 use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES};
 
-/// Whether the default quota is enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DefaultQuota {
     Enforced,

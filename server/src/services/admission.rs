@@ -14,7 +14,6 @@ use crate::auth::{Access, Caller, Credentials};
 use crate::kv::{QuotaCost, Txn};
 use crate::member::Member;
 
-/// Decodes an API message.
 pub(super) trait Decode: Sized {
     fn decode(bytes: Bytes) -> Result<Self, Status>;
 }
@@ -31,7 +30,6 @@ impl Decode for Txn {
     }
 }
 
-/// A validated and authorized request.
 pub(crate) struct Admitted<M> {
     pub(super) request: M,
     /// The original encoding, for the log.
@@ -44,7 +42,6 @@ pub(super) fn no_validation<M>(_: &M) -> Result<(), Status> {
     Ok(())
 }
 
-/// A unary call before admission.
 pub(super) struct Admission<'a> {
     pub(super) member: &'a Arc<Member>,
     pub(super) call: Call<'a>,
@@ -123,7 +120,6 @@ impl Admission<'_> {
     }
 }
 
-/// Checks whether the stream's caller still has a permission.
 pub(super) type PermissionCheck<'a> = &'a dyn Fn(Access<'_>) -> Result<(), Status>;
 
 /// The handler of a streaming RPC, which receives only admitted requests; see [`Stream`].
@@ -139,10 +135,8 @@ pub(super) trait Handler<M> {
         let _ = (may, out);
     }
 
-    /// Handles an admitted request.
     fn request(&mut self, request: M, out: &mut StreamOut<'_>);
 
-    /// A request failed authorization.
     fn denied(&mut self, why: Status, out: &mut StreamOut<'_>) {
         out.finish(why);
     }
@@ -157,7 +151,6 @@ pub(super) trait Handler<M> {
     fn wake(&mut self, out: &mut StreamOut<'_>);
 }
 
-/// The context for admitting the requests of a stream.
 pub(super) struct StreamAdmission {
     pub(super) member: Arc<Member>,
     metadata: Metadata,

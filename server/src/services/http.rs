@@ -10,10 +10,8 @@ use crate::member::Member;
 use crate::metrics::Metrics;
 use std::sync::Arc;
 
-/// The tag of metrics listeners.
 pub(super) const METRICS_TAG: u16 = 2;
 
-/// What a metrics listener serves.
 pub(crate) const METRICS: Protocols = Protocols::HTTP.tagged(METRICS_TAG);
 
 /// Handles a request on a metrics listener, which serves only metrics and health.
@@ -62,7 +60,6 @@ pub(super) fn for_clients(
     outcome.with_headers(cors(browsers, request))
 }
 
-/// The response for a request that is rejected regardless of its endpoint.
 fn rejection(member: &Member, browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
     let text = if !request.secure {
         let host = host(request);
@@ -86,7 +83,6 @@ fn is_auth_enabled(member: &Member) -> bool {
     member.rights.policy().enabled
 }
 
-/// The `Host` header without its port.
 fn host(request: &HttpRequest) -> String {
     let given = String::from_utf8_lossy(request.header("host").unwrap_or_default()).into_owned();
     // An IPv6 address with a port is in brackets.
@@ -121,7 +117,6 @@ pub(super) fn plain_error(status: u16, text: &str) -> HttpResponse {
     response
 }
 
-/// The CORS headers for the request's origin.
 fn cors(browsers: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, String)> {
     let origin = String::from_utf8_lossy(request.header("origin").unwrap_or_default());
     let allowed = match browsers.origins.allows_all() {

@@ -18,7 +18,6 @@ const MAX_WAITING: usize = 65_536;
 /// The maximum number of renewals in flight on one stream. They share ReadIndex requests.
 const MAX_IN_FLIGHT: usize = 256;
 
-/// One LeaseKeepAlive stream.
 pub(crate) struct KeepAlive {
     member: Arc<Member>,
     waker: StreamWaker,

@@ -11,11 +11,9 @@ use crate::alarm::AlarmName;
 use crate::member::{Member, ReadCaller};
 use crate::metrics::{Metrics, Operations, Request};
 
-/// The checks of `/readyz`.
 const READYZ: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
-/// The checks of `/livez`.
 const LIVEZ: &[Check] = &[Check::SerializableRead];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,7 +199,6 @@ impl Member {
         }
     }
 
-    /// Reads one key, as etcd's probes do.
     fn check_read(&self, id: CallId) -> Result<(), String> {
         Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
         let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };

@@ -36,7 +36,6 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// One RangeStream call.
 pub(crate) struct RangeStream {
     member: Arc<Member>,
     id: CallId,
@@ -46,7 +45,6 @@ pub(crate) struct RangeStream {
 }
 
 enum State {
-    /// No request yet.
     Idle,
     /// Waiting for the read index, with a deadline and its error.
     Waiting(RangeRequest, Instant, Status),

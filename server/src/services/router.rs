@@ -61,7 +61,6 @@ impl Router {
         Ok(())
     }
 
-    /// The table of streaming methods.
     fn stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
         let member = &self.member;
         let admission = StreamAdmission::new(member, &call);
@@ -108,7 +107,6 @@ impl Router {
     }
 }
 
-/// The table of unary methods.
 pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {

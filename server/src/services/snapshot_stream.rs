@@ -35,7 +35,6 @@ const MAX_QUEUED_CHUNKS: usize = 16;
 /// How often progress is checked within the idle timeout.
 const IDLE_CHECKS: u32 = 6;
 
-/// One Snapshot call.
 pub(crate) struct SnapshotStream {
     member: Arc<Member>,
     waker: StreamWaker,
@@ -185,7 +184,6 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     sent
 }
 
-/// Splits the file into messages.
 struct ChunkWriter<'s> {
     chunks: &'s ChunkSender,
     version: &'s str,

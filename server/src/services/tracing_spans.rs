@@ -9,7 +9,6 @@ use front::grpc::Metadata;
 use prost::Message;
 use spans::{Attributes, Span, Value};
 
-/// Starts the handler's span if the call is traced.
 pub(super) fn begin(caller: &Metadata, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = caller.span() {
         span.begin_operation(name, describe());

@@ -22,7 +22,6 @@ const LONG_TTL: i64 = 25;
 /// Durability is audited for one in this many responses, and for every response from a host with a disk fault.
 const AUDIT_EVERY: u64 = 16;
 
-/// A call that completes after a ReadIndex request.
 pub(super) enum ReadIndexCall {
     Read { key: Key, floor: i64 },
     Renew { lease: i64, started_at: Millis },

@@ -14,7 +14,6 @@ use super::world::World;
 pub(super) struct DurableState {
     /// The highest term in which it has voted or acknowledged entries.
     term: u64,
-    /// The index of its last checkpoint.
     stored_index: u64,
 }
 

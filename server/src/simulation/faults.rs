@@ -16,7 +16,6 @@ pub(super) struct DiskSnapshot {
     member: u64,
     disk: Disk,
     term: u64,
-    /// The index of the last membership change.
     changed_at: u64,
 }
 

@@ -22,7 +22,6 @@ use crate::cluster;
 pub(super) enum Applied {
     Nothing,
     Request(u64),
-    /// The membership after a change.
     Members(Membership),
 }
 
@@ -95,7 +94,6 @@ impl Observed {
         }
     }
 
-    /// The keys that the guest is authorized to read.
     fn readable(&self, view: &View) -> Vec<Key> {
         let may_read = |key: &Key| {
             let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };

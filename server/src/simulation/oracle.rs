@@ -38,7 +38,6 @@ struct Chosen {
     what: Applied,
     revision: i64,
     digest: Option<u64>,
-    /// The keys that the guest may read.
     readable: Vec<Key>,
 }
 
@@ -61,7 +60,6 @@ pub(super) struct Oracle {
     log: Vec<Chosen>,
     pub(super) membership: Membership,
     pub(super) former_membership: Membership,
-    /// The index of the last membership change.
     pub(super) changed_at: u64,
     pub(super) leaders: BTreeMap<u64, u64>,
     /// By voter and term.

@@ -6,7 +6,6 @@ use mutants::{MUTANTS, Mutant};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-/// Simulated time, in milliseconds.
 pub(super) type Millis = u64;
 
 pub(super) const TICK: Millis = 100;
@@ -16,7 +15,6 @@ pub(super) const FAULTS_START: Millis = 5_000;
 /// All faults have ended by this time.
 pub(super) const FAULTS_END: Millis = 110_000;
 
-/// One run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
     pub(super) seed: u64,
@@ -48,7 +46,6 @@ impl fmt::Display for Case {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Crash,
-    /// All members crash at once.
     PowerCut,
     /// One of the next syncs fails, and the member crashes.
     FailingDisk,

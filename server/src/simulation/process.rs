@@ -30,7 +30,6 @@ const CLUSTER: u64 = 0xc1;
 /// The maximum number of pending proposals on a member, and of pending reads.
 const MAX_PENDING: usize = 48;
 
-/// The outputs of a process.
 #[derive(Clone, Default)]
 pub(super) struct Port(Arc<Mutex<Outbox>>);
 
@@ -70,9 +69,7 @@ impl Transport<View> for Port {
 pub(super) struct Process {
     pub(super) stepper: Stepper<Observed>,
     pub(super) shared: Shared,
-    /// Pending proposals by id.
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
-    /// Calls that wait for a read index.
     pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, RejectReason>>)>,
 }
 

@@ -24,7 +24,6 @@ pub(super) enum Request {
         value: Bytes,
         lease: i64,
     },
-    /// A put by the guest.
     GuestPut {
         key: Key,
         value: Bytes,

@@ -90,7 +90,6 @@ impl World {
         self.events.insert((self.now + wait, self.made), event);
     }
 
-    /// Runs all events before `end`.
     pub(super) fn run_until(&mut self, end: Millis) {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 < end) {
             let ((now, number), event) = next.remove_entry();

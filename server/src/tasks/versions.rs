@@ -105,7 +105,6 @@ impl Member {
         }
     }
 
-    /// Starts a downgrade, or ends it with `None`.
     pub(crate) async fn set_downgrade(&self, target: Option<Version>) -> Result<(), Status> {
         let ver = target.map(Version::with_patch).unwrap_or_default();
         let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };

@@ -22,7 +22,6 @@ pub(super) struct StagingDir {
     pub(super) was_interrupted: AtomicBool,
 }
 
-/// A file that is removed on drop.
 struct StagedFile(PathBuf);
 
 impl StagingDir {

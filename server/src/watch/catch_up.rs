@@ -21,7 +21,6 @@ const SLICE_BYTES: usize = 512 * 1024;
 /// Revisions in one response, as in etcd.
 const SLICE_REVISIONS: usize = 1000;
 
-/// The result of one slice.
 pub(super) struct CaughtUp {
     /// All watchers of the stream are synced.
     pub(super) done: bool,

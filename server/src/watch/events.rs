@@ -36,7 +36,6 @@ impl EventBatch {
     }
 }
 
-/// One event and its encodings.
 #[derive(Debug)]
 pub(super) struct WatchEvent {
     revision: i64,
@@ -69,7 +68,6 @@ impl WatchEvent {
         }
     }
 
-    /// An event read back from history.
     pub(super) fn stored(change: &StoredChange<'_>) -> WatchEvent {
         WatchEvent {
             revision: change.revision.main,

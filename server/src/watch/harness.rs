@@ -55,7 +55,6 @@ impl Harness {
         }
     }
 
-    /// Opens a stream and returns its number.
     pub(super) fn open(&mut self) -> usize {
         let end = FakeStreamClient::new(BOUND);
         let stream = self.hub.open(end.waker());
@@ -99,7 +98,6 @@ impl Harness {
         self.store.reader().view().revision()
     }
 
-    /// Several puts under one revision.
     pub(super) fn put_all(&mut self, keys: &[&[u8]], value: &[u8]) {
         let mut write = self.store.begin();
         for key in keys {

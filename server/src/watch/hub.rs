@@ -54,9 +54,7 @@ pub struct Hub {
 
 /// A message from another thread to an event loop. All kinds share one queue, so they arrive in order.
 pub(crate) enum Post {
-    /// The events of an applied batch.
     Events(Arc<EventBatch>),
-    /// A snapshot has replaced the state.
     SnapshotInstalled { revision: i64 },
     /// A permission may have been revoked.
     PermissionsChanged,
@@ -74,7 +72,6 @@ struct LoopSlot {
     state: Mutex<LoopState>,
 }
 
-/// The watchers of one loop.
 #[derive(Default)]
 pub(super) struct LoopState {
     /// All events up to this revision have been routed to this loop's streams.
@@ -87,7 +84,6 @@ pub(super) struct LoopState {
     affected: Vec<u64>,
 }
 
-/// The hub's state for one stream.
 pub(super) struct StreamState {
     pub(super) waker: StreamWaker,
     pub(super) watchers: BTreeMap<i64, Watcher>,
@@ -95,7 +91,6 @@ pub(super) struct StreamState {
     /// and until then the stream ignores progress requests.
     pub(super) compacted: BTreeSet<i64>,
     pub(super) deliveries: Vec<Delivery>,
-    /// Whether the stream is in `affected`.
     is_affected: bool,
     /// The highest revision in any response of this stream.
     pub(super) sent_revision: i64,
@@ -226,7 +221,6 @@ impl Hub {
         wake_awaiting(await_progress, streams, *seen);
     }
 
-    /// Opens a watch stream.
     pub(crate) fn open(self: &Arc<Self>, waker: StreamWaker) -> WatchStream {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let id = waker.loop_id();
@@ -261,7 +255,6 @@ impl Hub {
         self.counters.watchers.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether batches must be posted to the loop.
     #[cfg(test)]
     pub(super) fn expects_events(&self, id: LoopId) -> bool {
         self.loops[id.index()].watchers.load(Ordering::Relaxed) > 0
@@ -273,7 +266,6 @@ impl Hub {
     }
 }
 
-/// Wakes the streams whose progress notifications waited for `seen`.
 fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64, StreamState>, seen: i64) {
     await_progress.retain(|number, from| {
         let Some(stream) = streams.get(number) else { return false };

@@ -42,7 +42,6 @@ impl<T> Default for Index<T> {
 }
 
 impl<T: Copy + Eq> Index<T> {
-    /// Adds a watcher of `range`.
     pub(super) fn insert(&mut self, range: &KeyRange, watcher: T) {
         let end = match &range.end {
             End::Single => {
@@ -72,7 +71,6 @@ impl<T: Copy + Eq> Index<T> {
         self.ranges.insert(key, number);
     }
 
-    /// Removes a watcher of `range`.
     pub(super) fn remove(&mut self, range: &KeyRange, watcher: T) {
         let end = match &range.end {
             End::Single => {

@@ -34,7 +34,6 @@ impl Expected {
     }
 }
 
-/// What one client has received on all its streams.
 #[derive(Default)]
 struct Client {
     history: Vec<Event>,

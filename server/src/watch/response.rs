@@ -7,7 +7,6 @@ use prost::Message;
 
 const FRAGMENT_FIELD: [u8; 2] = [7 << 3, 1];
 
-/// A response without events.
 pub(super) fn plain(response: &WatchResponse, buffer: &mut BytesMut) -> Frame {
     Frame::encode(response, buffer)
 }

@@ -31,7 +31,6 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 const TOO_MANY: &str = "etcdserver: too many watchers";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// The handler of a watch stream, on its event loop.
 pub(crate) struct WatchStream {
     hub: Arc<Hub>,
     id: LoopId,
@@ -39,7 +38,6 @@ pub(crate) struct WatchStream {
     next_auto_id: i64,
     unread_responses: usize,
     next_tick: Option<Instant>,
-    /// The call's span, if it is traced.
     span: Option<Span>,
 }
 
@@ -54,7 +52,6 @@ impl WatchStream {
         self
     }
 
-    /// Handles one request.
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
         // Events posted before this request are sent before its response.
         self.advance(out);

@@ -196,7 +196,6 @@ fn leases_are_renewed_and_expire() {
     });
 }
 
-/// A request stream of these items.
 fn tokio_stream<T: Send + 'static>(items: Vec<T>) -> impl tonic::IntoStreamingRequest<Message = T> {
     struct Items<T>(std::vec::IntoIter<T>);
     impl<T> Unpin for Items<T> {}

@@ -39,7 +39,6 @@ pub(crate) struct Setup {
     pub(crate) long_view: Duration,
     pub(crate) events: Events,
     pub(crate) clock: Clock,
-    /// Replaces the request timeout.
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) auth: Auth,
     pub(crate) quota_bytes: i64,

@@ -28,7 +28,6 @@ use crate::users::{Users, by, denied};
 const READ: i32 = 0;
 const WRITE: i32 = 1;
 
-/// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
     /// Not even a valid token.
@@ -101,7 +100,6 @@ pub(crate) const REQUIREMENTS: &[(Method, Requirement)] = &[
     (Method::AuthDisable, Requirement::Root),
 ];
 
-/// The caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
     Anonymous,
@@ -127,7 +125,6 @@ pub(crate) fn rejection(requirement: Requirement, identity: Identity) -> Option<
     }
 }
 
-/// The authorization error that a text contains.
 pub(crate) fn rejection_in(text: &str) -> Option<Status> {
     [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN]
         .into_iter()

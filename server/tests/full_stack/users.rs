@@ -17,7 +17,6 @@ pub(crate) struct Users {
     pub(crate) root: String,
 }
 
-/// A request with this token.
 pub(crate) fn by<T>(token: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     if !token.is_empty() {

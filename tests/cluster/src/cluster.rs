@@ -163,7 +163,6 @@ async fn is_leader(member: &Member) -> anyhow::Result<bool> {
     Ok(status.leader == status.header.unwrap_or_default().member_id && client.members().await.is_ok())
 }
 
-/// Writes peer certificates and returns their flags.
 fn write_certificates(dir: &Path) -> anyhow::Result<[String; 4]> {
     let ca = TestCa::new();
     fs::write(dir.join("ca.crt"), ca.pem())?;

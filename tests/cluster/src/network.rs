@@ -30,7 +30,6 @@ struct State {
     links: Vec<Weak<Link>>,
 }
 
-/// One connection through a proxy.
 #[derive(Debug)]
 struct Link {
     /// Looked up at the first cut. `None` if the caller is not a member or has disconnected.

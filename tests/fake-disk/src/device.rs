@@ -146,7 +146,6 @@ impl Device {
     }
 }
 
-/// The probability that a sector survives.
 pub(crate) fn random_chance(rng: &mut ChaCha8Rng) -> f64 {
     [0.0, 0.5, 0.5, 1.0][rng.random_range(0..4)]
 }

@@ -85,7 +85,6 @@ impl Base {
         }
     }
 
-    /// Applies the edits and recomputes all checksums.
     fn corrupt(&self, edits: &[u8]) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         for edit in edits.chunks_exact(5) {

@@ -101,7 +101,6 @@ struct Volatile {
     names: Names,
 }
 
-/// A scheduled power cut.
 #[derive(Clone, Copy, Debug)]
 struct Countdown {
     /// Syncs and durable writes until then.

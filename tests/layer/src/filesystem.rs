@@ -24,7 +24,6 @@ const CONTROL_NODE: u64 = u64::MAX;
 /// The maximum number of concurrent background requests.
 const MAX_IN_FLIGHT: u16 = 1024;
 
-/// A mounted disk.
 #[derive(Debug)]
 pub(crate) struct Mounted(pub(crate) Arc<Disk>);
 

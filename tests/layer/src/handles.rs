@@ -10,7 +10,6 @@ use rustix::io::Errno;
 
 use crate::nodes::Node;
 
-/// An open file or directory.
 #[derive(Debug)]
 pub(crate) enum Handle {
     /// A writable backing file is also opened for reading, because the journal reads the bytes that a write replaces.
@@ -21,7 +20,6 @@ pub(crate) enum Handle {
     Control { text: String },
 }
 
-/// All open handles.
 #[derive(Debug, Default)]
 pub(crate) struct Handles(RwLock<(u64, HashMap<u64, Arc<Handle>>)>);
 

@@ -78,7 +78,6 @@ pub(crate) struct Losses {
 }
 
 impl Journal {
-    /// Records at most `limit` bytes.
     pub(crate) fn new(limit: u64) -> Journal {
         Journal { limit, ..Journal::default() }
     }
@@ -243,7 +242,6 @@ fn redo(file: &File, change: &Change, cut: Cut, rng: &mut ChaCha8Rng, losses: &m
     Ok(())
 }
 
-/// The bytes from `offset` to `end`; none if `end` is smaller.
 fn read(file: &File, offset: u64, end: u64) -> io::Result<Vec<u8>> {
     let length = usize::try_from(end.saturating_sub(offset)).map_err(io::Error::other)?;
     let mut bytes = vec![0; length];

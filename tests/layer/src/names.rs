@@ -67,7 +67,6 @@ impl Names {
         self.changes.push_back(Change { sequence, kind });
     }
 
-    /// Removes a file, or a directory that is empty.
     pub(crate) fn remove(
         &mut self,
         sequence: u64,

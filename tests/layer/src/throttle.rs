@@ -12,7 +12,6 @@ use crate::faults::Faults;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Operation {
     Read,
-    /// A direct write of this many bytes.
     Write(u64),
     /// A durable write, or a sync, of this many bytes.
     Sync(u64),

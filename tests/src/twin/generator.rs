@@ -19,7 +19,6 @@ pub(super) const LOG: usize = 0;
 pub(super) const ANY: usize = 1;
 pub(super) const PRESENT: usize = 2;
 
-/// The maximum number of watchers on a stream.
 const MAX_WATCHERS: usize = 40;
 pub(super) const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678_9abc, i64::MAX];
 
@@ -28,14 +27,12 @@ pub(super) const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678
 pub(super) struct KnownState {
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// The revisions of all compactions.
     pub(super) compactions: BTreeSet<i64>,
     /// Ids of the open watchers, by stream.
     pub(super) watchers: [Vec<i64>; 3],
 }
 
 impl KnownState {
-    /// Updates the state from a response.
     pub(super) fn update(&mut self, request: &Request, response: &Response) {
         if let Response::Other(summary) = response {
             self.revision = self.revision.max(summary.revision);

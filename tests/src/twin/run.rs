@@ -21,7 +21,6 @@ use super::planted_fault::PlantedFault;
 use super::request::{Request, Response};
 use super::watch_stream::WatchExpectation;
 
-/// Requests between two barriers.
 const BARRIER_EVERY: usize = 150;
 /// The interval between progress requests. A server may ignore one while a watcher is catching up.
 const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -203,7 +202,6 @@ impl Run {
         Ok(true)
     }
 
-    /// Plants this run's fault in the first response that it applies to.
     fn plant(&mut self, response: &mut Response) {
         if self.planted_fault.is_some_and(|planted_fault| planted_fault.plant(response)) {
             self.planted_fault = None;

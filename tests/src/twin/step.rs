@@ -31,7 +31,6 @@ impl Step {
         Step { is_json: CALLS.iter().any(|call| call.path == self.path), ..self }
     }
 
-    /// The name of the RPC.
     pub(super) fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or_default()
     }

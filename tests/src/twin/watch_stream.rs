@@ -131,7 +131,6 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Forgets a watcher that was canceled.
     pub(super) fn forget(&mut self, id: i64) {
         self.delivered.remove(&id);
     }

@@ -4,7 +4,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request};
 use tokio::net::TcpStream;
 
-/// A call as it is sent on the wire.
 pub(crate) struct Raw {
     path: &'static str,
     headers: Vec<(&'static str, &'static [u8])>,

@@ -85,7 +85,6 @@ fn corrupt_text(files: &[PathBuf], text: &str) -> Result<()> {
     targets.into_iter().try_for_each(|(file, offset)| overwrite(&file?, offset, 1))
 }
 
-/// Waits until the member has stored its peer list.
 async fn wait_for_peer_file(member: &Member) -> Result<()> {
     let read = || fs::read_to_string(member.data_dir().join("member/peers"));
     eventually("the member stores its peers", async || Ok(read().map(drop)?)).await

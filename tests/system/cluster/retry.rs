@@ -30,7 +30,6 @@ pub(crate) async fn expect_error<T: Debug>(
     Ok(())
 }
 
-/// Waits until a condition is true.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
     eventually(what, async || {
         ensure!(condition().await?, "not yet");

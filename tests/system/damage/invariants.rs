@@ -72,7 +72,6 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
     Ok(())
 }
 
-/// Runs `gravenutl check` or `gravenutl inspect`.
 fn check(command: &str, launcher: &Launcher, data: &Path, checker: Checker) -> anyhow::Result<CheckReport> {
     let output = launcher
         .wrap(Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data))

@@ -12,7 +12,6 @@ use super::{Case, Expect, Origin};
 
 const SECTOR: usize = 512;
 
-/// A segment file of an intact WAL.
 struct Segment {
     name: String,
     bytes: Vec<u8>,

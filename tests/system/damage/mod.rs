@@ -66,7 +66,6 @@ pub(crate) enum Expect {
 
 type Corruption = Box<dyn Fn(&Path) + Send + Sync>;
 
-/// One case of the catalog.
 pub(crate) struct Case {
     /// The group of the case, by which the planted checker faults select their cases.
     pub(crate) kind: &'static str,

@@ -7,9 +7,7 @@ pub(crate) const PAGE: usize = 4096;
 /// The page layout of an intact database, according to its newest meta page.
 pub(crate) struct Pages {
     pub(crate) bytes: Vec<u8>,
-    /// The number of the newest meta page.
     pub(crate) newest_meta: usize,
-    /// The number of pages.
     pub(crate) count: usize,
     free: BTreeSet<usize>,
 }

@@ -10,7 +10,6 @@ use anyhow::{Context, bail, ensure};
 use api::mvccpb::{Event, KeyValue, event::EventType};
 use bytes::Bytes;
 
-/// A write of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
     /// Key, value, lease.
@@ -22,7 +21,6 @@ pub(crate) enum Write {
     Revoke(i64),
 }
 
-/// A write the server acknowledged.
 #[derive(Clone, Debug)]
 pub(crate) struct Ack {
     pub(crate) revision: i64,
@@ -38,7 +36,6 @@ pub(crate) struct State {
     pub(crate) leases: BTreeMap<i64, Vec<Bytes>>,
 }
 
-/// The record of one round.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     pub(crate) acks: Vec<Ack>,
@@ -51,7 +48,6 @@ pub(crate) struct Round {
     pub(crate) after: State,
 }
 
-/// Checks a round that started in the state `base`.
 pub(crate) fn check_round(base: &State, round: &Round) -> anyhow::Result<()> {
     let highest = round.acks.iter().map(|ack| ack.revision).max().unwrap_or(0);
     let revision = round.after.revision;

@@ -175,7 +175,6 @@ async fn follow((_requests, mut responses): Watching) -> Vec<Event> {
     events
 }
 
-/// Every event from `start` to `end`.
 async fn events_until(endpoint: &str, start: i64, end: i64) -> anyhow::Result<Vec<Event>> {
     let mut events: Vec<Event> = Vec::new();
     if start > end {

@@ -62,7 +62,6 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Splits a protobuf message into its fields.
 fn fields(mut bytes: &[u8]) -> Vec<(u64, Field<'_>)> {
     fn varint(bytes: &mut &[u8]) -> u64 {
         let length = 1 + bytes.iter().position(|byte| byte & 0x80 == 0).unwrap();
@@ -94,7 +93,6 @@ fn fields(mut bytes: &[u8]) -> Vec<(u64, Field<'_>)> {
     found
 }
 
-/// All fields with this number.
 fn all<'a>(message: &'a [u8], number: u64) -> impl Iterator<Item = Field<'a>> {
     fields(message).into_iter().filter(move |(found, _)| *found == number).map(|(_, field)| field)
 }

@@ -21,7 +21,6 @@ use tokio_rustls::client::TlsStream;
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// One HTTP/2 connection.
 #[derive(Clone)]
 pub(crate) struct Client(SendRequest<Bytes>);
 
@@ -64,7 +63,6 @@ impl Client {
         Ok(Client(send))
     }
 
-    /// A unary call.
     pub(crate) async fn call<A: Message + Default>(
         &self,
         path: &str,

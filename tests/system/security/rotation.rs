@@ -51,7 +51,6 @@ impl Files {
     }
 }
 
-/// The state that all clients share.
 struct Load {
     address: SocketAddr,
     /// The trusted CAs and the client certificate for new connections.
@@ -112,7 +111,6 @@ async fn put_and_watch(load: Arc<Load>, client: Client) {
     }
 }
 
-/// The certificate that the member presents to a new connection of the load.
 async fn server_certificate(load: &Load) -> CertificateDer<'static> {
     let config = Arc::clone(&load.config.lock().unwrap());
     let stream = tls_connect(load.address, config).await.unwrap();

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use measure::{Stop, WorkDir};
 
-/// The estimated resource use of a phase.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
     /// The total bytes written.

@@ -114,7 +114,6 @@ fn set_up_for_async_writes() -> io::Result<IoUring> {
     if probe.is_supported(opcode::Write::CODE) { Ok(ring) } else { Err(io::ErrorKind::Unsupported.into()) }
 }
 
-/// An asynchronous write.
 pub(super) struct RingWrite {
     /// `None` once the write is finished.
     ring: Option<Box<IoUring>>,
@@ -194,7 +193,6 @@ fn result_of(completion: &cqueue::Entry) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
 }
 
-/// Whether the call should be retried.
 fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -64,7 +64,6 @@ pub struct Wal {
     /// How many released segments are kept for reuse.
     spares: usize,
     maintainer: Maintainer,
-    /// The append in flight.
     in_flight: Option<InFlight>,
     failed: Option<Poison>,
     counters: Counters,
@@ -82,7 +81,6 @@ struct Frame {
     started: Instant,
 }
 
-/// The end of a closed segment.
 struct SegmentEnd {
     id: u64,
     path: PathBuf,

@@ -76,7 +76,6 @@ pub(crate) struct Shared {
     /// An append is waiting for the segment being preallocated.
     awaited: AtomicBool,
     stop: AtomicBool,
-    /// Bytes used of the current segment.
     used: AtomicU64,
     /// Failed recycling steps. Only for statistics.
     failures: AtomicU64,

@@ -92,7 +92,6 @@ impl<W: Worker> Handoff<W> {
         lock(&self.shared.state).result = Some(Ok(ready));
     }
 
-    /// Requests the preallocation of segment `id`, for [`Self::take`].
     pub(crate) fn request(&self, id: u64) {
         let mut state = lock(&self.shared.state);
         assert!(

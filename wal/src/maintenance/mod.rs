@@ -48,7 +48,6 @@ impl Maintainer {
         Ok(Self { mode, shared })
     }
 
-    /// Stores a segment that is already preallocated.
     pub(crate) fn put(&mut self, preallocated: Preallocated) {
         self.shared.set_next(NextSegment::Ready);
         match &mut self.mode {
@@ -57,7 +56,6 @@ impl Maintainer {
         }
     }
 
-    /// Requests the preallocation of segment `id`, for [`Self::take`].
     pub(crate) fn request(&mut self, id: u64) {
         match &mut self.mode {
             Mode::Inline { allocator, next } => {

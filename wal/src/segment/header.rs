@@ -48,10 +48,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) recycled: bool,
 }
 
-/// Why a lane is not a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAHeader {
-    /// Nothing but zeros.
     Blank,
     /// A valid header of a format newer than [`VERSION`].
     Newer(u32),

@@ -69,7 +69,6 @@ impl Lanes {
         self.parts.len()
     }
 
-    /// Stores a part, unless it is already set.
     pub(crate) fn set(&self, at: usize, part: Part) {
         // A second caller has read the same data.
         let _ = self.parts[at].set(part);

@@ -11,7 +11,6 @@ pub(crate) enum Name {
     New(u64),
     /// `0000000000000001.spare`: a released segment, kept for reuse.
     Spare(u64),
-    /// Not a file of the log.
     Other,
 }
 

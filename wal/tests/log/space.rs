@@ -334,7 +334,6 @@ fn fills_completely_if_allocation_is_sparse() {
     assert!(taken < sparse, "{taken} fill writes, {sparse} with sparse allocation");
 }
 
-/// The monitor reports an append that waits for its segment as a sync in flight.
 #[test]
 fn the_monitor_reports_a_wait_for_the_next_segment() {
     let held = Arc::new(AtomicBool::new(false));

@@ -52,7 +52,6 @@ pub(crate) fn append(wal: &mut Wal, entries: &[Entry]) -> Result<(), Error> {
     wal.append(&Batch { entries, hard_state: None })
 }
 
-/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     pub(crate) entries: Vec<Entry>,

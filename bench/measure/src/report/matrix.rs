@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use super::figure::{Better, Matrix, MatrixCell, value_text};
 use super::html::{escaped, typeset};
 
-/// The number of colors.
 const LEVELS: f64 = 6.0;
 
 pub(super) fn drawn(matrix: &Matrix, title: &str) -> String {
@@ -61,7 +60,6 @@ fn filled(cell: &MatrixCell, level: usize, matrix: &Matrix) -> String {
     format!("<td class=\"c{level}{win}\">{star}{text}{note}</td>")
 }
 
-/// The minimum and maximum of a column.
 fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
     let values = matrix.rows.iter().filter_map(|row| row.cells.get(column)?.as_ref()).map(|cell| cell.value);
     values

@@ -61,10 +61,8 @@ struct CachedHeaderBlock {
 }
 
 pub(super) struct Connection {
-    /// The index of this connection in the client.
     pub(super) index: usize,
     headers: RequestHeaders,
-    /// The bytes to send.
     pub(super) out: Vec<u8>,
     /// The received start of an incomplete frame.
     pub(super) partial_frame: Vec<u8>,

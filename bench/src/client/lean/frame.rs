@@ -39,7 +39,6 @@ pub(super) mod setting {
 /// The error code for a stream that is no longer needed.
 pub(super) const CANCEL: u32 = 8;
 
-/// A complete received frame.
 pub(super) struct Frame<'b> {
     pub(super) kind: u8,
     pub(super) flags: u8,

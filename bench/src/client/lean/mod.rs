@@ -201,7 +201,6 @@ impl Client {
         self.links.len()
     }
 
-    /// Whether a connection accepts calls.
     pub(crate) fn is_alive(&self, connection: usize) -> bool {
         self.links[connection].connection.rejection_reason().is_none()
     }
@@ -223,7 +222,6 @@ impl Client {
         self.mark_dirty(stream.connection);
     }
 
-    /// Half-closes a stream.
     pub(crate) fn finish(&mut self, stream: StreamId) {
         self.links[stream.connection].connection.finish(stream.id);
         self.mark_dirty(stream.connection);

@@ -57,7 +57,6 @@ pub(crate) struct ControlPlane {
     lost: Option<String>,
 }
 
-/// A client's current operation.
 #[derive(Clone, Debug)]
 struct Operation {
     kind: usize,
@@ -78,7 +77,6 @@ enum Step {
         number: usize,
         is_known: bool,
     },
-    /// A lease grant for an Event.
     Grant,
     List(Resource, List),
     Count(Resource),
@@ -185,7 +183,6 @@ impl ControlPlane {
         Some((method, message))
     }
 
-    /// A transaction that writes an object.
     fn write(
         &mut self,
         client: usize,
@@ -330,7 +327,6 @@ impl ControlPlane {
         }
     }
 
-    /// Checks the events of a watch response.
     fn on_watch_response(&mut self, response: Response<'_>, at: Instant) {
         let objects =
             usize::try_from(response.watch_id - 1).ok().and_then(|watch| self.objects.get_mut(watch));

@@ -56,7 +56,6 @@ impl Leases {
         (self.ttl + REUSE_DURATION.min(self.ttl / 2)).as_secs_f64().ceil() as i64
     }
 
-    /// Handles the response to a grant.
     pub(super) fn granted(&mut self, response: &[u8], at: Instant) -> Result<(), Violation> {
         self.is_grant_in_flight = false;
         let LeaseGrantResponse { id, ttl, .. } =

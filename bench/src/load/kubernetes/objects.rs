@@ -40,7 +40,6 @@ pub(super) struct Objects {
 struct Object {
     /// 0 if the object does not exist.
     mod_revision: i64,
-    /// Its index in `existing`.
     position: Option<usize>,
     write: Option<Write>,
     /// A write failed, so only the server knows the `mod_revision`.
@@ -60,7 +59,6 @@ struct Write {
 pub(super) struct WatchEvent {
     pub(super) number: Option<usize>,
     pub(super) revision: i64,
-    /// The revision in the header of the watch response.
     pub(super) header_revision: i64,
     pub(super) is_delete: bool,
     /// The `mod_revision` of prev_kv, or 0 without one.

@@ -68,7 +68,6 @@ pub(super) fn page(from: Bytes, end: Bytes, limit: i64, revision: i64) -> Vec<u8
     RangeRequest { key: from, range_end: end, limit, revision, ..RangeRequest::default() }.encode_to_vec()
 }
 
-/// A count-only range.
 pub(super) fn count(from: Bytes, end: Bytes) -> Vec<u8> {
     RangeRequest { key: from, range_end: end, count_only: true, ..RangeRequest::default() }.encode_to_vec()
 }

@@ -64,7 +64,6 @@ impl Resource {
         }
     }
 
-    /// The object number in a key.
     pub(super) fn number(key: &[u8]) -> Option<usize> {
         let dash = key.iter().rposition(|byte| *byte == b'-')?;
         std::str::from_utf8(&key[dash + 1..]).ok()?.parse().ok()

@@ -24,7 +24,6 @@ use crate::client::{Client, Event, Failure, Method, Outcome};
 pub(crate) use arguments::LeaseArguments;
 use streams::Streams;
 
-/// The parameters of the lease load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseLoad {
     /// In seconds.
@@ -41,7 +40,6 @@ impl From<&LeaseArguments> for LeaseLoad {
 }
 
 impl LeaseLoad {
-    /// A description for the report.
     pub(super) fn details(&self) -> Vec<String> {
         let mut text = vec![format!("for {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
         match self.keys {
@@ -66,7 +64,6 @@ const NOT_FOUND: u32 = 5;
 /// Canceled, Unknown, DeadlineExceeded and Unavailable: the request may still have been applied.
 const INDETERMINATE_CODES: [u32; 4] = [1, 2, 4, 14];
 
-/// The leases of one thread.
 pub(super) struct Leases {
     load: LeaseLoad,
     source: RequestSource,
@@ -206,7 +203,6 @@ impl Leases {
         OpResult::Success(KEEP_ALIVE)
     }
 
-    /// Classifies a failed call.
     fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> OpResult {
         let ClientState { kind, id, lease, .. } = &mut self.clients[client];
         match (&lease, failure) {

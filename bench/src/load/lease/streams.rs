@@ -7,7 +7,6 @@ use crate::client::{Client, Method, StreamId};
 /// Above every client index.
 const FIRST_TAG: u64 = 1 << 40;
 
-/// The streams of one thread's connections.
 pub(super) struct Streams {
     open: Vec<Option<StreamId>>,
     /// The clients that wait for a response on each stream, in request order.
@@ -19,12 +18,10 @@ impl Streams {
         Streams { open: vec![None; connections], waiting: vec![VecDeque::new(); connections] }
     }
 
-    /// Whether an event with this tag belongs to a stream.
     pub(super) fn owns(tag: u64) -> bool {
         tag >= FIRST_TAG
     }
 
-    /// Sends a client's keep-alive.
     pub(super) fn send(&mut self, grpc: &mut Client, connection: usize, client: usize, message: &[u8]) {
         let stream = *self.open[connection].get_or_insert_with(|| {
             grpc.open(connection, Method::LeaseKeepAlive, FIRST_TAG + connection as u64)

@@ -29,11 +29,9 @@ pub(super) use probe::probe;
 pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
 
-/// The parameters of the snapshot load.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotLoad {
     pub(crate) streams: usize,
-    /// Puts per second.
     pub(crate) puts: Option<f64>,
     /// How long the puts run before the first snapshot.
     pub(crate) alone: Duration,
@@ -51,7 +49,6 @@ impl SnapshotLoad {
         }
     }
 
-    /// A description for the report.
     pub(super) fn details(&self) -> Vec<String> {
         let mut text =
             vec![if self.streams == 1 { "1 stream".to_owned() } else { format!("{} streams", self.streams) }];

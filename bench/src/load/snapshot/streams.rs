@@ -33,7 +33,6 @@ pub(in crate::load) struct Streams<'a> {
     lost: Option<String>,
 }
 
-/// One snapshot in progress.
 struct Reader {
     stream: StreamId,
     begun: Instant,

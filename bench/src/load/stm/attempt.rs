@@ -27,7 +27,6 @@ pub(super) struct Attempt {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Read {
-    /// The revision in the response header.
     revision: i64,
     mod_revision: i64,
     counter: u64,
@@ -45,7 +44,6 @@ struct Scratch {
 pub(super) enum Writes<'a> {
     /// The value that was read, plus one.
     Increments,
-    /// Random values.
     Values(&'a mut RequestSource),
 }
 
@@ -168,7 +166,6 @@ impl Read {
 }
 
 impl Scratch {
-    /// Appends a `Compare` of a key's mod revision.
     fn compare(&mut self, key: &[u8], result: u64, revision: i64, message: &mut Vec<u8>) {
         self.inner.clear();
         encode::number(1, result, &mut self.inner);

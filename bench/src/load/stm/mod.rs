@@ -47,7 +47,6 @@ pub(crate) struct StmLoad {
 }
 
 impl StmLoad {
-    /// A description for the report.
     pub(super) fn details(&self) -> Vec<String> {
         let keys = if self.keys == 1 { "1 key each".to_owned() } else { format!("{} keys each", self.keys) };
         let mut text = vec![self.isolation.name().to_owned(), keys];

@@ -3,7 +3,6 @@
 use super::super::response::{Field, Fields, Malformed, header_revision};
 use super::super::workload::{MALFORMED, NO_REVISION, Violation};
 
-/// The state of one key in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeyState<'b> {
     /// 0 if the key does not exist.

@@ -39,7 +39,6 @@ pub(crate) enum WatchMessage<'e> {
     /// A response, possibly with events.
     Watch(Response<'e>),
     Canceled(Response<'e>),
-    /// The message is malformed.
     Wrong(Violation),
     /// The stream was closed, for this reason.
     End(String),
@@ -136,7 +135,6 @@ pub(crate) fn create(
     Ok(created)
 }
 
-/// Encodes a create request with this id.
 pub(super) fn create_request(request: WatchCreateRequest, watch_id: i64) -> Vec<u8> {
     let create = RequestUnion::CreateRequest(WatchCreateRequest { watch_id, ..request });
     WatchRequest { request_union: Some(create) }.encode_to_vec()

@@ -32,7 +32,6 @@ const CATCH_UP: usize = 1;
 const SKIPPED: Violation = "wrong answer: a watch of the past skipped an event";
 const REPEATED: Violation = "wrong answer: a watch of the past told of an event twice, or after a later one";
 
-/// Reads and watches of one thread.
 pub(crate) struct WatchGet {
     reads: SingleCalls,
     /// The thread's share.

@@ -49,7 +49,6 @@ impl WatchMode {
         }
     }
 
-    /// The kind of watch creations.
     fn creation(self) -> usize {
         self.kinds().len() - 1
     }
@@ -59,7 +58,6 @@ const PUT: usize = 0;
 const EVENT: usize = 1;
 const AFTER_RESPONSE: usize = 2;
 
-/// Puts and watches of one thread.
 pub(crate) struct Watch {
     mode: WatchMode,
     watching: WatchOptions,
@@ -73,7 +71,6 @@ pub(crate) struct Watch {
     samples: StreamSamples,
     /// The current put of each client.
     puts: Vec<Put>,
-    /// The due time of the next put.
     due: Instant,
     /// The highest revision received so far.
     max_revision: i64,
@@ -120,7 +117,6 @@ impl Watch {
         }
     }
 
-    /// Handles an event on a watch stream.
     fn stream(&mut self, event: &client::Event<'_>) {
         match parse_event(event) {
             WatchMessage::Watch(response) => {

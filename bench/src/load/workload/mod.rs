@@ -22,7 +22,6 @@ pub(crate) use put::Put;
 pub(crate) use range::{Range, ReadOptions};
 pub(crate) use txn::{TxnMixed, TxnPut};
 
-/// The method of a request, and the index of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
     pub(crate) method: Method,
@@ -40,7 +39,6 @@ pub(crate) struct Expected<'a> {
     pub(crate) max_revision: i64,
 }
 
-/// The result of a valid response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Success {
     pub(crate) revision: i64,
@@ -65,7 +63,6 @@ pub(super) const STALE_REVISION: Violation =
 
 /// A source of requests. Each thread has its own.
 pub(crate) trait Workload {
-    /// The names of the kinds of requests.
     fn kinds(&self) -> &'static [&'static str];
 
     /// Encodes the next request into `message`, and stores in `key` what the check needs. Both are empty on entry.
@@ -74,7 +71,6 @@ pub(crate) trait Workload {
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation>;
 }
 
-/// The generators of keys and values.
 pub(crate) struct RequestSource {
     pub(crate) random: ChaCha8Rng,
     pub(crate) keys: Keys,
@@ -93,7 +89,6 @@ impl RequestSource {
     }
 }
 
-/// The workload of a plan for one of its threads.
 pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<dyn Workload> {
     let source = RequestSource::new(plan, thread, counter);
     match &plan.kind {

@@ -42,7 +42,6 @@ impl ReadOptions {
         encode::number(9, self.count_only.into(), message);
     }
 
-    /// Checks that a `RangeResponse` is consistent with the request.
     pub(super) fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         let range = response::range(response).map_err(|_| MALFORMED)?;
         let many = self.fixed.as_ref().is_some_and(|(_, end)| !end.is_empty());

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::client::Method;
 
-/// Transactions with a fixed number of puts.
 pub(crate) struct TxnPut {
     source: RequestSource,
     operations: u64,
@@ -59,7 +58,6 @@ impl Scratch {
         }
     }
 
-    /// Encodes a `TxnRequest` of reads.
     fn ranges(
         &mut self,
         source: &mut RequestSource,

@@ -117,7 +117,6 @@ fn paged(view: &View, prefix: &KeyRange, at: i64, keys: u64, rng: &mut ChaCha8Rn
     Ok(())
 }
 
-/// The median duration of `operation`, in microseconds.
 fn time(bench: &Bench, duration: Duration, mut operation: impl FnMut() -> Result<()>) -> Result<f64> {
     let mut all = Vec::new();
     let begun = Instant::now();

@@ -32,9 +32,7 @@ pub(super) const KIND: RowKind = RowKind {
     run,
 };
 
-/// The number of slices in a round.
 const SLICES: u32 = 6;
-/// The size of a record.
 pub(super) const RECORD: usize = 300;
 
 const SPECS: [Spec; 9] = [

@@ -32,7 +32,6 @@ pub(crate) struct RowKind {
 /// Conservative estimates of the disk usage, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
-    /// The total written.
     pub(crate) written: u64,
     /// The peak on disk.
     pub(crate) at_once: u64,

@@ -98,7 +98,6 @@ fn gets(bench: &Bench, view: &View, keys: u64, duration: Duration, rng: &mut Cha
     Ok(took.as_secs_f64() * 1e6 / count as f64)
 }
 
-/// The keys read per second.
 fn ranges(bench: &Bench, view: &View, keys: u64, duration: Duration, rng: &mut ChaCha8Rng) -> Result<f64> {
     let mut key = Vec::new();
     let mut response = Vec::new();

@@ -14,7 +14,6 @@ use bytes::Bytes;
 
 use super::State;
 
-/// Whether any operation is a put or a delete.
 pub(super) fn writes(operations: &[RequestOp]) -> bool {
     let is_write =
         |request: &Request| matches!(request, Request::RequestPut(_) | Request::RequestDeleteRange(_));

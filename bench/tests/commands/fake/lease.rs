@@ -20,11 +20,8 @@ pub(super) const NOT_FOUND: Rejection = ("5", "etcdserver: requested lease not f
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The grant returns a different id.
     OtherId,
-    /// The grant returns a shorter TTL.
     ShortGrant,
-    /// The keep-alive returns a different TTL.
     OtherTtl,
     /// The keep-alive returns another lease's id.
     OtherLease,

@@ -37,7 +37,6 @@ pub(crate) struct Faults {
     pub(crate) stall_after: Option<u64>,
     /// Exits at this request.
     pub(crate) die_after: Option<u64>,
-    /// Rejects every nth request.
     pub(crate) reject_each: Option<u64>,
     /// Responds to every nth write with the oldest revision.
     pub(crate) old_revision_each: Option<u64>,
@@ -45,11 +44,9 @@ pub(crate) struct Faults {
     pub(crate) blind_txn_each: Option<u64>,
     /// Fails every nth transaction even if its compares succeed.
     pub(crate) false_conflict_each: Option<u64>,
-    /// A fault in every nth lease response.
     pub(crate) lease: Option<(lease::Fault, u64)>,
     /// A fault in every second snapshot.
     pub(crate) snapshot: Option<snapshot::Fault>,
-    /// A fault in every nth watch event.
     pub(crate) watch: Option<(watch::Fault, u64)>,
     /// Omits the first key of a range from the keys and from the count.
     pub(crate) hides_key: bool,
@@ -67,7 +64,6 @@ const TOKEN: &str = "abcdefgh.12";
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
     state: Arc<State>,
-    /// The path of the CA certificate, if TLS is on.
     pub(crate) cacert: Option<PathBuf>,
     _dir: TempDir,
     /// Stays reserved after the fake dies, so that a client that reconnects cannot reach the fake of another test.
@@ -275,7 +271,6 @@ fn framed(message: &[u8]) -> Bytes {
     framed.freeze()
 }
 
-/// The trailers of a successful call.
 fn success() -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))])
 }
@@ -285,7 +280,6 @@ impl State {
         Some(ResponseHeader { revision, cluster_id: self.cluster, member_id: 2, raft_term: 3 })
     }
 
-    /// A header with the current revision.
     fn now(&self) -> Option<ResponseHeader> {
         self.header(self.revision.load(Ordering::Relaxed))
     }

@@ -13,13 +13,9 @@ use super::{State, framed, success};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// One bit is flipped.
     Flip,
-    /// One chunk is missing.
     Gap,
-    /// The final hash is missing.
     NoHash,
-    /// The RPC is not implemented.
     Unknown,
 }
 

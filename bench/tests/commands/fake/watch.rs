@@ -19,7 +19,6 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::kv::within;
 use super::{Rejection, State, framed, success};
 
-/// A fault in the delivery of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Dropped,
@@ -29,7 +28,6 @@ pub(crate) enum Fault {
     /// The event has a different mod revision than its put.
     OtherRevision,
     NoPrevKv,
-    /// The watch is canceled as compacted.
     Canceled,
     StreamEnds,
 }
@@ -129,7 +127,6 @@ impl State {
         self.watches.list.lock().unwrap().push(watch);
     }
 
-    /// The keys at a past revision.
     pub(super) fn keys_at(&self, revision: i64) -> BTreeMap<Bytes, KeyValue> {
         let mut keys = BTreeMap::new();
         for event in self.watches.log.lock().unwrap().iter() {

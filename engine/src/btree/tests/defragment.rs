@@ -135,7 +135,6 @@ fn truncation_before_both_meta_pages_agree_is_found() {
     println!("{}", run(0, 0).expect_err("the older state must be found cut"));
 }
 
-/// The point at which a truncation is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interruption {
     /// The process exits when one meta page has the shorter length.

@@ -75,7 +75,6 @@ fn random_value(random: &mut ChaCha8Rng) -> Vec<u8> {
     (0..len).map(|at| (at as u8).wrapping_mul(7) ^ byte).collect()
 }
 
-/// One random change to the tree and its model.
 fn change(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64) -> Result<(), Error> {
     let bucket = Bucket(random.random_range(0..3));
     let key = random_key(random, keys);
@@ -122,7 +121,6 @@ fn open(file: &Arc<dyn File>) -> Result<Tree, Error> {
     Tree::open(Arc::clone(file), small_options())
 }
 
-/// An in-memory file with these contents.
 fn file_with(bytes: &[u8]) -> Arc<dyn File> {
     let file = memory_file();
     file.set_len(bytes.len() as u64).unwrap();

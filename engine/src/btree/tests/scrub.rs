@@ -83,7 +83,6 @@ fn every_page_in_use_is_read_again() {
     assert_eq!(found, all_pages);
 }
 
-/// A file with one unreadable page.
 struct Unreadable {
     file: crate::file::OsFile,
     page: u64,

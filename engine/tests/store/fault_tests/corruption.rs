@@ -60,7 +60,6 @@ pub(crate) struct Tally {
     unused: u64,
 }
 
-/// The result of reading a corrupt file.
 enum Outcome {
     Rejected(Error),
     Read(u32),

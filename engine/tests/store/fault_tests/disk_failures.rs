@@ -69,7 +69,6 @@ fn drive(disk: &Disk, script: &[Step]) -> RunResult {
     left
 }
 
-/// The fingerprint of an empty store.
 fn empty() -> BTreeMap<u64, u32> {
     let disk = Disk::recording(Image::default());
     let store = open(&disk).unwrap();

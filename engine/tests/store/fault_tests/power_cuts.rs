@@ -124,7 +124,6 @@ impl Subject for StoreSubject {
     }
 }
 
-/// Runs the campaign for `runs` seeds.
 pub(crate) fn campaign(runs: u64) -> Result<Tried, String> {
     let tried = on_all_cores(0..runs, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);

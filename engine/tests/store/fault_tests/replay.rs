@@ -7,7 +7,6 @@ use fake_disk::{Disk, Fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// An entry of the log.
 enum Entry {
     Put(Vec<u8>, Vec<u8>, i64),
     Delete(Vec<u8>),

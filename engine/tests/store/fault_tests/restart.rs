@@ -24,7 +24,6 @@ fn open(disk: &Disk, seed: u64) -> Result<Runner<NoLog>, Error> {
     Ok(Runner::new(disk.clone(), store, NoLog, seed))
 }
 
-/// Runs a script until the first error.
 fn run(disk: &Disk, script: &[Step]) -> Result<(), Error> {
     let mut runner = open(disk, 1)?;
     script.iter().try_for_each(|step| runner.step(*step))

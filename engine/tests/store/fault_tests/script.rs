@@ -6,10 +6,8 @@ use fake_disk::{Disk, Note};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// The number of keys in a script.
 const KEYS: u64 = 40;
 
-/// The value sizes of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     /// Up to 120 bytes.
@@ -22,7 +20,6 @@ pub(crate) enum Values {
     LongKeys,
 }
 
-/// One entry of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     /// A few puts and deletions derived from the seed.
@@ -92,7 +89,6 @@ fn value(random: &mut ChaCha8Rng, values: Values) -> Vec<u8> {
     (0..len).map(|at: usize| (at as u8).wrapping_mul(7) ^ byte).collect()
 }
 
-/// One step of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// This many entries, published as one batch.
@@ -123,14 +119,11 @@ pub(crate) enum Step {
 
 /// The log in which entries become durable before they are applied.
 pub(crate) trait Log {
-    /// The error type of the script.
     type Failure: From<Error>;
 
-    /// Appends entries, starting at index `first`.
     fn append(&mut self, first: u64, entries: &[Entry]) -> Result<(), Self::Failure>;
     /// Called when a checkpoint up to `index` is durable.
     fn checkpointed(&mut self, index: u64) -> Result<(), Self::Failure>;
-    /// Called after each publish.
     fn published(&mut self, _view: &View) {}
 }
 
@@ -149,7 +142,6 @@ impl Log for NoLog {
     }
 }
 
-/// Runs a script on a store.
 pub(crate) struct Runner<L> {
     pub(crate) disk: Disk,
     pub(crate) store: Store,
@@ -243,12 +235,10 @@ impl<L: Log> Runner<L> {
         self.publish()
     }
 
-    /// Replays a log entry that the store lacks.
     pub(crate) fn replay(&mut self, index: u64, entry: Entry) -> Result<(), L::Failure> {
         Ok(entry.apply(&mut self.store, index, self.state)?)
     }
 
-    /// Publishes the replayed entries.
     pub(crate) fn publish_replayed(&mut self) -> Result<(), L::Failure> {
         self.publish()
     }
@@ -358,7 +348,6 @@ pub(crate) fn fingerprint(view: &View) -> Result<u32, Error> {
     Ok(sum)
 }
 
-/// A random script of `steps` steps.
 pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
     let values = |random: &mut ChaCha8Rng| match random.random_range(0..12) {
         0 => Values::Large,

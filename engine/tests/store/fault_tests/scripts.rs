@@ -6,7 +6,6 @@ use super::script::Step::{
 };
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 
-/// A script's name and steps.
 pub(crate) type Script = (&'static str, &'static [Step]);
 
 pub(crate) const SCRIPTS: &[Script] = &[

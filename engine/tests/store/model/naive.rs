@@ -25,7 +25,6 @@ impl Record {
         self.kind == ChangeKind::Delete
     }
 
-    /// Encodes `stored` field by field.
     fn encode(&self) -> Vec<u8> {
         if self.is_tombstone() {
             return bytes_field(1, &self.key);

@@ -62,7 +62,6 @@ pub(crate) struct Run {
     /// The revision and the compact revision, by the number of entries applied.
     states: Vec<(i64, i64)>,
     pinned: Vec<Pinned>,
-    /// The background write in progress.
     writing: Option<JoinHandle<Result<BackgroundWriteDone, Error>>>,
     keys: Vec<Vec<u8>>,
     shape: Shape,
@@ -100,7 +99,6 @@ impl Run {
         }
     }
 
-    /// Runs `steps` steps and a final check.
     pub(crate) fn steps(&mut self, steps: usize) -> Check {
         for step in 0..steps {
             self.step().map_err(|error| format!("step {step}: {error}"))?;
@@ -129,7 +127,6 @@ impl Run {
         self.check_pinned_views()
     }
 
-    /// Performs any read-ahead that is due.
     fn read_ahead(&mut self) -> Check {
         let bytes = self.rng.random_range(1..100_000);
         let view = self.store.reader().view();

@@ -27,7 +27,6 @@ const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
 /// Upper bound on the size of a generated entry.
 const MAX_ENTRY_BYTES: usize = 4 << 10;
 
-/// One applied entry or proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Call {
     Proposal(Bytes),
@@ -35,7 +34,6 @@ enum Call {
     Change,
 }
 
-/// A state machine that records its calls.
 #[derive(Default)]
 struct State {
     at: Position,

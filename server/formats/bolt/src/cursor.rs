@@ -38,7 +38,6 @@ pub struct Cursor<'f, S> {
     path: Vec<Visit<'f>>,
     /// The last returned value, if its node does not cache it.
     large: Cow<'f, [u8]>,
-    /// The number of pages visited.
     visited: u64,
     /// All visited pages, during a check of the whole file.
     pub(crate) seen: Option<PageSet>,
@@ -47,7 +46,6 @@ pub struct Cursor<'f, S> {
 #[derive(Debug)]
 struct Visit<'f> {
     node: Node<'f>,
-    /// The index of the next element.
     next: usize,
 }
 

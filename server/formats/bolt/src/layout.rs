@@ -65,15 +65,12 @@ impl Sizes {
 /// An instruction to the writer. Steps come in file order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Step {
-    /// Write a page of the current bucket.
     OfBucket(FullPage),
-    /// Write a page of the root bucket.
     OfRoot(FullPage),
     /// The bucket is complete: add its entry, with its root page or its inline leaf, to the root bucket.
     BucketEnds { root: Option<u64> },
 }
 
-/// A completed page or run of pages.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FullPage {
     /// 0 for leaves, 1 for their parents, and so on.
@@ -92,7 +89,6 @@ pub(crate) struct Planner {
     allocated: u64,
     /// `allocated` when the current bucket began.
     allocated_before: u64,
-    /// The previous bucket's pages.
     previous: Range<u64>,
     /// The current bucket's name length and tree.
     bucket: Option<(usize, Tree)>,
@@ -144,7 +140,6 @@ struct Tree {
     newest: u64,
 }
 
-/// A page that still accepts elements.
 #[derive(Debug, Default)]
 struct OpenPage {
     elements: usize,

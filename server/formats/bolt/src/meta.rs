@@ -15,7 +15,6 @@ pub(crate) const META_PAGE_BYTES: usize = HEADER_BYTES + META_BYTES;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_bytes: u32,
-    /// The root bucket's page.
     pub(crate) root: u64,
     /// The root bucket's sequence counter.
     pub(crate) sequence: u64,

@@ -11,7 +11,6 @@ pub(crate) const MAX_CACHED_BYTES: u64 = 256 << 10;
 /// The largest value that is read. etcd advises against requests above 10 MiB.
 pub(crate) const MAX_VALUE_BYTES: u64 = 64 << 20;
 
-/// A validated page or run of pages.
 #[derive(Debug)]
 pub(crate) struct Node<'f> {
     /// Its page number, or for an inline bucket that of the enclosing leaf.
@@ -24,14 +23,12 @@ pub(crate) struct Node<'f> {
     keys: Option<Vec<Cow<'f, [u8]>>>,
 }
 
-/// A value of a leaf.
 pub(crate) enum Value<'n> {
     Cached(&'n [u8]),
     /// A byte range relative to the start of the run.
     InFile(Range<usize>),
 }
 
-/// The byte ranges of an element's key and value.
 struct ElementRanges {
     key: Range<usize>,
     value: Range<usize>,

@@ -4,21 +4,17 @@ use crate::Error;
 
 /// The page size that the writer uses.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// The header at the start of each run of pages.
 pub(crate) const HEADER_BYTES: usize = 16;
 /// An element of a leaf or branch, without its key and value.
 pub(crate) const ELEMENT_BYTES: usize = 16;
 /// A bucket's entry in its parent: root page and sequence counter.
 pub(crate) const BUCKET_BYTES: usize = 16;
-/// bbolt's key limit.
 const MAX_KEY_BYTES: u64 = 32_768;
-/// bbolt's value limit.
 const MAX_VALUE_BYTES: u64 = (1 << 31) - 2;
 
 /// Flag of a leaf's element whose value is a bucket.
 pub(crate) const IS_BUCKET: u32 = 1;
 
-/// The page type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Branch = 1,
@@ -27,10 +23,8 @@ pub(crate) enum Kind {
     Freelist = 16,
 }
 
-/// The header of a run of pages.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PageHeader {
-    /// Number of the run's first page.
     pub(crate) page: u64,
     pub(crate) kind: u16,
     /// The number of elements or freelist entries.
@@ -71,7 +65,6 @@ pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(*bytes[at..].first_chunk().expect("bounds were checked"))
 }
 
-/// Checks the lengths against bbolt's limits.
 pub(crate) fn check_lengths(key: usize, value: usize) -> Result<(), Error> {
     let limit = |what, found, least, most| match (least..=most).contains(&found) {
         true => Ok(()),

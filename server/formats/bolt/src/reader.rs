@@ -38,7 +38,6 @@ pub(crate) enum Location {
 }
 
 impl Bucket {
-    /// Decodes an entry on `page`.
     pub(crate) fn decode(page: u64, entry: &[u8]) -> Result<Self, Error> {
         if entry.len() < BUCKET_BYTES {
             return Err(Self::invalid_entry(page, entry.len()));
@@ -50,12 +49,10 @@ impl Bucket {
         Ok(Self { sequence: u64_at(entry, 8), location })
     }
 
-    /// The error for a bucket entry of an impossible length.
     pub(crate) fn invalid_entry(page: u64, bytes: usize) -> Error {
         Error::corrupt(page, format!("the entry of a bucket has {bytes} bytes"))
     }
 
-    /// Whether it has pages of its own.
     pub(crate) fn has_pages(&self) -> bool {
         matches!(self.location, Location::Page(_))
     }

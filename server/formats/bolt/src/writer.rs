@@ -84,10 +84,8 @@ struct Pages<W> {
     sink: W,
     /// The page count from the first pass.
     end: u64,
-    /// The current bucket.
     bucket: PendingTree,
     root: PendingTree,
-    /// The bucket's name.
     name: Vec<u8>,
 }
 
@@ -112,7 +110,6 @@ struct Element {
     extra: ElementExtra,
 }
 
-/// An element's remaining field.
 #[derive(Debug, Clone, Copy)]
 enum ElementExtra {
     /// In a leaf.

@@ -111,7 +111,6 @@ impl Log {
         Ok(Requests { files: &self.files, left: self.requests.range(range), open: None })
     }
 
-    /// Adds a record, and returns whether it was the log's metadata.
     fn add_record(&mut self, kind: i64, data: Bytes, at: Request, applied: u64) -> Result<bool, String> {
         match kind {
             record::METADATA => {

@@ -29,14 +29,12 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
-/// The membership at one index of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     pub(crate) known: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
 }
 
-/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// A new member, or the promotion of a learner.
@@ -44,7 +42,6 @@ pub(crate) enum Change {
     Remove(u64),
     /// New peer URLs.
     Update(Member),
-    /// The attributes that a member publishes.
     Attributes {
         id: u64,
         name: String,
@@ -97,7 +94,6 @@ impl Members {
         }
     }
 
-    /// Whether `id` is the only member, and a voter.
     pub(crate) fn is_only_voter(&self, id: u64) -> bool {
         self.known.len() == 1 && self.known.get(&id).is_some_and(|member| !member.is_learner)
     }

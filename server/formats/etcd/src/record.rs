@@ -33,26 +33,21 @@ const SECTOR_BYTES: usize = 512;
 /// The largest record that is read into memory. By default etcd rejects requests above 1.5 MiB.
 pub(crate) const MAX_RECORD_BYTES: u64 = 64 << 20;
 
-/// A record's location in its file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Location {
     offset: u64,
     length: u32,
 }
 
-/// Reads a file from its beginning.
 pub(crate) struct Records {
     path: PathBuf,
     file: BufReader<File>,
     file_bytes: u64,
     offset: u64,
-    /// The running checksum.
     crc: u32,
 }
 
-/// The next item in a file.
 pub(crate) enum Next {
-    /// A record with a valid checksum.
     Record { kind: i64, data: Bytes, location: Location },
     /// The end of the file, or zeros.
     End,
@@ -80,7 +75,6 @@ impl Records {
         Ok(records)
     }
 
-    /// The running checksum.
     pub(crate) fn crc(&self) -> u32 {
         self.crc
     }
@@ -169,7 +163,6 @@ struct Raw {
     end: u64,
 }
 
-/// Reads the data of a record again.
 pub(crate) fn data_at(file: &File, path: &Path, location: Location) -> Result<Bytes, Error> {
     let mut bytes = BytesMut::zeroed(location.length as usize);
     file.read_exact_at(&mut bytes, location.offset + LENGTH_BYTES).map_err(Error::io("read", path))?;

@@ -14,14 +14,12 @@ use crate::wire::{AttributesSet, ConfChange, V2Request};
 pub(crate) const NORMAL: i32 = 0;
 pub(crate) const MEMBERSHIP: i32 = 1;
 
-/// An entry's effect.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
     /// No stored effect, or only a version change.
     Nothing,
     /// A change of keys, leases, alarms, users or roles.
     State,
-    /// A membership change.
     Members(Change),
 }
 

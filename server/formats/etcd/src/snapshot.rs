@@ -26,7 +26,6 @@ pub struct Position {
     pub term: u64,
 }
 
-/// A decoded snapshot file.
 pub(crate) struct LoadedSnapshot {
     pub(crate) path: PathBuf,
     pub(crate) at: Position,
@@ -95,7 +94,6 @@ pub(crate) fn conf_state_of(members: &[Member]) -> ConfState {
     ConfState { voters: ids(false), learners: ids(true), auto_leave: Some(false) }
 }
 
-/// Writes a snapshot into a directory that has none.
 pub(crate) fn write(dir: &Path, at: Position, members: &[Member], version: &str) -> Result<(), Error> {
     let metadata = SnapshotMetadata {
         conf_state: Some(conf_state_of(members)),

@@ -14,7 +14,6 @@ use crate::request::NORMAL;
 use crate::snapshot::{self, Position, conf_state_of};
 use crate::wire::{Entry, HardState, Metadata, SnapshotRecord};
 
-/// The size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// The state at which a new log starts.

@@ -116,7 +116,6 @@ pub(crate) fn check_meta<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> 
     Ok(compact_revision)
 }
 
-/// Receives a key and its value.
 type Each<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
 
 /// `records` iterates over the bucket `key`.

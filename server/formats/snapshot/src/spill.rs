@@ -24,7 +24,6 @@ impl Spill {
         Ok(Spill(BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?))
     }
 
-    /// Call this after each change.
     pub(crate) fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
         let due = store.checkpoint_backlog();
         if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < MAX_DIRTY_BYTES {

@@ -103,7 +103,6 @@ fn save(view: View) -> Vec<u8> {
     file
 }
 
-/// The full records of all keys at one revision.
 fn keys_at(view: &View, at: i64) -> Vec<Vec<u8>> {
     let mut range = view.range(&KeyRange::all(), at);
     let mut keys = Vec::new();

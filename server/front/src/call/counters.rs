@@ -54,7 +54,6 @@ impl Counters {
         &self.shards[index.min(self.shards.len() - 1)]
     }
 
-    /// Open connections of all loops.
     pub(crate) fn connections(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }
@@ -130,7 +129,6 @@ impl GrpcShard {
         add(&self.sent_bytes, bytes as u64);
     }
 
-    /// Counts a finished call.
     pub(crate) fn handled(&self, method: Method, code: Code, started_at: Instant) {
         add(&self.methods[method as usize].handled[code as usize], 1);
         if let Some(durations) = &self.durations {

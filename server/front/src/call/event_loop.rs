@@ -21,7 +21,6 @@ use crate::listener::IncomingConnection;
 /// alive.
 const ARENA_CHUNK: usize = 16 << 10;
 
-/// One loop, as its connections see it.
 pub(crate) struct EventLoop {
     pub(crate) id: LoopId,
     pub(crate) inbox: Arc<Inbox>,

@@ -31,7 +31,6 @@ use super::timer::CallTimer;
 use super::unsent::{REPORT_STEP, UnsentBytes};
 
 pub(crate) enum ResponsePart {
-    /// A complete response.
     Whole(HttpResponse),
     /// The head and first chunk of a streamed response.
     First(HttpResponse),
@@ -149,7 +148,6 @@ impl<'a> GatewayCall<'a> {
         !self.input_ended && !self.finished && self.state.buffered < self.state.buffer_limit
     }
 
-    /// Appends bytes of the request body.
     pub(crate) fn push_input(&mut self, bytes: &[u8]) {
         let max = self.context.event_loop.options.max_http_body;
         self.input.extend_from_slice(bytes);
@@ -159,7 +157,6 @@ impl<'a> GatewayCall<'a> {
         }
     }
 
-    /// Marks the end of the request body.
     pub(crate) fn end_input(&mut self) {
         self.input_ended = true;
     }

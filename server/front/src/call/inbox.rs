@@ -28,7 +28,6 @@ impl LoopId {
     }
 }
 
-/// The result of a pending call.
 pub(crate) type Completion = (CallId, Result<Frame, Status>);
 
 pub(crate) enum InboxItem {
@@ -36,7 +35,6 @@ pub(crate) enum InboxItem {
     Post(Arc<dyn Any + Send + Sync>),
     /// A stream of this loop was woken.
     Wake(CallId),
-    /// A connection assigned to this loop.
     Connection(IncomingConnection),
     /// Starts a shutdown. Calls that are still in flight at this time are ended.
     Stop(Instant),

@@ -130,7 +130,6 @@ pub(crate) struct StreamHandler {
     target: Arc<WakeTarget>,
 }
 
-/// The reasons to run a stream's handler.
 pub(crate) enum StreamEvent {
     Message(Bytes),
     HalfClosed,

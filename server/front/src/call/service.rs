@@ -181,7 +181,6 @@ pub struct StreamOut<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct StreamState {
     pub(crate) outbox: Vec<Frame>,
-    /// Bytes in `outbox`.
     pub(crate) outbox_bytes: usize,
     /// Bytes that the client has not read, in `outbox` and in the transport.
     pub(crate) buffered: usize,

@@ -28,13 +28,11 @@ impl TotalUnsentBytes {
     }
 }
 
-/// Unsent bytes of one connection.
 pub(crate) struct UnsentBytes {
     bytes: Cell<usize>,
     /// The part of `bytes` that the total includes.
     reported: Cell<usize>,
     total: Arc<TotalUnsentBytes>,
-    /// The limit for the total.
     limit: usize,
 }
 
@@ -65,7 +63,6 @@ impl UnsentBytes {
         self.total.0.fetch_add(bytes.wrapping_sub(self.reported.replace(bytes)), Ordering::Relaxed);
     }
 
-    /// Whether the total has reached the limit.
     pub(crate) fn is_over_limit(&self) -> bool {
         self.total.bytes() >= self.limit
     }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Wake, Waker};
 
-/// Wakes the connection's task.
 #[derive(Default)]
 pub(crate) struct ConnectionWaker {
     is_running: AtomicBool,
@@ -18,7 +17,6 @@ pub(crate) struct ConnectionWaker {
 }
 
 impl ConnectionWaker {
-    /// Starts an iteration. `task` is the waker to use between iterations.
     pub(crate) fn begin_iteration(&self, task: &Waker) {
         self.is_running.store(true, Ordering::Relaxed);
         let mut known = self.task.lock().unwrap_or_else(PoisonError::into_inner);

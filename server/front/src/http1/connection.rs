@@ -16,7 +16,6 @@ use crate::call::{
 };
 use crate::net::{NetStream, Origin};
 
-/// Largest request head.
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
 
@@ -44,7 +43,6 @@ struct Connection {
     unsent: UnsentBytes,
 }
 
-/// A parsed request head.
 struct Head {
     request: HttpRequest,
     body: Body,

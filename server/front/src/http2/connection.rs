@@ -98,7 +98,6 @@ pub(crate) struct Connection {
     pub(super) waker: Arc<ConnectionWaker>,
     pub(super) response_headers: ResponseHeaders,
     pub(super) draining: DrainingRequests,
-    /// Unsent bytes of all calls.
     pub(super) unsent: Rc<UnsentBytes>,
     /// When the client stopped reading, and how many bytes had been flushed by then.
     stalled: Option<(Instant, u64)>,
@@ -108,7 +107,6 @@ pub(crate) struct Connection {
     pub(super) drained_streams: Rc<RefCell<Vec<u32>>>,
     /// A call of this iteration left work that may run on this thread. See `call/single_client.rs`.
     pub(super) has_inline_work: bool,
-    /// When the iteration started.
     pub(super) now: Instant,
     /// When the last timed work ended, unless untimed work has run since. See `call/timer.rs`.
     pub(super) timed_until: Option<Instant>,
@@ -132,7 +130,6 @@ pub(crate) struct Connection {
     end: ShutdownState,
 }
 
-/// The phase of a shutdown, with its deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ShutdownState {
     Open,

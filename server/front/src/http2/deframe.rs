@@ -6,7 +6,6 @@ use super::gzip;
 use super::gzip::Encoding;
 use crate::call::{Code, PREFIX_BYTES, Status};
 
-/// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
 
 const MISSING_ENCODING: Status =

@@ -101,7 +101,6 @@ impl<'a> Http2Gateway<'a> {
         Ok(progressed)
     }
 
-    /// Queues a part of the response. Returns whether it was the last.
     fn put(&mut self, part: ResponsePart) -> Result<bool, h2::Error> {
         let (response, ends) = match part {
             ResponsePart::End => return Ok(true),

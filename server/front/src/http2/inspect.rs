@@ -56,7 +56,6 @@ impl Resets {
         self.frames.scan(bytes, |kind, _, _| *count += u32::from(kind == RESET));
     }
 
-    /// Returns the count and clears it.
     pub(crate) fn take(&mut self) -> u32 {
         std::mem::take(&mut self.count)
     }

@@ -10,7 +10,6 @@ use crate::call::{Frame, UnsentBytes};
 /// Unsent bytes of one stream, or of all unary calls of a connection.
 pub(crate) struct SendAccount {
     unsent: Cell<usize>,
-    /// Unsent bytes of the whole connection.
     total: Rc<UnsentBytes>,
     notice: Option<DrainNotice>,
 }
@@ -93,7 +92,6 @@ impl Payload {
         Payload::of(head, tail, account)
     }
 
-    /// A payload of raw bytes.
     pub(crate) fn plain(bytes: Bytes, account: &Rc<SendAccount>) -> Payload {
         Payload::of(bytes, Bytes::new(), account)
     }

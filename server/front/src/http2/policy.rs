@@ -20,7 +20,6 @@ pub(crate) struct PingPolicy {
     response_bytes: u64,
 }
 
-/// The size of a PING frame.
 const PING_BYTES: u64 = 17;
 /// This many written bytes must include headers or data, because settings and window updates are far smaller.
 const MIN_RESPONSE_BYTES: u64 = 1024;
@@ -84,7 +83,6 @@ impl ResetPolicy {
         ResetPolicy { since: now, resets: 0 }
     }
 
-    /// Records `count` resets.
     pub(crate) fn reset(&mut self, count: u32, now: Instant) -> Verdict {
         if now >= self.since + MINUTE {
             *self = ResetPolicy::new(now);

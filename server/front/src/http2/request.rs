@@ -9,7 +9,6 @@ use text::quote;
 use super::gzip::Encoding;
 use crate::call::{Code, DEADLINE_EXPIRED, Metadata, Method, Services, Status, timeout};
 
-/// The validated headers of a call.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) method: Method,
@@ -142,7 +141,6 @@ fn name_bytes(name: &HeaderName) -> &[u8] {
     name.as_str().as_bytes()
 }
 
-/// Whether a content type is gRPC's.
 pub(super) fn is_grpc(content_type: &[u8]) -> bool {
     subtype(content_type).is_some()
 }

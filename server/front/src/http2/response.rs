@@ -32,7 +32,6 @@ impl Default for ResponseHeaders {
 }
 
 impl ResponseHeaders {
-    /// Sends the headers of a response that has messages.
     pub(crate) fn begin(
         &self,
         respond: &mut SendResponse<Payload>,
@@ -46,7 +45,6 @@ impl ResponseHeaders {
         respond.send_response(response, false)
     }
 
-    /// Sends a complete unary response.
     pub(crate) fn send_unary(
         &self,
         respond: &mut SendResponse<Payload>,
@@ -59,7 +57,6 @@ impl ResponseHeaders {
         stream.send_trailers(self.ok_trailers.clone())
     }
 
-    /// Sends the trailers of a response that had messages.
     pub(crate) fn end(&self, stream: &mut SendStream<Payload>, status: &Status) -> Result<(), h2::Error> {
         if *status == Status::OK {
             return stream.send_trailers(self.ok_trailers.clone());
@@ -69,7 +66,6 @@ impl ResponseHeaders {
         stream.send_trailers(trailers)
     }
 
-    /// Sends a trailers-only response.
     pub(crate) fn reject(
         &self,
         respond: &mut SendResponse<Payload>,

@@ -100,7 +100,6 @@ impl Slots {
         (slot.generation, std::mem::replace(&mut slot.state, State::Vacant))
     }
 
-    /// Frees the slot for another call.
     pub(crate) fn release(&mut self, index: u32) {
         debug_assert!(matches!(self.slots[index as usize].state, State::Vacant));
         self.vacant.push(index);
@@ -130,7 +129,6 @@ impl Slots {
         }
     }
 
-    /// The number of calls in flight.
     pub(crate) fn occupied(&self) -> usize {
         self.slots.len() - self.vacant.len()
     }

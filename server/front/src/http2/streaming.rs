@@ -371,7 +371,6 @@ impl Connection {
         self.emit(call)
     }
 
-    /// Ends a call that the client has reset.
     fn cancel(&self, call: &StreamCall) -> StreamStatus {
         call.active.end(&self.event_loop, &CLIENT_CANCELED);
         StreamStatus::Closed

@@ -46,7 +46,6 @@ impl Connection {
         }
     }
 
-    /// Reads more of an incomplete request.
     pub(crate) fn continue_reading(&mut self, index: u32) {
         let waker = self.slots.waker(index);
         let (generation, state) = self.slots.take(index);

@@ -22,7 +22,6 @@ const SETTINGS_HEAD: usize = 9;
 /// Enough for a typical HTTP/1.1 request, and small so that stalled connections cost little memory.
 const FIRST_BYTES: usize = 1 << 10;
 
-/// Serves one connection until it closes.
 pub(crate) async fn serve(event_loop: Rc<EventLoop>, incoming: IncomingConnection, guard: ConnectionGuard) {
     let serves = incoming.serves;
     let head_timeout = event_loop.options.head_timeout;

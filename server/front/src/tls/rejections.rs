@@ -42,7 +42,6 @@ impl Rejections {
     }
 }
 
-/// The error's text, as Go prints it.
 pub(super) fn reason(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),

@@ -15,7 +15,6 @@ pub(crate) struct Client {
     pub(crate) connection: JoinHandle<Result<(), h2::Error>>,
 }
 
-/// A complete response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub(crate) http: u16,
@@ -83,7 +82,6 @@ impl Client {
         (Inbound::new(within(response).await.expect("headers")), body)
     }
 
-    /// Makes a unary call.
     pub(crate) async fn unary(&mut self, path: &str, message: &[u8]) -> Reply {
         let (response, _body) = self.call(path, message, true).await;
         reply(response).await.expect("a response")
@@ -107,7 +105,6 @@ pub(crate) fn request(path: &str, extra: &[(&str, &[u8])]) -> Request<()> {
     request
 }
 
-/// One framed message.
 pub(crate) fn frame(message: &[u8]) -> Bytes {
     [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
 }
@@ -135,7 +132,6 @@ pub(crate) async fn reply(response: ResponseFuture) -> Result<Reply, h2::Error> 
     .await
 }
 
-/// The messages of a response.
 pub(crate) struct Inbound {
     pub(crate) body: RecvStream,
     pub(crate) buffer: bytes::BytesMut,
@@ -173,7 +169,6 @@ impl Inbound {
         }
     }
 
-    /// The status that ends the response.
     pub(crate) async fn status(mut self) -> Result<(u32, String), h2::Error> {
         assert_eq!(self.next().await?, None, "no further message");
         Ok(status(&self.body.trailers().await?.expect("trailers")))

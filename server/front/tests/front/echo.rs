@@ -38,7 +38,6 @@ pub(crate) struct Server {
 /// The tag of the only listener that serves MoveLeader.
 pub(crate) const MOVE_LEADER: u16 = 8;
 
-/// Events that the services report to the test.
 #[derive(Debug)]
 pub(crate) enum Event {
     Held(CallId),
@@ -96,7 +95,6 @@ impl Server {
         }
     }
 
-    /// The current value of a metric.
     pub(crate) fn metric(&self, name: &str) -> u64 {
         let mut text = String::new();
         self.counters.render(&mut text);
@@ -104,7 +102,6 @@ impl Server {
         line.map_or(0, |line| line.rsplit_once(' ').expect("a value").1.parse().expect("a number"))
     }
 
-    /// Waits until the metric has this value.
     pub(crate) async fn wait_for_metric(&self, name: &str, value: u64) {
         let end = Instant::now() + test_support::TIMEOUT;
         while self.metric(name) != value {
@@ -134,7 +131,6 @@ impl Driver {
     }
 }
 
-/// A frame with any bytes as its message.
 pub(crate) fn raw(message: &[u8], buffer: &mut BytesMut) -> Frame {
     let mut frame = Frame::build(buffer);
     frame.buffer().put_slice(message);
@@ -298,7 +294,6 @@ struct EchoStream {
     flooded: Arc<AtomicUsize>,
 }
 
-/// Bytes in each message of a flood.
 pub(crate) const FLOOD_MESSAGE: usize = 8 << 10;
 
 impl EchoStream {

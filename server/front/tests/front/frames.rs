@@ -124,7 +124,6 @@ async fn rejects_malformed_requests_like_grpc_go() {
     assert_eq!(client.unary(RANGE, b"still here").await.messages, ["still here"]);
 }
 
-/// A framed message, compressed with gzip.
 fn compressed(message: &[u8]) -> Bytes {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     std::io::Write::write_all(&mut encoder, message).expect("memory");

@@ -52,7 +52,6 @@ pub(super) fn put_number(out: &mut BytesMut, tag: u8, number: u64) {
     encode_varint(number, out);
 }
 
-/// Writes the tag and length of a length-delimited field.
 pub(super) fn put_length(out: &mut BytesMut, tag: u8, length: usize) {
     out.put_u8(tag << 3 | 2);
     encode_varint(length as u64, out);

@@ -29,7 +29,6 @@ pub enum StreamKind {
 impl StreamKind {
     pub(crate) const ALL: [StreamKind; 2] = [StreamKind::Appends, StreamKind::Messages];
 
-    /// The name in the URL path.
     pub(crate) fn name(self) -> &'static str {
         match self {
             StreamKind::Appends => "msgapp",

@@ -11,7 +11,6 @@ use crate::rejection::Rejection;
 use crate::shared::Shared;
 use crate::{headers, lock, tasks};
 
-/// What a caller requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     /// A stream, and with it the cluster's data.
@@ -48,7 +47,6 @@ pub(crate) fn check_caller(
     Ok(peer)
 }
 
-/// Whether the certificate is valid for one of the peer's hosts.
 fn certificate_matches(peer: &Peer, certificate: Option<&PeerCertificate>) -> bool {
     certificate.is_some_and(|certificate| peer.urls().iter().any(|url| certificate.is_valid_for(url.host())))
 }

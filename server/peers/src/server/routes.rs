@@ -24,13 +24,11 @@ const STREAMS: &str = "/raft/stream/";
 /// For requests outside `/raft`; etcd's limit for lease requests.
 const MAX_HANDLER_BODY_BYTES: usize = 64 << 10;
 
-/// The TLS properties of a connection.
 pub(crate) struct Caller {
     pub(crate) secure: bool,
     pub(crate) certificate: Option<PeerCertificate>,
 }
 
-/// An accepted stream request.
 pub(crate) struct Stream {
     pub(crate) peer: Arc<Peer>,
     pub(crate) kind: StreamKind,
@@ -96,7 +94,6 @@ impl Server {
         Ok(Stream { peer, kind, compression: compression(head, headers::ACCEPT_COMPRESSION) })
     }
 
-    /// Receives a posted message or snapshot.
     async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {
         let peer = check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Post)?;
         if head.uri.path() == snapshot::PATH {

@@ -90,7 +90,6 @@ fn store(
     }
 }
 
-/// A blocking reader of the body.
 struct BodyReader {
     chunks: mpsc::Receiver<Chunk>,
     /// `None` after the end.

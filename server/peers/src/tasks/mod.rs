@@ -11,7 +11,6 @@ use crate::peer::{Peer, PeerKind};
 use crate::shared::Shared;
 use crate::url::Url;
 
-/// Creates a peer and starts its tasks.
 pub(crate) fn start_peer(shared: &Arc<Shared>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
     let (peer, queued) = Peer::new(id, urls, kind, &shared.label, &shared.metrics);
     let mut tasks = vec![shared.spawn(pipeline::run(shared.clone(), peer.clone(), queued))];

@@ -91,7 +91,6 @@ impl Member {
         self.peers.set_members(vec![(id, vec![url.to_owned()])], &[]);
     }
 
-    /// Adds a peer without URLs, which cannot be dialed.
     fn add_peer_without_url(&self, id: u64) {
         self.peers.set_members(vec![(id, Vec::new())], &[]);
     }

@@ -154,7 +154,6 @@ fn one<T: PartialEq>(of_pair: Option<T>, given: Option<T>) -> Result<T, KeyError
     }
 }
 
-/// ECDSA on one of the curves.
 pub(super) trait Curve: Send + Sync {
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
@@ -282,7 +281,6 @@ impl Files<'_> {
     }
 }
 
-/// Extracts the key from a `SubjectPublicKeyInfo`.
 fn public_bits(der: &[u8]) -> Result<&[u8], String> {
     let info =
         p256::pkcs8::spki::SubjectPublicKeyInfoRef::try_from(der).map_err(|error| error.to_string())?;

@@ -82,7 +82,6 @@ const LISTS: [&str; 6] = [
     "peer-cert-allowed-hostname",
 ];
 
-/// The meaning of a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Key {
     Section(&'static str),
@@ -121,7 +120,6 @@ fn is_top_level(flag: &str) -> bool {
     !ONLY_FLAGS.contains(&flag) && in_section(flag).is_none()
 }
 
-/// The full key of a flag that is in a section.
 fn in_section(flag: &str) -> Option<String> {
     let mut keys = SECTIONS.iter().flat_map(|(section, keys)| keys.iter().map(move |key| (section, key)));
     keys.find(|(_, (_, known))| *known == flag).map(|(section, (key, _))| format!("{section}.{key}"))

@@ -29,7 +29,6 @@ pub(super) use keys::key_of;
 /// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Reads a configuration file.
 pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     let text = text(path)?;
     let at = |line: usize, reason: &str| FlagError::Refused(format!("{}:{line}: {reason}", path.display()));

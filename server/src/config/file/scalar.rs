@@ -37,7 +37,6 @@ impl Scalar {
         }
     }
 
-    /// `1e3` is the integer 1000.
     fn of_float(float: f64) -> Scalar {
         match float.fract() == 0.0 && float.abs() < 1e21 {
             true => Scalar::Integer(float as i128),

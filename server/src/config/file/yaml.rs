@@ -39,7 +39,6 @@ pub(super) struct Entry {
     pub(super) node: Node,
 }
 
-/// A syntax error and its line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Malformed {
     pub(super) line: usize,
@@ -52,7 +51,6 @@ struct Open {
     anchor: usize,
     is_map: bool,
     nodes: Vec<Node>,
-    /// The depth of its deepest child.
     depth: usize,
 }
 

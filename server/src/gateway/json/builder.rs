@@ -22,7 +22,6 @@ impl MessageBuilder {
         encode_varint(value, &mut self.out);
     }
 
-    /// Text or bytes.
     pub(super) fn bytes(&mut self, field: u32, value: &[u8]) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         encode_varint(value.len() as u64, &mut self.out);
@@ -47,7 +46,6 @@ impl MessageBuilder {
         }
     }
 
-    /// The whole message.
     pub(super) fn finish(self) -> Vec<u8> {
         debug_assert!(self.open.is_empty());
         if self.lengths.is_empty() {

@@ -28,7 +28,6 @@ pub(super) use write::{append_text, escape_for_html, write};
 #[derive(Default)]
 pub(super) struct Values {
     scan: scan::Scan,
-    /// The bytes of the input that are already scanned.
     scanned: usize,
 }
 

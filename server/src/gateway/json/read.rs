@@ -19,7 +19,6 @@ pub(in super::super) fn read(value: &[u8], of: &'static Message) -> Result<Vec<u
     }
 }
 
-/// An open JSON object.
 struct Level {
     of: &'static Message,
     /// A bit for each field already seen, by position.

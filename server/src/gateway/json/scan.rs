@@ -58,7 +58,6 @@ enum Open {
     Array,
 }
 
-/// The scanner for one value.
 pub(super) struct Scan {
     state: State,
     open: Vec<Open>,

@@ -11,9 +11,7 @@ pub(super) struct JsonError {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ErrorKind {
-    /// An unexpected token.
     Syntax(String),
-    /// A value that is invalid for its field.
     Semantic(String),
     /// Reported without a position.
     UnexpectedEof,
@@ -28,7 +26,6 @@ impl JsonError {
         Err(JsonError { at, what: ErrorKind::Semantic(text) })
     }
 
-    /// The message for the client.
     pub(super) fn text(&self, value: &[u8]) -> String {
         let before = &value[..self.at];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -81,7 +78,6 @@ impl<'v> Tokens<'v> {
         Tokens { value, at: 0 }
     }
 
-    /// The first byte of the next token.
     pub(super) fn peek(&mut self) -> u8 {
         let between = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         self.at += self.value[self.at..].iter().take_while(between).count();
@@ -112,7 +108,6 @@ impl<'v> Tokens<'v> {
         Ok(Token { at, raw: &rest[..length], is })
     }
 
-    /// Skips one value of any type.
     pub(super) fn skip(&mut self) -> Result<(), JsonError> {
         let mut open = 0_usize;
         loop {

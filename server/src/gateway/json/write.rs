@@ -43,7 +43,6 @@ enum Value<'b> {
     Bytes(&'b [u8]),
 }
 
-/// A message that is being written.
 struct Level<'b> {
     of: &'static Message,
     /// (field position, value) for each value.
@@ -96,7 +95,6 @@ impl<'b> Level<'b> {
         Some(Level { of, found, next: 0, list: None })
     }
 
-    /// Writes the separator and field name before a value.
     fn name(&mut self, position: usize, field: &Field, out: &mut String) {
         if self.list == Some(position) {
             return out.push(',');
@@ -133,7 +131,6 @@ fn append_number(number: u64, kind: &Kind, out: &mut String) {
     out.push_str(&text);
 }
 
-/// Appends a JSON string.
 pub(in super::super) fn append_text(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;

@@ -35,7 +35,6 @@ pub(in crate::run) enum Origin {
     Recovering,
 }
 
-/// The JSON form of the file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     cluster_id: u64,
@@ -79,7 +78,6 @@ impl InitialPeers {
         }
     }
 
-    /// Records that this founder is confirmed as new.
     pub(in crate::run) fn confirm(&mut self, path: &Path) -> Result<()> {
         if self.origin != Origin::Unconfirmed {
             return Ok(());

@@ -42,7 +42,6 @@ pub(super) fn found(
     Ok(first)
 }
 
-/// A cluster that has only this member.
 pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
     let (urls, token) = (&config.cluster.peer_urls, &config.cluster.bootstrap.token);
     founders(&InitialCluster::of_one(&config.name, urls), member_id(urls, token, None), token)

@@ -9,13 +9,11 @@ use peers::{Client, Request, Response};
 /// How long to wait for the other peers after the first valid response.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result from one URL.
 pub(super) struct Reply<T> {
     pub(super) url: String,
     pub(super) response: Result<T, String>,
 }
 
-/// A cluster as one of its members reports it.
 pub(super) struct RemoteCluster {
     pub(super) cluster_id: u64,
     pub(super) members: Vec<MemberRecord>,

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use crate::config::Storage;
 use crate::data_dir::DataDir;
 
-/// The quarantine directories of one repair.
 pub(super) struct Quarantine {
     pub(super) database: PathBuf,
     /// The same as `database`, unless `--wal-dir` is set.

@@ -14,13 +14,10 @@ use prost::Message;
 
 use super::as_client_error;
 
-/// The next action of a call.
 pub(super) enum Action {
-    /// Make a unary call.
     Call(Method, Bytes),
     /// Open a watch stream with one watcher for each request.
     Watch(Vec<Bytes>),
-    /// Close the watch stream.
     StopWatching,
 }
 
@@ -37,7 +34,6 @@ struct State {
 }
 
 impl LocalClient {
-    /// Calls a service of this member.
     pub(super) async fn call<A: Message + Default>(
         &self,
         method: Method,
@@ -83,7 +79,6 @@ impl LocalClient {
         state.action = Some(Action::StopWatching);
     }
 
-    /// Sends a response to the caller.
     pub(super) fn respond(&self, response: &impl Message) {
         self.0.borrow_mut().responses.push(Frame::encode(response, &mut BytesMut::new()));
     }

@@ -38,10 +38,8 @@ use local_client::{Action, LocalClient};
 pub(super) use election::{campaign, leader, observe, proclaim, resign};
 pub(super) use lock::{lock, unlock};
 
-/// The future that runs a call.
 type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 
-/// Creates the future for a request.
 pub(super) type Begin<M> = fn(Rc<LocalClient>, M) -> Steps;
 
 /// Drives the future of one lock or election call.

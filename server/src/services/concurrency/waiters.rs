@@ -18,7 +18,6 @@ use super::local_client::LocalClient;
 /// The TTL in seconds of a lease that is granted for a caller without one.
 const DEFAULT_TTL: i64 = 60;
 
-/// The caller's lease, or a new one.
 pub(super) async fn lease(client: &LocalClient, given: i64) -> Result<i64, Status> {
     if given != 0 {
         return Ok(given);
@@ -28,12 +27,10 @@ pub(super) async fn lease(client: &LocalClient, given: i64) -> Result<i64, Statu
     Ok(granted.id)
 }
 
-/// The prefix of all keys of a name.
 pub(super) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// The key for a lease under a prefix.
 pub(super) fn waiter_key(prefix: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
@@ -48,7 +45,6 @@ fn after(prefix: &[u8]) -> Bytes {
     end.into()
 }
 
-/// Reads the oldest key under a prefix.
 pub(super) fn oldest(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
@@ -64,12 +60,10 @@ pub(super) fn single_key(key: &Bytes) -> RangeRequest {
     RangeRequest { key: key.clone(), ..RangeRequest::default() }
 }
 
-/// Watches a key from a revision.
 pub(super) fn from(revision: i64, key: &Bytes) -> WatchCreateRequest {
     WatchCreateRequest { key: key.clone(), start_revision: revision, ..WatchCreateRequest::default() }
 }
 
-/// Watches a prefix from a revision.
 pub(super) fn below(revision: i64, prefix: &Bytes) -> WatchCreateRequest {
     WatchCreateRequest { range_end: after(prefix), ..from(revision, prefix) }
 }

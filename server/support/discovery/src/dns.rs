@@ -12,15 +12,11 @@ const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolver {
     pub(crate) servers: Vec<SocketAddr>,
-    /// Search domains.
     pub(crate) search: Vec<String>,
-    /// The timeout of one query.
     timeout: Duration,
-    /// Attempts per server.
     attempts: u32,
 }
 
-/// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) priority: u16,

@@ -109,7 +109,6 @@ async fn connect(address: Address, tls: Option<TlsConnector>) -> io::Result<Toki
     Ok(TokioIo::new(stream))
 }
 
-/// An authenticated client of one endpoint.
 pub(crate) struct Session {
     channel: Channel,
     token: Option<AsciiMetadataValue>,
@@ -147,7 +146,6 @@ impl Session {
         pb::kv_client::KvClient::new(self.channel.clone()).put(self.request(put)).await.map(drop)
     }
 
-    /// Waits for any change in the key range after revision `after`.
     pub(crate) async fn wait_for_change(&self, key: &str, end: &str, after: i64) -> Result<(), Status> {
         let create = pb::WatchCreateRequest {
             key: key.to_owned().into(),

@@ -43,7 +43,6 @@ impl ExportError {
     }
 }
 
-/// A client of an OpenTelemetry collector.
 pub(crate) struct Collector {
     /// `host:port`.
     address: String,

@@ -10,7 +10,6 @@ const MAX_STATE_BYTES: usize = 512;
 const SAMPLED: u8 = 1;
 const RANDOM: u8 = 2;
 
-/// The ids and flags of a span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Context {
     pub(crate) trace_id: [u8; 16],
@@ -46,7 +45,6 @@ impl Sampler {
         half >> 1 < self.bound
     }
 
-    /// Returns the context for a call's span, if its trace is sampled.
     pub(crate) fn sample(self, headers: &HeaderMap) -> Option<Context> {
         if let Some(parent) = headers.get("traceparent").and_then(|value| parse(value.as_bytes())) {
             let state = headers.get("tracestate").and_then(|value| value.to_str().ok());
@@ -63,7 +61,6 @@ impl Sampler {
 }
 
 impl Context {
-    /// The context for a child span.
     pub(crate) fn child(&self) -> Context {
         let parent = Some(Parent { span_id: self.span_id, remote: false });
         Context { span_id: random(), parent, ..self.clone() }

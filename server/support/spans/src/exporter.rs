@@ -13,7 +13,6 @@ use crate::otlp::{self, Any, AnyValue, ExportRequest, KeyValue};
 use crate::queue::{Batch, Queue};
 use crate::span::{Origin, Record, Tracer, Value};
 
-/// The timeout of one export call.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A batch is retried for this long, and then dropped.
 const MAX_RETRY_TIME: Duration = Duration::from_secs(60);

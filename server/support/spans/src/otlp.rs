@@ -83,7 +83,6 @@ pub(crate) struct Span {
 
 /// A span flag: the value of `PARENT_IS_REMOTE` is known.
 pub(crate) const HAS_IS_REMOTE: u32 = 0x100;
-/// A span flag: the parent is the client's span.
 pub(crate) const PARENT_IS_REMOTE: u32 = 0x200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -112,7 +111,6 @@ pub(crate) struct Status {
     pub(crate) code: i32,
 }
 
-/// The status code of a failed span.
 pub(crate) const FAILED: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]

@@ -106,7 +106,6 @@ struct SpanState {
 pub(crate) enum Origin {
     /// The front end's span for a whole call.
     Call,
-    /// A span for work inside the server.
     Internal,
 }
 

@@ -41,7 +41,6 @@ impl File<'_> {
 }
 
 impl Settings {
-    /// Loads the client certificate, if one is configured.
     pub(super) fn identity(&self) -> Result<Option<CertifiedKey>, FileError> {
         let (cert, key) = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => (File::read("--cert", cert)?, File::read("--key", key)?),

@@ -81,7 +81,6 @@ fn malformed() -> String {
     "x509: malformed certificate".to_owned()
 }
 
-/// The labels of all PEM blocks.
 fn labels(text: &[u8]) -> Vec<String> {
     let lines = text.split(|byte| *byte == b'\n').map(|line| line.trim_ascii_end());
     let labels = lines.filter_map(|line| line.strip_prefix(b"-----BEGIN ")?.strip_suffix(b"-----"));

@@ -86,7 +86,6 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// The algorithm OID of a `SubjectPublicKeyInfo`.
 pub(super) fn key_algorithm(public_key: &[u8]) -> Option<&[u8]> {
     value(&mut enter(&mut sequence(public_key)?, Tag::Sequence)?, Tag::ObjectIdentifier)
 }
@@ -171,7 +170,6 @@ fn signed_body(der: &[u8]) -> Option<SliceReader<'_>> {
     enter(&mut sequence(der)?, Tag::Sequence)
 }
 
-/// A reader of the SEQUENCE at the start of `der`.
 fn sequence(der: &[u8]) -> Option<SliceReader<'_>> {
     enter(&mut SliceReader::new(der).ok()?, Tag::Sequence)
 }

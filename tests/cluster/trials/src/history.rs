@@ -32,7 +32,6 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Whether `revision` may have been compacted by this time.
     pub(crate) fn may_be_compacted(&self, revision: i64, by: Timestamp) -> bool {
         self.compactions.iter().any(|(requested, up_to)| *requested <= by && revision < *up_to)
     }
@@ -63,7 +62,6 @@ impl From<Event> for Change {
     }
 }
 
-/// One key, or all keys with a prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum KeyRange {
     Key(Bytes),
@@ -154,7 +152,6 @@ pub(crate) enum Outcome {
     Succeeded(Response),
     /// An error that guarantees that the request had no effect.
     Rejected,
-    /// The requested revision is reported as compacted.
     Compacted,
     /// The request may have been applied, or may be applied later.
     Unknown,
@@ -183,7 +180,6 @@ impl Call {
     }
 }
 
-/// The options of a watcher.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchOptions {
     pub(crate) keys: KeyRange,

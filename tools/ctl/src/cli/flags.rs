@@ -65,7 +65,6 @@ impl std::fmt::Display for Value {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FlagError {
-    /// `--help` or `-h`.
     Help,
     Bad(String),
 }
@@ -79,7 +78,6 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// Sets every flag to its default.
     pub(crate) fn new(known: impl IntoIterator<Item = &'static Flag>) -> Flags {
         let known: Vec<_> = known.into_iter().collect();
         let values = known.iter().map(|flag| {

@@ -31,7 +31,6 @@ fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The output of `--help`.
 pub(crate) fn help(path: &Path) -> String {
     if path.program.is_etcdutl() {
         return usage(path);

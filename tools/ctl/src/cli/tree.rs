@@ -53,7 +53,6 @@ impl Program {
     }
 }
 
-/// Whether a command accepts positional arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arguments {
     /// The command checks their number itself.
@@ -79,7 +78,6 @@ pub(crate) struct Command {
     /// Do not append `[flags]` to `usage`.
     pub(crate) is_usage_complete: bool,
     pub(crate) action: Action,
-    /// The exit code for invalid flags.
     pub(crate) usage_error: Code,
     /// Root only: the tree to use under etcd's name, if etcd's tool has fewer commands.
     pub(crate) etcd_variant: Option<&'static Command>,
@@ -88,7 +86,6 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    /// Default values for command definitions.
     pub(crate) const EMPTY: Command = Command {
         usage: "",
         short: "",
@@ -134,7 +131,6 @@ impl Invocation<'_> {
         self.path.program.mode
     }
 
-    /// Fails with `message` if there is a positional argument.
     pub(crate) fn reject_arguments(&self, message: &str) -> Result<(), Exit> {
         if self.args.is_empty() { Ok(()) } else { Err(Exit::bad_args(message)) }
     }
@@ -177,7 +173,6 @@ impl Path {
         parents.iter().flat_map(|command| command.inherited)
     }
 
-    /// Flags defined by the command itself.
     pub(crate) fn own(&self) -> impl Iterator<Item = &'static Flag> {
         self.command().flags.iter().chain(self.command().inherited)
     }

@@ -63,7 +63,6 @@ impl From<Status> for CallError {
 }
 
 impl CallError {
-    /// Whether the error may be transient.
     pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, CallError::Status(StatusText { code: tonic::Code::Unavailable, .. }))
     }

@@ -52,7 +52,6 @@ enum PrefaceState {
 }
 
 impl Dialer {
-    /// Reads certificates and keys.
     pub(crate) fn new(security: &Security) -> Result<Dialer, Exit> {
         Ok(Dialer { tls: security.open()?, server_name: security.server_name.clone() })
     }

@@ -85,7 +85,6 @@ pub(crate) enum Identity {
     User { name: String, password: String },
 }
 
-/// The connection settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,

@@ -21,7 +21,6 @@ pub(crate) enum Severity {
 pub(crate) struct Finding {
     pub(crate) severity: Severity,
     pub(crate) file: PathBuf,
-    /// Page of the database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) page: Option<u64>,
     /// Byte offset in the file.
@@ -70,7 +69,6 @@ impl Finding {
         Finding { page: Some(page), offset: page.checked_mul(4096), ..self }
     }
 
-    /// A finding for an OS error.
     pub(crate) fn unreadable(file: &Path, action: &str, error: &std::io::Error) -> Finding {
         Finding::new(Severity::Unknown, file, format_args!("cannot {action}: {error}"), remedy::READABLE)
     }

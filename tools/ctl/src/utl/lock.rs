@@ -23,7 +23,6 @@ pub(crate) struct LockTimeout(Duration);
 impl LockTimeout {
     pub(crate) const NONE: LockTimeout = LockTimeout(Duration::ZERO);
 
-    /// The value of `--timeout`.
     pub(crate) fn of(invocation: &Invocation<'_>) -> LockTimeout {
         match invocation.flags.duration("timeout") {
             0 => LockTimeout(Duration::MAX),

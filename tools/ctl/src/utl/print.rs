@@ -10,7 +10,6 @@ use super::report::{Database, Log, Report, SegmentState, Tree};
 use crate::cli::table::draw;
 use text::byte_size;
 
-/// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Simple,

@@ -139,7 +139,6 @@ impl<'r> Conclusion<'r> {
         }
     }
 
-    /// The last line of the output.
     fn text(&self, verdict: &Verdict) -> String {
         match self {
             Conclusion::Honest => "honest: everything that was acknowledged is there".to_owned(),

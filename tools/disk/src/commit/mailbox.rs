@@ -22,7 +22,6 @@ pub(super) enum Received {
     Some,
     /// The timeout has expired.
     Nothing,
-    /// The mailbox is closed and empty.
     Closed,
 }
 
@@ -42,7 +41,6 @@ impl<T> Mailbox<T> {
         self.lock().receiver = Some(thread::current());
     }
 
-    /// Moves all of `items` into the mailbox.
     pub(super) fn put(&self, items: &mut Vec<T>) {
         if items.is_empty() {
             return;

@@ -30,9 +30,7 @@ use crate::terminal::counted;
 
 /// The size of a proposal for a put with a 256-byte value.
 pub(crate) const RECORD_BYTES: usize = 300;
-/// The writer counts of the closed loop.
 pub(crate) const WRITERS: [usize; 6] = [1, 4, 16, 64, 256, 1024];
-/// The duration of one measurement.
 const POINT_TIME: Duration = Duration::from_millis(2_500);
 /// The lower limit, even in a quick run.
 const MIN_TIME: Duration = Duration::from_millis(300);
@@ -50,7 +48,6 @@ pub(crate) struct Commit {
     pub(crate) knee: Option<Knee>,
 }
 
-/// One measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Point {
     /// Closed loop only.
@@ -65,7 +62,6 @@ pub(crate) struct Point {
     pub(crate) latency: Latencies,
     /// The latency of durable writes.
     pub(crate) sync: Latencies,
-    /// The number of durable writes.
     pub(crate) syncs: u64,
     /// The total size of those writes.
     pub(crate) bytes: u64,
@@ -74,7 +70,6 @@ pub(crate) struct Point {
 /// The highest rate that the log sustains without a sharp rise in latency.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Knee {
-    /// Records per second.
     pub(crate) per_second: f64,
     /// The p99 at that rate.
     pub(crate) p99_us: f64,

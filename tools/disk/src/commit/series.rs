@@ -22,7 +22,6 @@ const MAX_CPU_WAIT: Duration = Duration::from_millis(30);
 /// The wait must also exceed this share of the time spent in durable writes, because it does not matter on a slow disk.
 const MAX_CPU_WAIT_SHARE: f64 = 0.2;
 
-/// The statistics of one second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Second {
     /// Seconds since the start of the run.
@@ -54,12 +53,10 @@ pub(crate) enum Interference {
     Quiet,
 }
 
-/// A slow durable write.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SlowWrite {
     /// The start, in seconds since the start of the run.
     pub(crate) at: f64,
-    /// The latency.
     pub(crate) ms: f64,
     /// An upper bound on the part of the latency spent waiting for a CPU.
     pub(crate) cpu_ms: f64,

@@ -39,7 +39,6 @@ pub(crate) struct TestLog {
     dir: ScratchDir,
 }
 
-/// The cost of running loads for `time`.
 pub(crate) fn load_cost(time: Duration) -> Cost {
     Cost {
         written: (time.as_secs_f64() * MAX_BYTES_PER_SECOND as f64) as u64,

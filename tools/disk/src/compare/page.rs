@@ -38,7 +38,6 @@ fn predicted(disk: &Disk) -> Option<f64> {
     Some(disk.document.prediction.as_ref()?.at(CLIENTS)?.per_second)
 }
 
-/// Names the best disk and its lead.
 fn verdict(disks: &[Disk]) -> Verdict {
     let mut ranked: Vec<(&Disk, f64)> =
         disks.iter().filter_map(|disk| Some((disk, predicted(disk)?))).collect();
@@ -96,7 +95,6 @@ fn percentiles(disks: &[Disk]) -> Option<Section> {
     Some(Section::new("latency", "How long a durable write takes").with(figure))
 }
 
-/// The closed-loop results of all disks.
 fn throughput(disks: &[Disk]) -> Option<Section> {
     let series: Vec<KneeSeries> = disks
         .iter()

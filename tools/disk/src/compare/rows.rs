@@ -22,7 +22,6 @@ pub(super) struct Row {
     better: Better,
 }
 
-/// The value for one disk.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
     /// Not measured.
@@ -119,7 +118,6 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     rows
 }
 
-/// The closed-loop result for this number of writers.
 pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::commit::Point> {
     document.commit.as_ref()?.closed.iter().find(|point| point.writers == Some(writers))
 }

@@ -50,7 +50,6 @@ impl Kind {
     }
 }
 
-/// A background load and its file.
 pub(super) struct BackgroundLoad {
     kind: Kind,
     path: PathBuf,
@@ -59,7 +58,6 @@ pub(super) struct BackgroundLoad {
 impl BackgroundLoad {
     pub(super) const ALL: [Kind; 3] = [Kind::Checkpoint, Kind::Reader, Kind::Neighbor];
 
-    /// Creates the files of all loads in `dir`.
     pub(super) fn prepare(dir: &Path, stop: &Stop) -> Result<Vec<BackgroundLoad>> {
         let all = BackgroundLoad::ALL.map(|kind| BackgroundLoad { kind, path: dir.join(kind.name()) });
         let sizes = [CHECKPOINT_BYTES, READ_FILE_BYTES, 0];

@@ -33,7 +33,6 @@ const DEFAULT_RATE: f64 = 200.0;
 /// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Disturbance {
-    /// Records per second.
     pub(crate) rate: f64,
     /// Without a background load.
     pub(crate) alone: Slices,
@@ -41,7 +40,6 @@ pub(crate) struct Disturbance {
     pub(crate) beside: Vec<Slices>,
 }
 
-/// The merged slices for one background load.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Slices {
     /// The name of the background load.

@@ -22,7 +22,6 @@ use super::recipes::Recipes;
 /// Version 1 differs only in its prediction, which was computed from a model of the machine. It is still readable.
 pub(crate) const FORMAT: Format = Format { program: "graven-disk", version: 2 };
 
-/// The command that wrote the report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
@@ -44,7 +43,6 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    /// The warning to show for an incomplete run.
     pub(crate) fn warning(self) -> Option<&'static str> {
         match self {
             Ending::Complete => None,
@@ -64,11 +62,9 @@ pub(crate) struct Document {
     pub(crate) format: String,
     pub(crate) version: u32,
     pub(crate) kind: Kind,
-    /// The version of the binary that measured.
     pub(crate) program: String,
     /// The start time in seconds since the Unix epoch.
     pub(crate) begun: u64,
-    /// The directory that was measured.
     pub(crate) dir: String,
     /// Whether the run used `--quick`, whose figures are not reliable.
     pub(crate) quick: bool,

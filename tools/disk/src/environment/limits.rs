@@ -98,7 +98,6 @@ fn io(groups: &Groups, stack: &DeviceStack) -> Fact {
     Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
 }
 
-/// Whether `device` is one of the disks under test.
 fn concerns(stack: &DeviceStack, device: &str) -> bool {
     stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
 }

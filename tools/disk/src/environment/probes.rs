@@ -18,7 +18,6 @@ use super::{Fact, Level};
 const BLOCK: usize = 4096;
 /// Plain and durable writes alternate for this many pairs.
 const PAIRS: usize = 200;
-/// The disk space needed.
 pub(super) const BYTES: u64 = (PAIRS * BLOCK * 2) as u64;
 
 /// If a durable write is less than this factor slower than a plain one, it flushes nothing.

@@ -36,7 +36,6 @@ impl Tree {
         self
     }
 
-    /// Adds a disk with these queue attributes.
     fn disk(&self, at: &str, number: &str, queue: &[(&str, &str)]) -> &Tree {
         self.put(&format!("{at}/dev"), number);
         for (name, value) in queue {

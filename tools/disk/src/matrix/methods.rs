@@ -97,7 +97,6 @@ impl WriteMethod {
         }
     }
 
-    /// Whether the method bypasses the page cache.
     pub(super) fn is_direct(self) -> bool {
         !matches!(self, WriteMethod::Fdatasync | WriteMethod::Dsync)
     }
@@ -120,7 +119,6 @@ pub(super) struct Bounds {
     pub(super) time: Duration,
 }
 
-/// Collects the measurements of a visit in progress.
 pub(super) struct VisitRecorder {
     visit: Visit,
     bounds: Bounds,
@@ -148,7 +146,6 @@ impl VisitRecorder {
         self.is_complete()
     }
 
-    /// A complete visit has at least one latency.
     fn is_complete(&self) -> bool {
         let Visit { latencies, took, .. } = &self.visit;
         latencies.len() >= self.bounds.writes || (*took > self.bounds.time && !latencies.is_empty())
@@ -216,7 +213,6 @@ impl Writer {
     }
 }
 
-/// Treats a short write as an error.
 pub(super) fn check_full_write(written: usize, length: usize) -> io::Result<()> {
     if written == length { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }

@@ -109,7 +109,6 @@ pub(crate) struct ProbePick {
     pub(crate) fastest: Option<WriteMethod>,
     /// Whether the pick is the fastest method or not clearly slower.
     pub(crate) agrees: bool,
-    /// The result as a sentence.
     pub(crate) text: String,
 }
 

@@ -35,7 +35,6 @@ fn unmeasured_writes(way: WriteMethod) -> usize {
     2 * usize::from(way.depth())
 }
 
-/// All cells with their samples.
 pub(super) struct Rounds {
     cell_samples: Vec<CellSamples>,
     files: Vec<(Extents, bool, std::result::Result<TestFile, String>)>,
@@ -43,7 +42,6 @@ pub(super) struct Rounds {
     generator: ChaCha8Rng,
 }
 
-/// The samples of one cell.
 struct CellSamples {
     extents: Extents,
     way: WriteMethod,
@@ -57,7 +55,6 @@ struct CellSamples {
 }
 
 impl Rounds {
-    /// The bytes that `rounds` rounds write.
     pub(super) fn bytes(rounds: usize) -> u64 {
         let cell = |way: WriteMethod, bytes: usize| {
             let visits = rounds.div_ceil(round_interval(bytes));

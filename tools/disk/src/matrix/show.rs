@@ -8,7 +8,6 @@ use super::statistics::CONFIDENCE;
 use super::{SIZES, WriteMethod};
 use crate::terminal::{capitalize, wrapped};
 
-/// Formats a size as a column heading.
 fn head(bytes: usize) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),

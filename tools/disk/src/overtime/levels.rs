@@ -6,7 +6,6 @@ use crate::commit::Second;
 /// The seconds needed before and after a slowdown.
 const MIN_SECONDS_BEFORE: usize = 5;
 const MIN_SECONDS_AFTER: usize = 10;
-/// The minimum latency ratio of a slowdown.
 const MIN_SLOWDOWN: f64 = 2.0;
 /// The share of seconds that must be on the correct side of the midpoint between the two levels.
 const MIN_CORRECT_SIDE: f64 = 0.9;

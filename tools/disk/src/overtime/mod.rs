@@ -37,9 +37,7 @@ pub(crate) enum Finding {
     Fall {
         /// The first slow second.
         at: u32,
-        /// The median sync latency before.
         before_us: f64,
-        /// The median sync latency after.
         after_us: f64,
     },
     /// Stalls at regular intervals.
@@ -47,14 +45,11 @@ pub(crate) enum Finding {
         period_s: f64,
         /// The median stall length.
         length_ms: f64,
-        /// The number of stalls observed.
         count: usize,
     },
-    /// An isolated stall.
     Stall {
         /// The start of the stall.
         at: f64,
-        /// The latency of the stalled write.
         length_ms: f64,
     },
     /// Syncs by another user of the device.
@@ -141,7 +136,6 @@ impl Finding {
     }
 }
 
-/// Formats microseconds with a suitable unit.
 pub(crate) fn format_micros(us: f64) -> String {
     match us {
         us if us < 100.0 => format!("{us:.1} us"),

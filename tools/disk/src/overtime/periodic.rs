@@ -107,7 +107,6 @@ impl Pattern {
         (met >= MIN_EPISODES && met as f64 >= MIN_COVERAGE * f64::from(expected)).then_some(self)
     }
 
-    /// Whether an episode matches the pattern.
     pub(super) fn explains(&self, one: &SlowWrite) -> bool {
         let away = (one.at - self.phase).rem_euclid(self.period);
         away.min(self.period - away) <= self.period * TOLERANCE

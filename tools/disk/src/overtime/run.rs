@@ -34,7 +34,6 @@ pub(crate) struct OverTime {
     pub(crate) sync: Latencies,
     /// Sync latencies of the whole run.
     pub(crate) syncs: Timeline,
-    /// The time span of each phase.
     pub(crate) spans: Vec<Span>,
     /// The input of the detectors.
     pub(crate) seconds: Vec<Second>,

@@ -119,7 +119,6 @@ pub(crate) fn section(time: &OverTime) -> Section {
             )
 }
 
-/// The title of the per-second chart.
 fn level_title(time: &OverTime) -> String {
     match &time.findings[..] {
         [] => "From second to second nothing changes for good".to_owned(),

@@ -4,7 +4,6 @@ use super::Finding;
 use super::levels::median;
 use crate::commit::{Interference, Second, SlowWrite};
 
-/// A stall takes at least this long.
 const MIN_STALL_MS: f64 = 20.0;
 /// It also takes at least this multiple of the baseline.
 const MIN_BASELINE_RATIO: f64 = 10.0;

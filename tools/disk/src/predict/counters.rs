@@ -18,7 +18,6 @@ pub(super) struct Counters {
     pub(super) syncs: f64,
     /// Their total duration in seconds.
     pub(super) syncing: f64,
-    /// The CPU time of the process in seconds.
     pub(super) cpu: f64,
 }
 

@@ -77,7 +77,6 @@ impl Member {
         }
     }
 
-    /// The client address.
     pub(super) fn address(&self) -> SocketAddr {
         self.address.expect("the member has started")
     }

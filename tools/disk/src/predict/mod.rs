@@ -34,14 +34,12 @@ use sustained::Level;
 
 /// The client counts that are measured.
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 1_000];
-/// The measured time of each load.
 const TIME: Duration = Duration::from_secs(4);
 const MIN_TIME: Duration = Duration::from_millis(300);
 /// A longer load adds no information and needs more disk space.
 const MAX_TIME: Duration = Duration::from_secs(6);
 /// The default of `graven-bench put`.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// The estimated time to start and stop the member.
 const START_TIME: Duration = Duration::from_secs(1);
 /// An upper bound on the puts per second of one client thread on one connection.
 const MAX_PUT_RATE: f64 = 250_000.0;
@@ -58,7 +56,6 @@ pub(crate) struct Prediction {
     /// The number of connections that the clients share. `None` in version 1 reports, whose figures came from a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) connections: Option<usize>,
-    /// The sync method of the member's log.
     #[serde(default)]
     pub(crate) method: String,
     /// One entry for each of [`CLIENTS`].
@@ -73,7 +70,6 @@ pub(crate) struct Prediction {
 pub(crate) struct Puts {
     pub(crate) clients: usize,
     pub(crate) per_second: f64,
-    /// The mean latency.
     pub(crate) mean_us: f64,
     /// Puts per durable write.
     pub(crate) batch: f64,

@@ -26,7 +26,6 @@ pub(super) struct JobResult {
     pub(super) complete: bool,
 }
 
-/// Writes a file in `dir` and removes it.
 pub(super) fn run_job(job: Job, dir: &Path, time_limit: Duration, stop: &Stop) -> Result<JobResult> {
     let path = dir.join("recipe");
     let io = |what| Error::io(what, &path);

@@ -25,7 +25,6 @@ struct Recipe {
     name: &'static str,
     by: &'static str,
     job: Job,
-    /// The limit for the p99 of the syncs.
     bound: Duration,
 }
 
@@ -44,7 +43,6 @@ const RECIPES: [Recipe; 2] = [
     },
 ];
 
-/// The typical duration of a recipe on an ordinary disk.
 const TYPICAL_TIME: Duration = Duration::from_secs(3);
 /// The time limit of a recipe, as in OpenShift's. Runs shorter than the default use a lower limit.
 const MAX_TIME: Duration = Duration::from_secs(60);
@@ -64,7 +62,6 @@ pub(crate) struct Row {
     pub(crate) bytes: u64,
     /// The size of the file.
     pub(crate) total_bytes: u64,
-    /// The limit for the p99 of the syncs.
     pub(crate) bound_us: f64,
     /// False if the time limit ended the recipe early.
     pub(crate) complete: bool,

@@ -49,7 +49,6 @@ pub(crate) fn kubernetes_puts(nodes: u32) -> f64 {
     (leases + status + pods + 5.0) * 1.1
 }
 
-/// A measurement that a rule checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 enum Measurement {
     #[default]

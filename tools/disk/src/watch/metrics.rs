@@ -109,7 +109,6 @@ impl Metrics {
         self.info.with_label_values(&[method, bytes, rate]).set(1);
     }
 
-    /// Records the start of a write.
     pub(super) fn begin(&self) {
         *self.started.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -130,12 +129,10 @@ impl Metrics {
         }
     }
 
-    /// Counts a skipped write.
     pub(super) fn miss(&self) {
         self.missed.inc();
     }
 
-    /// Encodes the metrics in the Prometheus text format.
     pub(super) fn text(&self) -> Vec<u8> {
         let started = *self.started.lock().unwrap_or_else(PoisonError::into_inner);
         self.in_flight.set(started.map_or(0.0, |started| started.elapsed().as_secs_f64()));

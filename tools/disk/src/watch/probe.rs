@@ -50,7 +50,6 @@ impl Probe {
         Ok(())
     }
 
-    /// The name of the sync method in use.
     pub(super) fn method(&self) -> String {
         let chosen = self.file.as_ref().map(|file| file.chosen().method);
         WalMethod::from(chosen.unwrap_or(self.requested)).name()

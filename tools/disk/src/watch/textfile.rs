@@ -64,7 +64,6 @@ impl TextFile {
         Ok(())
     }
 
-    /// Requests an immediate update.
     pub(super) fn refresh(&self) {
         if let Some((wake, _)) = &self.writer {
             // If the thread has exited, `check` reports its error.

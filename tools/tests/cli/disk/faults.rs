@@ -64,7 +64,6 @@ struct RunResult {
 }
 
 impl RunResult {
-    /// The first finding of this kind.
     fn finding(&self, kind: &str) -> anyhow::Result<&Value> {
         let findings = self.document["over_time"]["findings"].as_array().unwrap();
         let found = findings.iter().find(|finding| finding["kind"] == kind);

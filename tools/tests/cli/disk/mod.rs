@@ -19,7 +19,6 @@ fn disk(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs `qualify --quick` to completion.
 fn quick(dir: &Path, arguments: &[&str]) -> Output {
     disk(&["qualify", "--quick"]).args(arguments).arg(dir).output().unwrap()
 }

@@ -28,14 +28,12 @@ fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
     (child, address)
 }
 
-/// The value of a metric in the Prometheus text format.
 fn value(text: &str, name: &str) -> f64 {
     let line =
         text.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in\n{text}"));
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Scrapes until the metric `name` reaches `min`, and returns that response.
 fn scrape_until(address: &str, name: &str, min: f64) -> String {
     let mut text = String::new();
     wait_until(name, || {

@@ -73,7 +73,6 @@ impl Log {
     }
 }
 
-/// The result of opening a corrupt log.
 enum Verdict {
     Rejected,
     Harmless,
@@ -84,7 +83,6 @@ enum Verdict {
     },
 }
 
-/// The number of each verdict.
 #[derive(Default)]
 struct Count {
     rejected: u64,
@@ -98,7 +96,6 @@ enum Class {
     Bytes,
     /// Whole blocks from another offset, time or log.
     Blocks,
-    /// The file's length.
     Length,
 }
 

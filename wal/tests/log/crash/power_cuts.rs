@@ -11,7 +11,6 @@ use super::workload::{Expected, Workload, open};
 use super::{each_seed, must_find, scaled};
 use crate::support::{Model, dir};
 
-/// Steps of a workload.
 const STEPS: u64 = 26;
 /// One state in this many is crashed again, during and after its recovery.
 const SECOND_CRASH_ONE_IN: u64 = 40;

@@ -123,7 +123,6 @@ fn write(wal: &mut Wal, batch: &Batch<'_>, how: u64) -> Result<(), Error> {
     if how == 1 { wal.release_before(0) } else { wal.finish() }
 }
 
-/// Random operations on one log.
 pub(crate) struct Workload {
     pub(crate) disk: Disk,
     pub(crate) options: Options,

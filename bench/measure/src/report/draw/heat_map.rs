@@ -9,7 +9,6 @@ use super::plot::{Area, EndLabel, Plot, span_rows};
 use super::svg::{Svg, coordinate};
 use crate::latencies::Latencies;
 
-/// The number of colors.
 const LEVELS: usize = 6;
 const ROWS: usize = 44;
 

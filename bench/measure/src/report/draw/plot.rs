@@ -45,7 +45,6 @@ pub(super) struct Plot {
     viewport: Viewport,
 }
 
-/// A label at the end of a line.
 pub(super) struct EndLabel<'a> {
     pub(super) name: &'a str,
     pub(super) class: String,
@@ -67,7 +66,6 @@ impl Plot {
         }
     }
 
-    /// Draws the horizontal axis with the given ticks.
     pub(super) fn horizontal(&mut self, title: &str, ticks: &[(f64, String)]) {
         let Area { left, right, bottom, .. } = self.area;
         self.svg.line("base", (left, bottom), (right, bottom));

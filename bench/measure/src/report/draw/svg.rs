@@ -62,7 +62,6 @@ impl Svg {
         );
     }
 
-    /// Adds a `<path>` with `shape` as its path data.
     pub(super) fn path(&mut self, class: &str, shape: &str) {
         if !shape.is_empty() {
             let _ = writeln!(self.body, "<path class=\"{class}\" d=\"{shape}\"/>");

@@ -61,7 +61,6 @@ const fn symbols() -> [u8; 256] {
     symbols
 }
 
-/// Decodes `coded` and appends the result.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let (mut code, mut length) = (0u32, 0usize);
     for byte in coded {

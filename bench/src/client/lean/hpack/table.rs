@@ -70,7 +70,6 @@ pub(super) const STATIC: [(&str, &str); 61] = [
     ("www-authenticate", ""),
 ];
 
-/// A name and its value.
 type Entry = (Box<[u8]>, Box<[u8]>);
 
 /// The entries are ordered newest first.

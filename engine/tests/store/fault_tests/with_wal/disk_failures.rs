@@ -201,7 +201,6 @@ fn stopped(member: &mut Member, failure: &Failure) -> Result<(), String> {
     rejection.map_err(|e| format!("after {failure}: {e}"))
 }
 
-/// The kind of an operation, for reports.
 fn kind(op: &Op) -> &'static str {
     match op {
         Op::Write { file: DATABASE, .. } => "database write",

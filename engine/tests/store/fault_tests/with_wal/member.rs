@@ -12,7 +12,6 @@ use wal::{Batch, Fill, Maintenance, Metadata, Start, Wal};
 use crate::fault_tests::script::Values::{Large, LongKeys, Mixed, Small};
 use crate::fault_tests::script::{Entry, Log, Runner, options};
 
-/// An error that ends a script.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("engine: {0}")]
@@ -144,10 +143,8 @@ fn wal_options() -> wal::Options {
     }
 }
 
-/// A member that was just opened.
 pub(crate) struct Member {
     pub(crate) runner: Runner<MemberLog>,
-    /// The last index of the log.
     pub(crate) last: u64,
     /// The number of disk changes made by opening an existing store. The WAL's preallocation is not counted.
     pub(crate) changes: usize,

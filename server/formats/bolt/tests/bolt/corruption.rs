@@ -16,7 +16,6 @@ const PAGE: usize = 4096;
 /// An offset, and the bytes to put there.
 type Edit = (usize, &'static [u8]);
 
-/// Checks and lists the whole file.
 fn read(file: &[u8]) -> Result<String, Error> {
     let reader = Reader::open(file)?;
     reader.check()?;

@@ -9,7 +9,6 @@ use bolt::{Contents, Entry, Error, Reader, Sizes, Source, Writer};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-/// All records of all top-level buckets.
 fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
     let mut buckets = Buckets::new();
     let mut names = reader.cursor(reader.root())?;

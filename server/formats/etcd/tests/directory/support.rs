@@ -25,7 +25,6 @@ pub(crate) fn member(id: u64) -> Member {
     }
 }
 
-/// A put of a value with `bytes` bytes.
 pub(crate) fn put(number: u8, bytes: usize) -> Bytes {
     let value = vec![number; bytes];
     let mut request = vec![0x12];

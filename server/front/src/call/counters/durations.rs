@@ -12,7 +12,6 @@ const NAME: &str = "grpc_server_handling_seconds";
 /// Bucket upper bounds in milliseconds: the defaults of the Prometheus client libraries.
 const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
 
-/// The histograms of one loop.
 pub(super) struct Durations {
     methods: [Cells; METHODS],
 }

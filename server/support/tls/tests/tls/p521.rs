@@ -49,7 +49,6 @@ fn client(skip_verify: bool) -> ClientConnection {
     ClientConnection::new(settings.config().unwrap().into(), tls::server_name("localhost")).unwrap()
 }
 
-/// Delivers the pending output of `from` to `to`.
 fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), rustls::Error> {
     let mut wire = Vec::new();
     while from.wants_write() {

@@ -21,7 +21,6 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) struct Session {
     pub(super) shared: Rc<Shared>,
     pub(super) rng: SeededRng,
-    /// The member that received the last call.
     pub(super) member: usize,
     must_switch: bool,
     pace: Interval,

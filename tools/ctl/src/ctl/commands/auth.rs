@@ -103,7 +103,6 @@ pub(super) fn auth_deadline(session: &Session) -> Deadline {
     }
 }
 
-/// Sends one request to the Auth service.
 pub(super) fn call_auth<M: Clone, T>(
     session: &Session,
     retry: Retry,

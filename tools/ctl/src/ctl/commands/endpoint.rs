@@ -156,7 +156,6 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     result
 }
 
-/// Sends one request to the given endpoint only.
 pub(super) fn call_endpoint<T>(
     session: &Session,
     endpoint: &str,

@@ -77,11 +77,9 @@ pub(super) static MAKE_MIRROR: Command = Command {
     ..Command::EMPTY
 };
 
-/// Keys per range response.
 const PAGE_KEYS: i64 = 1000;
 /// The maximum size of a txn, below the default request limit of a server.
 const MAX_TXN_BYTES: usize = 3 << 19;
-/// Space reserved for the encoding overhead of a txn.
 const TXN_OVERHEAD_BYTES: usize = 64 << 10;
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -90,7 +88,6 @@ struct Mirror<'a> {
     session: &'a Session,
     destination: Client,
     prefix: Vec<u8>,
-    /// Replaces `prefix` in the destination.
     destination_prefix: Vec<u8>,
     max_txn_ops: usize,
     copied: Cell<u64>,

@@ -36,7 +36,6 @@ use tonic::{Request, Status};
 /// In seconds. Used if the user gives no positive TTL.
 pub(super) const DEFAULT_TTL: i64 = 60;
 
-/// A request for a lock or for leadership.
 pub(super) struct LockRequest<'a> {
     pub(super) name: &'a [u8],
     pub(super) value: &'a [u8],

@@ -122,7 +122,6 @@ async fn stopped() -> &'static str {
     }
 }
 
-/// Returns the server's storage version.
 async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
     let mut file = SnapshotFile::create(path)?;
     let mut snapshot = open(session, connect_timeout).await?;

@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Display;
 
-/// A JSON writer.
 #[derive(Debug, Default)]
 pub(crate) struct Json {
     out: String,
@@ -91,7 +90,6 @@ impl Object<'_> {
         }
     }
 
-    /// Writes a number or a boolean.
     fn plain(&mut self, name: &str, value: impl Display) {
         let value = value.to_string();
         self.name(name).out.push_str(&value);

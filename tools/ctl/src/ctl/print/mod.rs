@@ -17,7 +17,6 @@ use api::mvccpb;
 pub(crate) use cluster::ClusterChange;
 pub(crate) use json::Json;
 
-/// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Simple,
@@ -141,7 +140,6 @@ impl Style {
     }
 }
 
-/// The name of an alarm type, or its number if it is unknown.
 fn alarm_name(kind: i32) -> String {
     pb::AlarmType::try_from(kind).map_or_else(|_| kind.to_string(), |kind| kind.as_str_name().to_owned())
 }

@@ -99,7 +99,6 @@ fn hash_of_member(data_dir: &Path, at: i64, timeout: LockTimeout) -> Result<Hash
     Ok(HashKv { hash, hash_revision, compact_revision })
 }
 
-/// Resolves `--rev` against the available revisions.
 fn resolve_revision(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
     match at {
         ..=0 => Ok(newest),

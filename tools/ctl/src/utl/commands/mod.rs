@@ -127,7 +127,6 @@ fn examine_argument(invocation: &Invocation<'_>) -> Result<(Report, Format), Exi
     Ok((examine(&path, wal_dir.as_deref()).map_err(undecided)?, format))
 }
 
-/// Maps the verdict to the exit code.
 fn exit_status(report: &Report) -> Result<(), Exit> {
     match report.verdict {
         Verdict::Sound => Ok(()),

@@ -80,7 +80,6 @@ fn notes(path: &Path, found: &engine::Inspection, report: &engine::Report, findi
     }
 }
 
-/// Converts an engine error to a finding with its location.
 pub(super) fn error_finding(path: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged { page, reason, .. } => {

@@ -36,7 +36,6 @@ pub(crate) const MARK_COMPACTED: Flag = Flag::new(
     "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
 );
 
-/// The directories and identity of the new member.
 pub(crate) struct Destination {
     pub(crate) data_dir: PathBuf,
     pub(crate) wal_dir: Option<PathBuf>,

@@ -49,7 +49,6 @@ pub(super) enum Cache {
     Unknown,
 }
 
-/// How the device is attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
     /// A SATA disk that is not behind a caching controller.

@@ -17,7 +17,6 @@ pub(super) struct Intervals {
 }
 
 impl Intervals {
-    /// Runs `work` and adds its interval.
     pub(super) fn measure_during<T>(
         &mut self,
         counts: &dyn Fn() -> DeviceCounts,
@@ -29,7 +28,6 @@ impl Intervals {
         Ok(done)
     }
 
-    /// Adds an interval, given the counters at its start and end.
     pub(super) fn add(&mut self, time: Duration, before: &[Option<Counts>], after: &[Option<Counts>]) {
         let each = before.iter().zip(after).map(|(before, after)| Some(after.as_ref()?.since((*before)?)));
         self.counts = match self.time.is_zero() {

@@ -98,7 +98,6 @@ fn barriers_disabled(evidence: &Evidence) -> RuleResult {
     })
 }
 
-/// Syncs that return without a write to the device.
 fn missing_writes(evidence: &Evidence) -> RuleResult {
     let writes: Option<u64> = evidence.devices.iter().map(|device| Some(device.counts?.writes)).sum();
     let syncs = evidence.probe.syncs;

@@ -18,9 +18,7 @@ const MAX_TIME: Duration = Duration::from_secs(4);
 /// Syncing alternates with idle intervals, which reveal the I/O of other processes.
 const SLICES: u64 = 4;
 const IDLE_TIME: Duration = Duration::from_millis(250);
-/// The size of the test file in blocks.
 const BLOCKS: u64 = 64;
-/// The disk space needed.
 pub(super) const BYTES: u64 = BLOCKS * BLOCK as u64;
 
 /// Median latencies.
@@ -32,11 +30,9 @@ pub(super) struct Probe {
     pub(super) direct: Option<Duration>,
     /// A write and `fdatasync`, always to the same block.
     pub(super) sync: Duration,
-    /// The number of syncs.
     pub(super) syncs: u64,
 }
 
-/// The I/O counted on the devices.
 #[derive(Clone, Debug, Default)]
 pub(super) struct IoCounts {
     /// While this process was idle.
@@ -87,7 +83,6 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) ->
     Ok((Probe { copy, direct, sync, syncs }, counted))
 }
 
-/// The median latency of `call`.
 fn median(stop: &Stop, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
     let mut latencies = Latencies::new();
     sample(stop, (MAX_SAMPLES, MAX_TIME), &mut latencies, call)?;

@@ -107,7 +107,6 @@ impl LaneWriter {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Fills the buffer with the sectors of the block at `offset`.
     fn fill(&mut self, sequence: u64, file: u64, offset: u64) {
         let (run, lane, time) = (self.run, self.lane.number, self.time());
         for (at, bytes) in self.memory.as_mut_slice().chunks_mut(SECTOR).enumerate() {

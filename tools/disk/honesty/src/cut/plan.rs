@@ -82,20 +82,16 @@ pub(crate) struct Lane {
     pub(crate) sync: Sync,
     /// The size of a write in bytes.
     pub(crate) block: u64,
-    /// The number of blocks per file.
     pub(crate) blocks: u64,
 }
 
-/// A contiguous byte range that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockRange {
-    /// The file number within the lane.
     pub(crate) file: u64,
     pub(crate) offset: u64,
     pub(crate) length: u64,
 }
 
-/// Everything that a run writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -147,7 +143,6 @@ impl Lane {
         format!("{}.next", self.name())
     }
 
-    /// Parses the file number from a [`Lane::file_name`].
     pub(crate) fn file_of(&self, name: &str) -> Option<u64> {
         let digits = name.strip_prefix(&self.name())?.strip_prefix('.')?;
         digits.parse().ok().filter(|_| digits.len() == 10)

@@ -28,7 +28,6 @@ pub(crate) const VERSION: u32 = 1;
 pub(crate) const MAX_LINE_BYTES: usize = 1024;
 pub(crate) const MAX_LANES: u32 = 32;
 
-/// Describes a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) id: u64,

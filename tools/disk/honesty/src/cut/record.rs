@@ -16,7 +16,6 @@ const MAX_RECENT_ACKS: usize = 16_384;
 /// The maximum number of runs in a record.
 const MAX_RUNS: usize = 1000;
 
-/// The recorded state of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordedRun {
     pub(crate) run: Run,
@@ -34,7 +33,6 @@ impl RecordedRun {
     }
 }
 
-/// The recorded state of one lane.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LaneRecord {
     /// The last acknowledged write. All earlier writes were acknowledged too.
@@ -55,7 +53,6 @@ impl LaneRecord {
     }
 }
 
-/// All runs of a record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Runs(BTreeMap<u64, RecordedRun>);
 
@@ -146,7 +143,6 @@ pub(crate) enum Source {
     Witness,
 }
 
-/// Reads a record. `name` appears in error messages.
 pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) -> Result<(Runs, u64)> {
     let (mut runs, mut whole, mut number) = (Runs::default(), 0, 0_u64);
     let mut bad: Option<(u64, String)> = None;

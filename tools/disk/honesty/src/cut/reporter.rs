@@ -21,7 +21,6 @@ const IO_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Sends acks to the witness.
 #[derive(Debug)]
 pub(crate) struct Reporter {
     shared: Arc<Shared>,
@@ -94,7 +93,6 @@ impl Reporter {
         !state.stopped && state.failed.is_none()
     }
 
-    /// The fatal error, if any.
     pub(crate) fn failure(&self) -> Option<String> {
         self.shared.lock().failed.clone()
     }
@@ -327,7 +325,6 @@ fn dial(address: &str, request: &Line) -> std::result::Result<TcpStream, Connect
     Ok(stream)
 }
 
-/// Downloads the record from the witness.
 pub(crate) fn fetch(address: &str) -> Result<Runs> {
     let stream = dial(address, &Line::Fetch).map_err(|error| {
         let advice = match error {

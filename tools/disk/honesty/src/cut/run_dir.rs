@@ -14,7 +14,6 @@ use super::location::Uptime;
 use super::plan::{MIN_SIZE, Plan};
 use super::protocol::{Line, Run, read_line};
 
-/// The name of the run directory inside DIR.
 pub(crate) const RUN_DIR: &str = "graven-disk.honesty";
 /// The file that identifies the run and the boot in which it was written.
 const RUN: &str = "run";

@@ -31,7 +31,6 @@ pub(crate) struct Sector {
     pub(crate) time: u64,
 }
 
-/// The result of decoding 512 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decoded {
     /// A valid sector, which may belong to another write.

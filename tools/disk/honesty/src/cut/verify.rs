@@ -36,7 +36,6 @@ pub(crate) enum Kind {
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
     pub(crate) lane: String,
-    /// The file name in the run directory.
     pub(crate) file: String,
     pub(crate) offset: u64,
     pub(crate) length: u64,
@@ -51,7 +50,6 @@ pub(crate) struct Finding {
 /// The result of a verification.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Verdict {
-    /// Acknowledged writes over all lanes.
     pub(crate) acknowledged: u64,
     /// The acknowledged writes that must still exist. Later writes have overwritten or removed the others.
     pub(crate) looked_at: u64,
@@ -88,7 +86,6 @@ enum Content {
     Unreadable,
 }
 
-/// Compares a run directory with the witness's record.
 pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> {
     let run = &recorded.run;
     let plan = Plan::new(run.seed, run.size)?;

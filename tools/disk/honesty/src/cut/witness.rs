@@ -64,7 +64,6 @@ fn report(from: io::Result<SocketAddr>, error: &io::Error) {
     }
 }
 
-/// Serves one connection until it closes.
 fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> {
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     stream.set_write_timeout(Some(WRITE_TIMEOUT))?;

@@ -8,7 +8,6 @@ use bolt::{Error, Sizes, Writer};
 use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
 
-/// The records of each bucket, by name.
 pub(crate) type Buckets = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Runs both passes.
