@@ -79,8 +79,8 @@ fn run(config: &Config) -> Result<Option<i32>> {
     server::allow_repair(config);
     let server = Server::start(config)?;
     manager.ready();
-    manager.watch(server.liveness_probe()).context("no thread for the init daemon's watchdog")?;
-    let signal = signals.wait(server.removal()).context("no thread to wait for a removal")?;
+    manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
+    let signal = signals.wait(server.removal()).context("cannot start the removal thread")?;
     if let Some(signal) = signal {
         let name = if signal == SIGINT { "interrupt" } else { "terminated" };
         info!(signal = name, "received signal; shutting down");

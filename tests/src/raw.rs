@@ -64,7 +64,7 @@ pub async fn call(
     let response = async {
         let path = PathAndQuery::from_static(path);
         let mut responses = grpc.streaming(request, path, RawCodec).await?.into_inner();
-        responses.message().await?.ok_or_else(|| Status::internal("the call ended without an answer"))
+        responses.message().await?.ok_or_else(|| Status::internal("the call ended without a response"))
     };
     tokio::time::timeout(TIMEOUT, response).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
 }

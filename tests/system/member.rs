@@ -100,7 +100,6 @@ impl DerefMut for Member {
 pub(crate) struct Launcher {
     /// The words before the binary, such as `setpriv` and its flags.
     pub(crate) wrapper: Vec<String>,
-    /// Additional flags of the server.
     pub(crate) flags: Vec<String>,
 }
 

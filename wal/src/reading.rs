@@ -34,7 +34,6 @@ pub(crate) struct ReadSegment {
     pub(crate) lanes: Arc<Lanes>,
 }
 
-/// Reads a whole file.
 pub(crate) fn read(recovery: &Recovery<'_>, request: ReadRequest) -> Result<ReadSegment, Error> {
     read_while(recovery, request, |segment| segment)
 }

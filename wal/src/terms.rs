@@ -23,7 +23,6 @@ impl Terms {
         self.0[after.saturating_sub(1)].term
     }
 
-    /// Adds the runs of appended entries.
     pub(crate) fn append(&mut self, runs: impl IntoIterator<Item = Position>) {
         for run in runs {
             if self.0.last().is_none_or(|last| last.term != run.term) {

@@ -21,7 +21,6 @@ pub struct Format {
 /// A report whose header has been validated.
 #[derive(Debug)]
 pub struct SavedReport {
-    /// The file name, for error messages.
     name: String,
     text: String,
     kind: Option<String>,
@@ -76,7 +75,7 @@ impl SavedReport {
     /// [`Error::Usage`] if the report does not match `D`.
     pub fn parse<D: DeserializeOwned>(&self) -> Result<D> {
         serde_json::from_str(&self.text)
-            .map_err(|error| Error::Usage(format!("{} is a damaged report: {error}", self.name)))
+            .map_err(|error| Error::Usage(format!("{} is a corrupt report: {error}", self.name)))
     }
 }
 
@@ -142,7 +141,7 @@ mod tests {
             assert!(message.contains(expected), "{message}");
         }
         let corrupt = saved(b"{\"format\":\"prog\",\"version\":2}").unwrap().parse::<(u8, u8)>();
-        assert!(corrupt.unwrap_err().to_string().contains("is a damaged report"));
+        assert!(corrupt.unwrap_err().to_string().contains("is a corrupt report"));
         assert!(FORMAT.read(Path::new("/nowhere")).unwrap_err().to_string().contains("cannot be read"));
     }
 }

@@ -290,7 +290,6 @@ mod tests {
         assert!(serde_json::from_str::<Timeline>(&broken).is_err());
     }
 
-    /// The peak resident memory of this process, in bytes.
     fn peak_memory() -> u64 {
         crate::machine::status_bytes("self", "VmHWM").unwrap()
     }

@@ -44,7 +44,6 @@ pub(crate) enum Outcome<'e> {
     /// A unary call succeeded with this message.
     Response(&'e [u8]),
     Message(&'e [u8]),
-    /// A stream ended with status 0.
     Ended,
     Failed(&'e Failure),
 }

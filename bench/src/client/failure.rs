@@ -6,7 +6,6 @@ use std::sync::Arc;
 /// Why a call did not complete with gRPC status 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The server returned an error status.
     Status {
         code: u32,
         message: String,

@@ -14,7 +14,6 @@ use crate::error::{Error, Result};
 /// The timeout for connecting, for the handshake, and for a blocking unary call.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client address of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) host: String,
@@ -96,7 +95,6 @@ impl Target {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
-    /// The URL of a connection's server, for messages.
     pub(crate) fn name(&self, connection: usize) -> String {
         format!("{}://{}", self.scheme(), self.endpoint(connection))
     }

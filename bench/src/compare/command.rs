@@ -22,7 +22,6 @@ const PLACEHOLDERS: [&str; 10] = [
     "flags",
 ];
 
-/// The command that starts one of the compared servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Command {
     /// `--a`, for messages.

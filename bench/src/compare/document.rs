@@ -18,7 +18,6 @@ pub(crate) struct Document {
     pub(super) format: String,
     pub(super) version: u32,
     pub(super) kind: String,
-    /// The version of `graven-bench`.
     pub(super) program: String,
     /// The start, in seconds since the Unix epoch.
     pub(super) started: f64,

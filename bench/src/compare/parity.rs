@@ -41,7 +41,6 @@ pub(super) enum Verdict {
     Syncs,
     /// Puts are acknowledged before they are durable.
     DoesNotSync,
-    /// The check was inconclusive.
     Unknown,
 }
 

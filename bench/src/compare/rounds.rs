@@ -32,7 +32,6 @@ const COOLDOWN: Duration = Duration::from_millis(250);
 const RESERVE_BYTES: u64 = 1 << 30;
 const FILL_CLIENTS: usize = 256;
 
-/// The state shared by all turns.
 pub(super) struct Rounds<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) dir: &'a WorkDir,

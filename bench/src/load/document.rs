@@ -22,7 +22,6 @@ pub(crate) struct Document {
     pub(crate) format: String,
     pub(crate) version: u32,
     pub(crate) kind: String,
-    /// The version of `graven-bench`.
     pub(crate) program: String,
     /// The start of the measurement, in seconds since the Unix epoch.
     pub(crate) started: f64,
@@ -36,7 +35,6 @@ pub(crate) struct Document {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Server {
     pub(crate) endpoints: Vec<String>,
-    /// The version that the first endpoint reports.
     pub(crate) version: String,
     pub(crate) tls: bool,
 }
@@ -150,7 +148,6 @@ pub(crate) struct Count {
     pub(crate) count: u64,
 }
 
-/// The bytes received on snapshot streams.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StreamedResults {
     pub(crate) bytes: u64,
@@ -192,14 +189,12 @@ pub(crate) struct KindResults {
     pub(crate) timeline: Timeline,
 }
 
-/// The number of failures with the same message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailureCount {
     pub(crate) what: String,
     pub(crate) count: u64,
 }
 
-/// The resource usage of the server's process.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessResults {
     /// During the measurement.
@@ -341,7 +336,6 @@ impl Document {
         }
     }
 
-    /// The overall latency statistics.
     pub(crate) fn summary(&self) -> Summary {
         self.results.latency.summary()
     }

@@ -27,7 +27,6 @@ const DURATION: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 16;
 const KEY_SPACE: u64 = 100_000;
 
-/// The kind of load, with its specific parameters.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Put,
@@ -159,7 +158,6 @@ impl Kind {
     }
 }
 
-/// When requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pace {
     /// As soon as the previous one completes.
@@ -408,7 +406,6 @@ pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
     Ok(ReadOptions { fixed, ..point_read_options(&arguments.read_flags) })
 }
 
-/// The options for reading single keys from the key space.
 pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
     let ReadArguments { limit, serializable, count_only, keys_only, fill: _ } = *arguments;
     ReadOptions { fixed: None, limit, serializable, count_only, keys_only }

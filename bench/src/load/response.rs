@@ -79,9 +79,7 @@ pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Malformed> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Range<'b> {
     pub(crate) revision: i64,
-    /// The number of keys returned.
     pub(crate) kvs: u64,
-    /// The number of keys in the range.
     pub(crate) count: i64,
     pub(crate) more: bool,
     /// The first and the last key returned.

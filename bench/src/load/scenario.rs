@@ -15,7 +15,6 @@ pub(super) enum OpResult {
     Success(usize),
     /// A successful read that found no key.
     Empty(usize),
-    /// The server sent a wrong response.
     Wrong(Violation),
     Failed(Failure),
 }

@@ -36,7 +36,6 @@ pub(crate) struct Stats {
     pub(crate) streamed: Option<Streamed>,
 }
 
-/// The bytes received on snapshot streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Streamed {
     pub(crate) bytes: u64,
@@ -93,7 +92,6 @@ impl Stats {
         self.duration = self.duration.max(completed_at);
     }
 
-    /// Records `count` failures with the same message.
     pub(crate) fn add_failures(&mut self, text: &str, count: u64) {
         if let Some(known) = self.failures.get_mut(text) {
             *known += count;
@@ -148,12 +146,10 @@ impl Stats {
         self.kinds.iter().map(|(name, timeline)| (*name, timeline))
     }
 
-    /// The count of each failure message.
     pub(crate) fn failures(&self) -> &BTreeMap<String, u64> {
         &self.failures
     }
 
-    /// The number of successes of the primary kinds.
     pub(crate) fn successes(&self) -> u64 {
         self.primary().map(|timeline| timeline.total().count()).sum()
     }

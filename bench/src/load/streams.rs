@@ -19,7 +19,6 @@ pub(super) trait Streams {
     /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, and on Ctrl-C.
     fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()>;
 
-    /// Called when the load starts.
     fn start(&mut self, grpc: &mut Client, clock: Clock);
 
     /// Sets the due time of the next operation.

@@ -1,5 +1,5 @@
-//! A member without network and raft. It drives the WAL and the engine as the server does, with one difference: the
-//! server applies a batch only after it is written, because overlapping gains it nothing (docs/PERFORMANCE.md).
+//! A member without network and raft. It drives the WAL and the engine as a single-member server does, except that the
+//! server overlaps the write and the apply only with io_uring and a batch of a dozen puts or more.
 //!
 //! One thread commits. It starts a durable append of a batch, applies the batch meanwhile, publishes a view when the
 //! write completes, and runs one slice of maintenance (`maintenance.rs`). A second thread writes checkpoints.

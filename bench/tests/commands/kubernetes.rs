@@ -126,7 +126,7 @@ fn rejects_conflicting_options() {
         (&["kubernetes", "--key-space", "5"], "give --nodes"),
         (&["kubernetes", "--prefix", "registry/"], "wants something like /registry"),
         (&["watch", "--streams", "5", "--watchers", "4", "--watched-keys", "1"], "some would carry nothing"),
-        (&["watch", "--watchers", "20", "--watched-keys", "30"], "nobody would see some of them"),
+        (&["watch", "--watchers", "20", "--watched-keys", "30"], "some keys would have no watcher"),
         (
             &["watch", "--threads", "3", "--connections", "3", "--watched-keys", "2"],
             "each thread has its own",

@@ -183,7 +183,7 @@ fn rejects_files_that_it_cannot_show() {
         ),
         (with("version", 2.into()), "use a newer graven-bench"),
         (with("kind", "weather".into()), "can't be shown again"),
-        (with("results", 7.into()), "is a damaged report"),
+        (with("results", 7.into()), "is a corrupt report"),
     ];
     let rejected = |file: &Path, more: &[&str], fragment: &str| {
         let output = report(file, more);

@@ -9,9 +9,16 @@ use crate::remote::Remote;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    Part { at: Point, number: usize, is_last: bool },
+    Part {
+        at: Point,
+        number: usize,
+        is_last: bool,
+    },
     /// The entries after `from`, up to and including `to`.
-    Log { from: Point, to: Point },
+    Log {
+        from: Point,
+        to: Point,
+    },
 }
 
 pub(crate) type Listed = (Name, u64);

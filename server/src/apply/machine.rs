@@ -40,7 +40,7 @@ const ARENA_CHUNK: usize = 4 << 10;
 /// The list of changes shrinks to this capacity after a batch.
 const MAX_KEPT_CHANGES: usize = 4096;
 
-/// Called once, with the cause, when storage is damaged. In a server it does not return.
+/// Called once, with the cause, when storage is corrupt. In a server it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
 /// The components of an [`Applier`], apart from its store.
@@ -77,7 +77,7 @@ pub struct Parts {
     pub clock: Clock,
     /// Runs between batches; no applied state depends on it.
     pub upkeep: Maintainer,
-    /// Called when storage is damaged.
+    /// Called when storage is corrupt.
     pub fail_stop: FailStop,
 }
 

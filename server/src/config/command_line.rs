@@ -222,15 +222,15 @@ impl Flags {
     }
 
     pub(crate) fn uint(&self, name: &str) -> u64 {
-        self.text(name).parse().expect("checked when it was read")
+        self.text(name).parse().expect("validated during parsing")
     }
 
     pub(crate) fn int(&self, name: &str) -> i64 {
-        self.text(name).parse().expect("checked when it was read")
+        self.text(name).parse().expect("validated during parsing")
     }
 
     pub(crate) fn duration(&self, name: &str) -> std::time::Duration {
-        values::duration(self.text(name)).expect("checked when it was read")
+        values::duration(self.text(name)).expect("validated during parsing")
     }
 }
 
@@ -402,6 +402,6 @@ mod tests {
         let mut names: Vec<_> = FLAGS.iter().map(|f| f.name).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), FLAGS.len(), "a flag stands twice");
+        assert_eq!(names.len(), FLAGS.len(), "a flag is defined twice");
     }
 }

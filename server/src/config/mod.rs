@@ -124,7 +124,7 @@ impl Config {
         }
         let clients = Clients::from_flags(flags, &mut notices)?;
         let auth = Auth::from_flags(flags, &mut notices)?;
-        let gates = gates::parse(flags.text("feature-gates")).expect("checked when it was read");
+        let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
         let cluster = Cluster::from_flags(flags, &gates)?;
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut notices)?;
         let auto_compaction = AutoCompaction::from_flags(flags)?;

@@ -50,7 +50,9 @@ pub(crate) enum Renewal {
     /// Renewed, with this TTL in seconds.
     Renewed(i64),
     /// Renewed, but a new leader would give it less time. Clear the checkpoint in `term` before responding.
-    Checkpointed { term: u64 },
+    Checkpointed {
+        term: u64,
+    },
     Unknown,
     /// Expired, but not revoked yet. The response must wait for the revocation.
     Expiring,

@@ -125,7 +125,7 @@ pub struct Member {
     pub completions: Completions,
     /// The event loops' inboxes.
     pub inbox: LoopInbox,
-    /// Called when storage is damaged.
+    /// Called when storage is corrupt.
     pub fail_stop: FailStop,
 }
 

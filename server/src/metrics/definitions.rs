@@ -97,23 +97,23 @@ families! {
     snap_fsync_duration_seconds: Histogram "etcd_snap_fsync_duration_seconds" "The latency distributions of fsync called by snap." [] (0.001, 2.0, 14);
 
     // Graven's own.
-    passwords_compared_total: IntCounter "graven_passwords_compared_total" "Passwords that were compared with the hash of a user's, which takes long." [] ;
-    logins_refused_total: IntCounter "graven_logins_refused_total" "Logins refused because of too many wrong passwords before." [] ;
-    refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests refused because too many changes wait in memory for the next checkpoint." [] ;
-    auto_defragments_total: IntCounter "graven_auto_defragments_total" "The database's file was defragmented without being asked." [] ;
-    checkpoint_no_space_total: IntCounter "graven_checkpoint_no_space_total" "Checkpoints that were given up because the file system had no space for the database to grow." [] ;
-    database_stalls_total: IntCounter "graven_database_stalls_total" "Times that writes of the database were seen to take longer than --disk-stall-warning." [] ;
-    database_stall_seconds: Gauge "graven_database_stall_seconds" "How long the write of the database that is under way has taken so far. 0 while there is none." [] ;
-    disk_stalls_total: IntCounter "graven_disk_stalls_total" "Times that durable writes of the log were seen to take longer than --disk-stall-warning." [] ;
-    disk_stall_seconds: Gauge "graven_disk_stall_seconds" "How long the durable write of the log that is under way has taken so far. 0 while there is none." [] ;
-    held_by_views_bytes: IntGauge "graven_held_by_views_bytes" "Memory and file space that is kept only because somebody, such as the receiver of a snapshot, still reads an older state." [] ;
-    last_repair_seconds: IntGauge "graven_last_repair_seconds" "Unix time at which the member last gave up damaged files for the state of its peers; 0 if never." [] ;
-    log_renewals_total: IntCounter "graven_log_renewals_total" "The log was found damaged and begun anew after everything in it had been stored." [] ;
-    long_views_total: IntCounter "graven_long_views_total" "Views of the store that somebody held for more than ten seconds." [] ;
-    loop_turns_total: IntCounter "graven_loop_turns_total" "Writes that a network loop carried out by itself because nothing else was under way." [] ;
-    scrub_bytes_total: IntCounter "graven_scrub_bytes_total" "Stored bytes that were read again and verified." [] ;
-    scrub_damage_total: IntCounter "graven_scrub_damage_total" "Damages found by reading stored bytes again." [] ;
-    scrub_last_completed_seconds: IntGauge "graven_scrub_last_completed_seconds" "The unix time at which everything stored had been verified once more. Resets to 0 on start." [] ;
-    wal_probe_median_seconds: GaugeVec "graven_wal_probe_median_seconds" "What a durable write of one block took with each method, measured at the first start on a device." ["method"] ;
-    wal_sync_method: IntGaugeVec "graven_wal_sync_method" "Which durable-write method the log uses. 1 for 'method' label with it." ["method"] ;
+    passwords_compared_total: IntCounter "graven_passwords_compared_total" "Passwords verified against a bcrypt hash, which is slow." [] ;
+    logins_refused_total: IntCounter "graven_logins_refused_total" "Logins rejected after too many wrong passwords." [] ;
+    refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests rejected because too many changes wait in memory for the next checkpoint." [] ;
+    auto_defragments_total: IntCounter "graven_auto_defragments_total" "Automatic defragmentations of the database file." [] ;
+    checkpoint_no_space_total: IntCounter "graven_checkpoint_no_space_total" "Checkpoints aborted because the file system had no space for the database to grow." [] ;
+    database_stalls_total: IntCounter "graven_database_stalls_total" "Times that a database write was observed to exceed --disk-stall-warning." [] ;
+    database_stall_seconds: Gauge "graven_database_stall_seconds" "Elapsed time of the database write in flight; 0 if there is none." [] ;
+    disk_stalls_total: IntCounter "graven_disk_stalls_total" "Times that a durable log write was observed to exceed --disk-stall-warning." [] ;
+    disk_stall_seconds: Gauge "graven_disk_stall_seconds" "Elapsed time of the durable log write in flight; 0 if there is none." [] ;
+    held_by_views_bytes: IntGauge "graven_held_by_views_bytes" "Memory and file space retained only for readers of an older state, such as a snapshot transfer." [] ;
+    last_repair_seconds: IntGauge "graven_last_repair_seconds" "Unix time at which the member last replaced corrupt files with the state of its peers; 0 if never." [] ;
+    log_renewals_total: IntCounter "graven_log_renewals_total" "Times that a corrupt log was replaced after a checkpoint had stored all its entries." [] ;
+    long_views_total: IntCounter "graven_long_views_total" "Read views of the store that were held for more than ten seconds." [] ;
+    loop_turns_total: IntCounter "graven_loop_turns_total" "Writes that a network loop executed inline because nothing else was in flight." [] ;
+    scrub_bytes_total: IntCounter "graven_scrub_bytes_total" "Stored bytes verified by scrubbing." [] ;
+    scrub_damage_total: IntCounter "graven_scrub_damage_total" "Corruptions found by scrubbing." [] ;
+    scrub_last_completed_seconds: IntGauge "graven_scrub_last_completed_seconds" "Unix time at which the last full scrub completed. Resets to 0 on start." [] ;
+    wal_probe_median_seconds: GaugeVec "graven_wal_probe_median_seconds" "Median latency of a durable one-block write with each method, measured at the first start on a device." ["method"] ;
+    wal_sync_method: IntGaugeVec "graven_wal_sync_method" "Which durable-write method the log uses. 1 for the 'method' label in use." ["method"] ;
 }

@@ -221,7 +221,7 @@ impl Components {
             long_view: self.hooks.long_view,
             events: Arc::clone(&self.hooks.events),
         };
-        Maintainer::start(parts).context("no thread for upkeep")
+        Maintainer::start(parts).context("cannot start the maintenance thread")
     }
 
     /// Also returns the watch on the database's writes.
@@ -335,7 +335,7 @@ fn start_watchdog(
         },
     ];
     let watchdog = Watchdog::start(watched, limit, Arc::new(Instant::now), on_stall);
-    Ok(Some(watchdog.context("no thread for the watchdog")?))
+    Ok(Some(watchdog.context("cannot start the watchdog thread")?))
 }
 
 /// Applies the entries that the log marks as committed.

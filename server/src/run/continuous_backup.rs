@@ -50,7 +50,7 @@ impl BackupSetup {
             doubt: STALE_LEADER_ELECTIONS * config.cluster.election,
             role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
         };
-        let backup = prepared.start(backed_up, tap).context("no thread for the backup")?;
+        let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
         let health = backup.health_reader();
         member.metrics.on_render(move |text| render(health(), text));
         Ok(Some(backup))
@@ -63,13 +63,13 @@ fn render(health: Health, text: &mut String) {
     let families: [(&str, &dyn std::fmt::Display, &str); 9] = [
         ("age_seconds", &age, "Age of the newest state that can be restored."),
         ("revision", &revision, "The newest revision that can be restored."),
-        ("healthy", &u8::from(health.is_healthy), "Whether the backup is recent and its store answers."),
+        ("healthy", &u8::from(health.is_healthy), "Whether the backup is recent and its store responds."),
         ("is_writer", &u8::from(health.is_writer), "Whether this member writes the backup."),
         ("buffered_bytes", &health.buffered_bytes, "Changes in memory that are not known to be backed up."),
         ("written_bytes_total", &health.written_bytes, "Bytes sent to the backup, after compression."),
         ("checkpoints_total", &health.checkpoints, "Checkpoints written to the backup."),
         ("failures_total", &health.failures, "Rounds of the backup that ended with an error."),
-        ("gaps_total", &health.gaps, "Times that the backup began anew after a gap."),
+        ("gaps_total", &health.gaps, "Times that the backup restarted after a gap."),
     ];
     for (name, value, help) in families {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };

@@ -92,7 +92,8 @@ impl Server {
         let services = Arc::new(Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone()));
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
-                let (tracer, exporter) = Exporter::start(options.clone()).context("no thread for traces")?;
+                let (tracer, exporter) =
+                    Exporter::start(options.clone()).context("cannot start the trace exporter")?;
                 info!(address = options.address, "distributed tracing setup enabled");
                 (Some(tracer), Some(exporter))
             }

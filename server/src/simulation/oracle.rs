@@ -101,7 +101,7 @@ impl Oracle {
             Seen::State { index, revision, digest, readable } => {
                 let chosen = self.log.get_mut(index as usize - 1).expect("a state is ahead of the log");
                 assert_eq!(revision, chosen.revision, "revision of member {member} at index {index}");
-                assert_eq!(readable, chosen.readable, "rights on member {member} at index {index}");
+                assert_eq!(readable, chosen.readable, "permissions on member {member} at index {index}");
                 assert_eq!(
                     digest,
                     *chosen.digest.get_or_insert(digest),

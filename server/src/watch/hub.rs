@@ -55,7 +55,9 @@ pub struct Hub {
 /// A message from another thread to an event loop. All kinds share one queue, so they arrive in order.
 pub(crate) enum Post {
     Events(Arc<EventBatch>),
-    SnapshotInstalled { revision: i64 },
+    SnapshotInstalled {
+        revision: i64,
+    },
     /// A permission may have been revoked.
     PermissionsChanged,
     /// The remaining work of a call. The member owns the queue, so the closure must hold it only weakly.

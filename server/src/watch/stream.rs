@@ -298,7 +298,7 @@ fn watched_range(request: &WatchCreateRequest) -> KeyRange {
     KeyRange::from_etcd(key, request.range_end.clone())
 }
 
-/// Closes the stream because storage is damaged. The store has already recorded the error.
+/// Closes the stream because storage is corrupt. The store has already recorded the error.
 fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
     tracing::error!(%error, "watch can not read history");
     out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));

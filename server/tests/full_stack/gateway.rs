@@ -31,7 +31,6 @@ fn s13_the_gateway_does_not_authenticate_by_certificate() {
     });
 }
 
-/// A put with a value of this size.
 fn put_of(bytes: usize) -> String {
     format!(r#"{{"key":"YQ==","value":"{}"}}"#, "AAAA".repeat(bytes / 3))
 }

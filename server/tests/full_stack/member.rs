@@ -180,7 +180,6 @@ pub(crate) fn error_of<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, 
     (status.code(), status.message().to_string())
 }
 
-/// The value of a metric, with its labels in the name.
 pub(crate) fn metric(member: &Running, name: &str) -> f64 {
     let text = member.metrics.render();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -20,7 +20,6 @@ const LOG_LINES_SHOWN: usize = 30;
 /// One round of the leader search skips a member that does not respond within this time.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state that the members share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) plan: Plan,

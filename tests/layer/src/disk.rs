@@ -254,7 +254,6 @@ impl Disk {
         }
     }
 
-    /// Counts a sync, and returns whether to drop it.
     fn drops(&self, durable_write: bool) -> bool {
         let counter = if durable_write { &self.counters.durable_writes } else { &self.counters.syncs };
         counter.fetch_add(1, Ordering::Relaxed);

@@ -22,7 +22,6 @@ use crate::disk::Cut;
 /// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// The changes of all files.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     files: HashMap<u64, Pending>,
@@ -98,7 +97,6 @@ impl Journal {
         self.record(node, file, size_before, kind)
     }
 
-    /// Changes the size of the file.
     pub(crate) fn resize(&mut self, node: u64, file: &Arc<File>, to: u64) -> io::Result<u64> {
         let size_before = file.metadata()?.len();
         let tail = read(file, to, size_before)?;

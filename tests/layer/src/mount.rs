@@ -134,11 +134,6 @@ impl Layer {
         self.disk.cut_report()
     }
 
-    /// Whether it is still mounted; another process may have unmounted it.
-    pub fn is_mounted(&self) -> bool {
-        self.session.as_ref().is_some_and(|session| !session.is_finished())
-    }
-
     /// Unmounts.
     pub fn unmount(mut self) -> Result<()> {
         self.unmount_now()

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustix::fs::{CWD, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-/// One file or directory.
 #[derive(Debug)]
 pub(crate) struct Node {
     /// The FUSE inode number.

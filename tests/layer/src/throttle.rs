@@ -69,7 +69,6 @@ impl Throttle {
         Duration::from_secs_f64(if operation == Operation::Read { at + latency.as_secs_f64() } else { done })
     }
 
-    /// Decides whether to drop a sync.
     pub(crate) fn drops(&mut self) -> bool {
         let share = self.faults.drop_syncs;
         share > 0.0 && (share >= 1.0 || unit(&mut self.rng) < share)

@@ -67,7 +67,7 @@ impl Endpoint {
         }
         match tokio::time::timeout(TIMEOUT, self.send(request)).await {
             Ok(response) => Ok(response.unwrap_or_else(Response::from)),
-            Err(_) => anyhow::bail!("no answer after {TIMEOUT:?}"),
+            Err(_) => anyhow::bail!("no response after {TIMEOUT:?}"),
         }
     }
 

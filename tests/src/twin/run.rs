@@ -236,7 +236,7 @@ impl Run {
     /// Reads the response to a create request. Returns whether it was rejected.
     async fn created(&mut self, stream: usize, request: WatchCreateRequest) -> anyhow::Result<bool> {
         let response = self.control(stream).await?;
-        ensure!(response.created, "expected the answer to a create request: {response:?}");
+        ensure!(response.created, "expected the response to a create request: {response:?}");
         let id = response.watch_id;
         if response.canceled {
             *self.report.errors.entry(format!("watch: {}", response.cancel_reason)).or_default() += 1;

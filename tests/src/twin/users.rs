@@ -60,7 +60,7 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
         run.next().await.with_context(|| format!("request {number} of seed {}", options.seed))?;
         run.verify().with_context(|| format!("request {number} of seed {}", options.seed))?;
     }
-    ensure!(run.report.errors.len() > 15, "hardly anything was refused: {:?}", run.report.errors);
+    ensure!(run.report.errors.len() > 15, "too few requests were rejected: {:?}", run.report.errors);
     Ok(run.report)
 }
 

@@ -17,7 +17,6 @@ use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// One watch stream and the responses that it has received.
 pub(super) struct WatchStream {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
@@ -80,7 +79,7 @@ impl WatchStream {
             if let Some(response) = self.control.pop_front() {
                 return Ok(response);
             }
-            ensure!(self.receive(TIMEOUT).await?, "no answer on the watch stream after {TIMEOUT:?}");
+            ensure!(self.receive(TIMEOUT).await?, "no response on the watch stream after {TIMEOUT:?}");
         }
     }
 

@@ -30,7 +30,6 @@ const ALLOWED_DIFFERENCES: &[&str] = &[
     "call, a prefix truncated: HTTP 200 2 unexpected EOF",
 ];
 
-/// The request of one case.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Range(RangeRequest),

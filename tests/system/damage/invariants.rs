@@ -21,7 +21,6 @@ pub(crate) enum Checker {
     Blind(&'static str),
 }
 
-/// The result of `gravenutl check`.
 #[derive(Debug)]
 struct CheckReport {
     code: i32,

@@ -27,7 +27,6 @@ pub(crate) struct Ack {
     pub(crate) write: Write,
 }
 
-/// The whole state of a server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub(crate) revision: i64,

@@ -150,7 +150,6 @@ async fn state(clients: &mut Clients) -> anyhow::Result<State> {
 
 type Watching = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
-/// Watches all keys from revision `start` on.
 async fn watch(endpoint: &str, start: i64) -> anyhow::Result<Watching> {
     let mut clients = Clients::connect(endpoint).await?;
     let (requests, outgoing) = mpsc::channel(4);

@@ -28,7 +28,6 @@ struct Span {
     times: [u64; 2],
     attributes: BTreeMap<String, String>,
     events: Vec<String>,
-    /// The message of an error status.
     status: Option<String>,
 }
 

@@ -118,7 +118,6 @@ pub(crate) fn framed(message: &impl Message) -> Bytes {
     [&[0][..], &length, &message].concat().into()
 }
 
-/// The response messages of one stream.
 pub(crate) struct Messages {
     response: Option<h2::client::ResponseFuture>,
     body: Option<RecvStream>,
@@ -168,7 +167,6 @@ fn check_grpc_status(headers: &HeaderMap) -> Result<(), Rejected> {
     }
 }
 
-/// Connects and completes a TLS handshake.
 pub(crate) async fn tls_connect(
     address: SocketAddr,
     config: Arc<ClientConfig>,

@@ -22,7 +22,6 @@ use crate::member::{Member, graven};
 /// The number of clients that reconnect after every few calls.
 const RECONNECTING_CLIENTS: usize = 6;
 
-/// Replaces a file atomically.
 fn replace(path: &Path, contents: impl AsRef<[u8]>) {
     let new = path.with_extension("new");
     fs::write(&new, contents).unwrap();
@@ -117,7 +116,6 @@ async fn server_certificate(load: &Load) -> CertificateDer<'static> {
     stream.get_ref().1.peer_certificates().unwrap()[0].clone().into_owned()
 }
 
-/// Whether a client with this certificate is served.
 async fn is_served(load: &Load, trusted: &TestCa, identity: &Identity) -> bool {
     let config = client_config(&[trusted], Some(identity), DEFAULT_VERSIONS);
     let Ok(stream) = tls_connect(load.address, Arc::new(config)).await else { return false };

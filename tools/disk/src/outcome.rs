@@ -12,7 +12,6 @@ pub(crate) enum Outcome {
     Unfit,
     /// A signal stopped the run before the verdict.
     Interrupted,
-    /// The measurements are inconclusive.
     CouldNotTell,
 }
 

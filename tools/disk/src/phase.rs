@@ -6,9 +6,7 @@ use measure::{Stop, WorkDir};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
-    /// The total bytes written.
     pub(crate) written: u64,
-    /// The peak disk space in bytes.
     pub(crate) peak_bytes: u64,
     /// The approximate duration on an ordinary disk.
     pub(crate) time: Duration,
@@ -30,7 +28,6 @@ pub(crate) struct Settings {
 pub(crate) struct Thresholds {
     pub(crate) p99: Option<Duration>,
     pub(crate) p999: Option<Duration>,
-    /// Puts per second.
     pub(crate) puts: Option<u64>,
 }
 
@@ -47,7 +44,6 @@ impl Settings {
     }
 }
 
-/// The inputs that all phases share.
 pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) stop: Stop,

@@ -69,7 +69,6 @@ pub struct Wal {
     counters: Counters,
 }
 
-/// A frame that is being written.
 struct Frame {
     header: FrameHeader,
     hard_state: Option<HardState>,
@@ -87,7 +86,6 @@ struct SegmentEnd {
     position: u64,
 }
 
-/// An asynchronous append.
 struct InFlight {
     frame: Frame,
     /// Set when a poll first finds the write complete.

@@ -30,7 +30,6 @@ pub(crate) struct Preallocated {
     pub(crate) recycled: bool,
 }
 
-/// A step that failed.
 pub(crate) struct Failure {
     pub(crate) operation: &'static str,
     pub(crate) path: PathBuf,

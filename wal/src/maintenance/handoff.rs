@@ -61,7 +61,6 @@ struct State<R, F> {
     exited: bool,
 }
 
-/// The result of [`Handoff::take`].
 pub(crate) struct Taken<W: Worker> {
     /// `None` if the thread has exited. After a failure the request stays pending.
     pub(crate) result: Option<Result<W::Ready, W::Failure>>,

@@ -92,7 +92,6 @@ pub(crate) fn start_at(position: u64) -> u64 {
 }
 
 impl FrameHeader {
-    /// Lane bytes of the whole frame.
     pub(crate) fn frame_bytes(&self) -> u64 {
         HEADER as u64 + u64::from(self.length) + TRAILER as u64
     }

@@ -47,7 +47,6 @@ pub(crate) fn position_seed(segment: u64, position: u64) -> [u8; 8] {
     stamp(segment.rotate_left(32), position).to_le_bytes()
 }
 
-/// File offset of a lane position.
 pub(crate) fn offset_of(position: u64) -> u64 {
     position / LANE as u64 * SECTOR as u64 + position % LANE as u64
 }
@@ -103,7 +102,6 @@ impl<'a> LaneWriter<'a> {
         })
     }
 
-    /// Writes zeros up to a position.
     pub(crate) fn zero_until(&mut self, position: u64) {
         const ZEROS: [u8; LANE] = [0; LANE];
         let until = (position - self.first_sector * LANE as u64) as usize;
@@ -135,7 +133,6 @@ impl<'a> LaneWriter<'a> {
     }
 }
 
-/// Compares a sector's stamp with the expected one.
 pub(crate) fn classify_stamp(segment: u64, sector: u64, found: &[u8]) -> Mark {
     let Ok(found) = <[u8; STAMP]>::try_from(found) else { return Mark::Foreign };
     match (u64::from_le_bytes(found) ^ stamp(segment, sector)).count_ones() {

@@ -250,7 +250,6 @@ macro_rules! pictures {
 
 pictures!(Percentiles, HeatMap, Knee, Matrix, Bars, Lines);
 
-/// Formats a value for an axis or a bar.
 pub(crate) fn value_text(value: f64, unit: &str) -> String {
     match unit {
         "us" => units::micros(value),

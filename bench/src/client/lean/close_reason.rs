@@ -13,7 +13,6 @@ pub(crate) enum CloseReason {
     Io(#[from] io::Error),
     #[error("the server broke a rule of HTTP/2: {0}")]
     Protocol(&'static str),
-    /// The header block could not be decoded.
     #[error("the server broke a rule of HTTP/2: {0}")]
     Headers(#[from] hpack::DecodeError),
     #[error("the server answers with HTTP/1, not with gRPC's HTTP/2")]

@@ -187,7 +187,6 @@ impl Connection {
         }
     }
 
-    /// Half-closes a stream.
     pub(super) fn finish(&mut self, id: u32) {
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.end_stream = true;

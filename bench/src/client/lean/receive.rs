@@ -200,7 +200,6 @@ impl Connection {
         Ok(())
     }
 
-    /// Fails a call and closes its stream.
     fn fail(&mut self, id: u32, failure: Failure, server_is_done: bool, at: Instant, events: &mut Events) {
         if let Some(stream) = self.close(id, server_is_done) {
             events.for_call(self.index, stream.tag, at).failed(failure);

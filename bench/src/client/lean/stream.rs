@@ -11,7 +11,6 @@ const MAX_MESSAGE_BYTES: usize = 512 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallKind {
-    /// One message in each direction.
     Unary,
     /// Any number of messages in each direction.
     Streaming,

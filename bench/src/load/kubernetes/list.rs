@@ -23,7 +23,6 @@ pub(super) struct List {
     revision: i64,
     /// The number of objects still expected.
     left: i64,
-    /// The total number of objects.
     count: i64,
 }
 

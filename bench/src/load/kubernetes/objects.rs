@@ -85,7 +85,6 @@ impl Objects {
         }
     }
 
-    /// Registers the creation of a new object and returns its number.
     pub(super) fn create(&mut self, intended: Instant) -> usize {
         self.list.push(Object { mod_revision: 0, position: None, write: None, is_unknown: false });
         let number = self.list.len() - 1;

@@ -79,7 +79,6 @@ pub(super) struct Leases {
     message: Vec<u8>,
 }
 
-/// A client's lease and its current request.
 struct ClientState {
     lease: Option<Lease>,
     /// An index into [`KINDS`].

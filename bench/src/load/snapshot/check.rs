@@ -6,12 +6,10 @@ use sha2::{Digest, Sha256};
 use super::super::response::{Field, Fields, Malformed};
 use super::super::workload::{MALFORMED, Violation};
 
-/// The size of a SHA-256.
 const HASH_BYTES: usize = 32;
 
 const REMAINING: Violation = "wrong snapshot: remaining_bytes does not go with the bytes that came";
 
-/// The state of one snapshot stream.
 #[derive(Default)]
 pub(super) struct Verifier {
     hash: Sha256,

@@ -35,7 +35,6 @@ pub(crate) struct SnapshotLoad {
     pub(crate) puts: Option<f64>,
     /// How long the puts run before the first snapshot.
     pub(crate) alone: Duration,
-    /// The number of snapshots in progress.
     pub(super) running: Arc<AtomicUsize>,
 }
 

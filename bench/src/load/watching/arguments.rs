@@ -91,7 +91,7 @@ impl WatchOptions {
             )
         } else if watched_keys > watchers {
             format!(
-                "--watched-keys {watched_keys} is more than --watchers {watchers}: nobody would see some of them; give \
+                "--watched-keys {watched_keys} is more than --watchers {watchers}: some keys would have no watcher; give \
                  fewer, or more watchers"
             )
         } else if threads > streams.min(watched_keys) {

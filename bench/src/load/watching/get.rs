@@ -59,7 +59,6 @@ struct CatchingUp {
     /// Changes with each restart.
     watch_id: i64,
     began: Instant,
-    /// The number of events received.
     seen: usize,
 }
 

@@ -109,7 +109,6 @@ impl EventTracker {
         self.first + self.puts.len() as u64 - 1
     }
 
-    /// Records the response to a put.
     pub(super) fn acknowledged(&mut self, number: u64, revision: i64, at: Instant) -> Result<(), Violation> {
         let Some(put) = self.find(number) else { return Ok(()) };
         let known = std::mem::replace(&mut put.revision, revision);

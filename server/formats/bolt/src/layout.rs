@@ -68,7 +68,9 @@ pub(crate) enum Step {
     OfBucket(FullPage),
     OfRoot(FullPage),
     /// The bucket is complete: add its entry, with its root page or its inline leaf, to the root bucket.
-    BucketEnds { root: Option<u64> },
+    BucketEnds {
+        root: Option<u64>,
+    },
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -48,11 +48,17 @@ pub(crate) struct Records {
 }
 
 pub(crate) enum Next {
-    Record { kind: i64, data: Bytes, location: Location },
+    Record {
+        kind: i64,
+        data: Bytes,
+        location: Location,
+    },
     /// The end of the file, or zeros.
     End,
     /// A torn write, which is valid only at the end of the log.
-    Torn { offset: u64 },
+    Torn {
+        offset: u64,
+    },
 }
 
 impl Records {

@@ -76,7 +76,7 @@ impl Counters {
         render(&self.shards, &self.requests, out);
         let _ = writeln!(
             out,
-            "# HELP graven_unsent_bytes Bytes of answers that clients have yet to take.\n\
+            "# HELP graven_unsent_bytes Bytes of responses that are not yet sent to clients.\n\
              # TYPE graven_unsent_bytes gauge\n\
              graven_unsent_bytes {}",
             self.unsent.bytes()

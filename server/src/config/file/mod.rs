@@ -53,7 +53,7 @@ fn text(path: &Path) -> Result<String, FlagError> {
     file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| failed("read", &error))?;
     if bytes.len() as u64 > MAX_BYTES {
         return Err(FlagError::Refused(format!(
-            "{} is larger than {MAX_BYTES} bytes: it is no configuration file",
+            "{} is larger than {MAX_BYTES} bytes: it is not a configuration file",
             path.display()
         )));
     }

@@ -12,7 +12,7 @@ use super::scalar::Scalar;
 
 /// The maximum nesting of collections. No setting is deeper than four.
 const MAX_DEPTH: usize = 64;
-const TOO_DEEP: &str = "too many values within each other";
+const TOO_DEEP: &str = "values are nested too deeply";
 
 /// The maximum number of entries merged by `<<` in a document. Maps that merge each other double with every line.
 const MAX_MERGED: usize = 10_000;

@@ -65,9 +65,9 @@ pub(super) fn all<T>(
         let response =
             response.map_err(|error| error.to_string()).and_then(|response| match response.status {
                 200 => {
-                    read(&response).ok_or_else(|| format!("the answer to GET {path} is not that of a member"))
+                    read(&response).ok_or_else(|| format!("the response to GET {path} is not from a member"))
                 }
-                status => Err(format!("GET {path} was answered with status {status}")),
+                status => Err(format!("GET {path} returned status {status}")),
             });
         if response.is_ok() {
             timeout = STRAGGLER_TIMEOUT;

@@ -46,7 +46,7 @@ const REPAIR_MARKER: &str = "repair";
 /// The `member` directory of this process. The thread that decides a repair holds the lock.
 static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 
-/// Allows this process to re-execute itself when its member's storage is damaged. Call it only from `main`.
+/// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
     // With `--force-new-cluster` there is no other copy of the data.
     let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
@@ -76,7 +76,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
 /// Records the decision to repair. False for a single-member cluster.
 fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
-    ensure!(has_quorum_without(&known), "the other members are no quorum without it");
+    ensure!(has_quorum_without(&known), "the other members have no quorum without it");
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
     files::write_atomic(&decided, 0o600, b"")
@@ -102,7 +102,7 @@ pub(super) fn run_pending(config: &Config, metrics: &Metrics) -> Result<()> {
     let known = peers::read(&dir)?
         .with_context(|| format!("{} is there, but no peers are known", decided.display()))?;
     let quarantine = Quarantine::of(&config.storage, latest);
-    quarantine.take(&data_dir).context("cannot put the damaged files aside")?;
+    quarantine.take(&data_dir).context("cannot quarantine the corrupt files")?;
     data_dir.sync_entries()?;
     known.keep(&data_dir.first_peers_file())?;
     fs::remove_file(&decided).with_context(|| format!("cannot remove {}", decided.display()))?;

@@ -73,7 +73,7 @@ impl PeersFileWriter {
         let thread = thread::Builder::new()
             .name("graven-peerfile".into())
             .spawn(keep)
-            .context("no thread to note the peers")?;
+            .context("cannot start the thread that records the peers")?;
         let sender = changes.clone();
         members.on_change(move |membership| {
             // Before it has published its URLs, the member applies old entries, or may still be rejected as wiped.

@@ -59,7 +59,6 @@ impl Queue {
         self.with(|state| state.closed)
     }
 
-    /// Resolves when the queue is closed.
     pub(crate) async fn closed(&self) {
         while !self.is_closed() {
             self.notify.notified().await;

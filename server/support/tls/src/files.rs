@@ -65,7 +65,6 @@ impl Settings {
         })
     }
 
-    /// Loads the trusted CAs.
     pub(super) fn cas(&self) -> Result<Vec<CertificateDer<'static>>, FileError> {
         let Some(path) = &self.cacert else {
             return Ok(system_roots());

@@ -9,7 +9,6 @@ use bytes::Bytes;
 /// Time since the start of the run, on one clock that all clients share.
 pub(crate) type Timestamp = Duration;
 
-/// The revision of an empty store.
 pub(crate) const EMPTY: i64 = 1;
 
 /// The name of the lock. Keys with this prefix are written by the lock service, not by recorded calls.

@@ -185,7 +185,6 @@ impl Flags {
         result
     }
 
-    /// Parses the flags in `args` and returns the positional arguments.
     pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, FlagError> {
         let mut positional = Vec::new();
         let mut args = args.iter();

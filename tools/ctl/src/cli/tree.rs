@@ -167,7 +167,6 @@ impl Path {
         std::iter::once(self.program.name).chain(below).collect::<Vec<_>>().join(" ")
     }
 
-    /// Flags inherited from parent commands.
     pub(crate) fn inherited(&self) -> impl Iterator<Item = &'static Flag> {
         let (_, parents) = self.commands.split_last().expect("a path always contains the root");
         parents.iter().flat_map(|command| command.inherited)

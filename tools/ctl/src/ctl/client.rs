@@ -36,7 +36,6 @@ pub(crate) enum Retry {
 /// A failed call. `Display` gives etcdctl's text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallError {
-    /// The deadline has passed.
     TimedOut,
     Status(StatusText),
 }
@@ -109,7 +108,6 @@ pub(crate) struct Client {
     /// The endpoint that worked last.
     preferred: Cell<usize>,
     token: RefCell<Option<String>>,
-    /// When the token was issued.
     token_issued_at: Cell<Instant>,
     /// The last connection error, logged on timeout.
     last_error: RefCell<String>,

@@ -5,7 +5,6 @@ use bytes::Bytes;
 /// The lowest key. As a range end, it means no upper bound.
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
 
-/// The end of the range of all keys that begin with `prefix`.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     match prefix.iter().rposition(|&byte| byte < 0xff) {
         Some(last) => {

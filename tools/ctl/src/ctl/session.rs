@@ -73,7 +73,6 @@ impl Session {
         }
     }
 
-    /// The deadline from `--command-timeout`.
     pub(crate) fn deadline(&self) -> Deadline {
         Some(Instant::now() + self.command_timeout)
     }

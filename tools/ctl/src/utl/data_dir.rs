@@ -133,7 +133,7 @@ fn without_marker(path: &Path, marker: &Path) -> Result<Finding, String> {
         None => Err(format!("{} is empty: there is no member in it", path.display())),
         Some(name) => {
             let reason = format_args!(
-                "the directory holds {name} and no {MARKER} file: it belongs to somebody else, or the file was lost"
+                "the directory holds {name} and no {MARKER} file: it belongs to another program, or the file was lost"
             );
             Ok(Finding::new(Severity::Refusal, marker, reason, remedy::OTHER_DIRECTORY))
         }

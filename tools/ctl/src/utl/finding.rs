@@ -13,7 +13,6 @@ pub(crate) enum Severity {
     Unknown,
     /// The member will not start, although no data is lost.
     Refusal,
-    /// The data is corrupt.
     Damage,
 }
 
@@ -23,15 +22,12 @@ pub(crate) struct Finding {
     pub(crate) file: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) page: Option<u64>,
-    /// Byte offset in the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) offset: Option<u64>,
     pub(crate) reason: String,
-    /// The recommended action.
     pub(crate) remedy: &'static str,
 }
 
-/// The overall result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {

@@ -26,7 +26,6 @@ impl Format {
     }
 }
 
-/// The findings and the verdict.
 pub(super) fn check(report: &Report, format: Format) -> String {
     #[derive(Serialize)]
     struct Check<'a> {

@@ -125,6 +125,5 @@ pub(crate) enum SegmentState {
     Begun,
     /// Preallocated and not yet used.
     Blank,
-    /// The header is invalid.
     Unreadable,
 }

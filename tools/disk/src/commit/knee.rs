@@ -87,7 +87,6 @@ impl KneeSearch {
         trial.achieved >= trial.offered * MIN_ACHIEVED && trial.p99_us <= limit
     }
 
-    /// The p99 at the lowest rate.
     fn low_p99_us(&self) -> f64 {
         let lowest = self.trials.iter().min_by(|one, other| one.rate.total_cmp(&other.rate));
         lowest.map_or(0.0, |trial| trial.p99_us)

@@ -27,7 +27,6 @@ pub(crate) struct LoadResult {
     pub(crate) latency: Latencies,
     /// The same latencies, grouped by the second of the intended start.
     pub(crate) timeline: Timeline,
-    /// The latency of durable writes.
     pub(crate) sync: Latencies,
     pub(crate) syncs: u64,
     pub(crate) bytes: u64,

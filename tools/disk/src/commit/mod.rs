@@ -35,10 +35,8 @@ const POINT_TIME: Duration = Duration::from_millis(2_500);
 /// The lower limit, even in a quick run.
 const MIN_TIME: Duration = Duration::from_millis(300);
 
-/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Commit {
-    /// The sync method of the log.
     pub(crate) method: String,
     pub(crate) record_bytes: usize,
     /// Closed-loop results, ordered by the number of writers.
@@ -60,7 +58,6 @@ pub(crate) struct Point {
     pub(crate) achieved: f64,
     /// Record latency. In the open loop it counts from the intended start.
     pub(crate) latency: Latencies,
-    /// The latency of durable writes.
     pub(crate) sync: Latencies,
     pub(crate) syncs: u64,
     /// The total size of those writes.

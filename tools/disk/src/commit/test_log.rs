@@ -117,7 +117,6 @@ impl TestLog {
     }
 }
 
-/// Syncs the whole file system that contains `dir`.
 pub(crate) fn sync_file_system(dir: &Path) -> Result<()> {
     let opened = File::open(dir).map_err(Error::io("open", dir))?;
     rustix::fs::syncfs(opened).map_err(|error| Error::io("sync the file system of", dir)(error.into()))

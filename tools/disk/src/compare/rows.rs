@@ -17,14 +17,12 @@ const WRITERS: [usize; 3] = [1, 64, 1024];
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) values: Vec<Value>,
-    /// Formats a figure.
     pub(super) text: fn(f64) -> String,
     better: Better,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// Not measured.
     None,
     /// Not ranked.
     Text(String, Tone),

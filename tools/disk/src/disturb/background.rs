@@ -20,7 +20,6 @@ const READ_RATE: f64 = 500e6;
 const CHECKPOINT_BYTES: u64 = 16 << 20;
 /// After a delay by the disk, the pacer catches up by at most this much.
 const MAX_CATCH_UP: Duration = Duration::from_millis(50);
-/// The size of the reader's file.
 const READ_FILE_BYTES: u64 = 128 << 20;
 /// The size of the neighbor's appends, and the file size at which it starts over.
 const APPEND_BYTES: usize = 4096;
@@ -103,7 +102,6 @@ impl BackgroundLoad {
     }
 }
 
-/// State shared with the thread of a background load.
 #[derive(Default)]
 struct LoadState {
     ended: AtomicBool,

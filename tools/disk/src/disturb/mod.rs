@@ -30,7 +30,6 @@ const MAX_RATE: f64 = 20_000.0;
 /// Used if no knee is known.
 const DEFAULT_RATE: f64 = 200.0;
 
-/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Disturbance {
     pub(crate) rate: f64,
@@ -42,11 +41,9 @@ pub(crate) struct Disturbance {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Slices {
-    /// The name of the background load.
     pub(crate) name: String,
     /// Record latency.
     pub(crate) latency: Latencies,
-    /// The latency of durable writes.
     pub(crate) sync: Latencies,
     /// The throughput of the background load in bytes per second.
     pub(crate) companion_bytes: f64,

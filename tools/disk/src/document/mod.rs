@@ -172,7 +172,7 @@ mod tests {
         assert!(read_error("lines").contains("is not a report"));
         assert!(read_error(r#"{"format":"graven-bench","version":1}"#).contains("is not a report"));
         assert!(read_error(r#"{"format":"graven-disk","version":3}"#).contains("use a newer graven-disk"));
-        assert!(read_error(r#"{"format":"graven-disk","version":1}"#).contains("is a damaged report"));
+        assert!(read_error(r#"{"format":"graven-disk","version":1}"#).contains("is a corrupt report"));
         fs::remove_file(&path).unwrap();
         assert!(Document::read(&path).unwrap_err().to_string().contains("cannot be read"));
     }

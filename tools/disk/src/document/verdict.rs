@@ -32,7 +32,6 @@ pub(crate) struct Size {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Requirement {
-    /// The name of the metric.
     pub(crate) what: String,
     /// The formatted measurement, or empty if there is none.
     pub(crate) found: String,

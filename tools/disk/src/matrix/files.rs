@@ -14,7 +14,6 @@ use super::results::Extents;
 const WRITTEN_BYTES: u64 = 32 << 20;
 /// The size of the other files, which are reset when used up.
 const UNWRITTEN_BYTES: u64 = 128 << 20;
-/// The total size of all files.
 pub(super) const BYTES: u64 = 2 * WRITTEN_BYTES + 4 * UNWRITTEN_BYTES;
 
 /// The minimum step in unwritten space, because file systems allocate blocks of this size.

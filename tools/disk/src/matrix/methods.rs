@@ -56,7 +56,6 @@ impl WriteMethod {
         }
     }
 
-    /// A short description.
     pub(crate) fn about(self) -> &'static str {
         match self {
             WriteMethod::Fdatasync => "pwrite, then fdatasync",

@@ -32,7 +32,6 @@ pub(crate) use show::{section, table};
 use super::phase::{Context, Cost, Settings};
 use rounds::Rounds;
 
-/// The write sizes in bytes.
 pub(crate) const SIZES: [usize; 6] = [512, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
 
 /// The limits on time and rounds. A fast disk reaches the round limit first.

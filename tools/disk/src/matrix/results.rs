@@ -8,7 +8,6 @@ use super::WriteMethod;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Matrix {
-    /// The seed for the order of the visits.
     pub(crate) seed: u64,
     pub(crate) rounds: usize,
     pub(crate) cells: Vec<Cell>,
@@ -45,7 +44,6 @@ impl Extents {
 pub(crate) struct Cell {
     pub(crate) extents: Extents,
     pub(crate) way: WriteMethod,
-    /// The size of a write.
     pub(crate) bytes: usize,
     #[serde(flatten)]
     pub(crate) outcome: Outcome,
@@ -69,11 +67,9 @@ pub(crate) struct Measured {
     pub(crate) high_us: f64,
     /// The confidence level of the interval.
     pub(crate) coverage: f64,
-    /// The p99 over all writes.
     pub(crate) p99_us: f64,
     /// Durable writes per second, as the median over the visits.
     pub(crate) per_second: f64,
-    /// The number of measured writes.
     pub(crate) writes: u64,
     pub(crate) visits: usize,
 }
@@ -112,7 +108,6 @@ pub(crate) struct ProbePick {
     pub(crate) text: String,
 }
 
-/// The write size of the probe.
 const PROBED_BYTES: usize = 4096;
 const LOG_METHODS: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
 /// The probe's own margin, within which its order of preference decides.

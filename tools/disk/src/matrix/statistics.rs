@@ -1,6 +1,5 @@
 //! Medians with confidence intervals.
 
-/// The target confidence level.
 pub(super) const CONFIDENCE: f64 = 0.95;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

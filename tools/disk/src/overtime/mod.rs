@@ -40,7 +40,6 @@ pub(crate) enum Finding {
         before_us: f64,
         after_us: f64,
     },
-    /// Stalls at regular intervals.
     PeriodicStalls {
         period_s: f64,
         /// The median stall length.
@@ -48,7 +47,6 @@ pub(crate) enum Finding {
         count: usize,
     },
     Stall {
-        /// The start of the stall.
         at: f64,
         length_ms: f64,
     },
@@ -67,7 +65,6 @@ pub(crate) enum Finding {
         from_us: f64,
         /// The median sync latency at the end.
         to_us: f64,
-        /// The duration of the drift.
         seconds: u32,
     },
 }

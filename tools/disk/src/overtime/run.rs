@@ -21,7 +21,6 @@ const DEFAULT_RATE: f64 = 200.0;
 /// The maximum number of slow writes stored in a report.
 const MAX_SLOW_WRITES: usize = 1_000;
 
-/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OverTime {
     /// The offered rate of the steady load in records per second.
@@ -37,7 +36,6 @@ pub(crate) struct OverTime {
     pub(crate) spans: Vec<Span>,
     /// The input of the detectors.
     pub(crate) seconds: Vec<Second>,
-    /// The slowest durable writes.
     pub(crate) long: Vec<SlowWrite>,
     pub(crate) findings: Vec<Finding>,
 }

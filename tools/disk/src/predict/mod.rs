@@ -32,7 +32,6 @@ use crate::phase::{Context, Cost, Settings};
 use member::Member;
 use sustained::Level;
 
-/// The client counts that are measured.
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 1_000];
 const TIME: Duration = Duration::from_secs(4);
 const MIN_TIME: Duration = Duration::from_millis(300);

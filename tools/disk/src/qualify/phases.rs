@@ -9,7 +9,6 @@ use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
 use crate::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
 
-/// One step of a run.
 pub(super) struct Phase {
     /// The name that `--phases` accepts.
     pub(super) name: &'static str,
@@ -100,7 +99,6 @@ pub(super) const PHASES: &[Phase] = &[
     },
 ];
 
-/// The state of one run.
 pub(super) struct Session {
     /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
     log: Option<TestLog>,

@@ -12,13 +12,11 @@ use rustix::io::write;
 pub(super) struct Job {
     /// The file size. A remainder smaller than one write is not written.
     pub(super) total: u64,
-    /// The size of a write.
     pub(super) bytes: usize,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct JobResult {
-    /// The latency of each fdatasync.
     pub(super) sync: Latencies,
     /// The time from the first write to the end of the last sync.
     pub(super) took: Duration,

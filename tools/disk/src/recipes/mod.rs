@@ -47,26 +47,21 @@ const TYPICAL_TIME: Duration = Duration::from_secs(3);
 /// The time limit of a recipe, as in OpenShift's. Runs shorter than the default use a lower limit.
 const MAX_TIME: Duration = Duration::from_secs(60);
 
-/// The result of the phase.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Recipes {
     pub(crate) rows: Vec<Row>,
 }
 
-/// The result of one recipe.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) by: String,
-    /// The size of a write.
     pub(crate) bytes: u64,
-    /// The size of the file.
     pub(crate) total_bytes: u64,
     pub(crate) bound_us: f64,
     /// False if the time limit ended the recipe early.
     pub(crate) complete: bool,
     pub(crate) seconds: f64,
-    /// The latency of each fdatasync.
     pub(crate) sync: Latencies,
 }
 

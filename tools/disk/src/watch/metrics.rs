@@ -43,7 +43,6 @@ pub(super) struct Metrics {
     stall: Duration,
     /// The values of the `bytes` and `rate` labels.
     settings: [String; 2],
-    /// The start of the write in flight.
     started: Mutex<Option<Instant>>,
 }
 

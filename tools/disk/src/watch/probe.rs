@@ -22,7 +22,6 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// The file size for writes of `bytes` bytes.
     pub(super) fn file_bytes(bytes: usize) -> u64 {
         WRITES * bytes as u64
     }

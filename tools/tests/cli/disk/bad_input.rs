@@ -59,7 +59,7 @@ fn rejects_contradictory_and_unknown_arguments() {
         ("not JSON", "is not a report"),
         (r#"{"format":"graven-bench","version":1}"#, "is not a report"),
         (r#"{"format":"graven-disk","version":99}"#, "use a newer graven-disk"),
-        (r#"{"format":"graven-disk","version":1,"kind":"qualify"}"#, "is a damaged report"),
+        (r#"{"format":"graven-disk","version":1,"kind":"qualify"}"#, "is a corrupt report"),
     ] {
         fs::write(&report, text).unwrap();
         assert_rejected(&disk(&["report"]).arg(&report).output().unwrap(), expected);

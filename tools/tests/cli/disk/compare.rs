@@ -144,7 +144,7 @@ fn rejects_files_that_cannot_be_compared() {
         (text, "is not a report"),
         (with("foreign.json", "format", "graven-bench".into()), "is not a report"),
         (with("newer.json", "version", 3.into()), "use a newer graven-disk"),
-        (with("damaged.json", "commit", "none".into()), "is a damaged report"),
+        (with("corrupt.json", "commit", "none".into()), "is a corrupt report"),
         (with("quick.json", "quick", (!report()["quick"].as_bool().unwrap()).into()), "measure both alike"),
     ];
     for (other, expected) in &cases {

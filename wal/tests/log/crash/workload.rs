@@ -12,7 +12,6 @@ use wal::{
 
 use crate::support::{Model, dir, metadata};
 
-/// The most entries in one append.
 const MAX_ENTRIES: u64 = 3;
 
 /// The contents that recovery may find.

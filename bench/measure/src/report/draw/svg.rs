@@ -122,7 +122,6 @@ impl Svg {
     }
 }
 
-/// An upper estimate of the width of `text`, in pixels.
 pub(super) fn width_of(text: &str) -> f64 {
     text.chars()
         .map(|letter| if matches!(letter, 'm' | 'w' | 'M' | 'W' | '%') { WIDE_CHAR } else { CHAR })

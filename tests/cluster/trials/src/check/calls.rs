@@ -15,7 +15,7 @@ pub(super) fn responses(history: &History, store: &Store<'_>) -> CheckResult {
                 let is_old = |revision| revision != 0 && history.may_be_compacted(revision, call.ended);
                 let is_right =
                     matches!(call.request.then[..], [Op::Get { revision, .. }] if is_old(revision));
-                require!(is_right, Consistent, "nobody had compacted what {call:?} reads");
+                require!(is_right, Consistent, "no compaction covers the revision that {call:?} reads");
             }
             Outcome::Rejected | Outcome::Unknown => {}
         }
@@ -38,7 +38,7 @@ fn check_response(call: &Call, response: &Response, store: &Store<'_>) -> CheckR
     require!(
         *response == expected,
         Consistent,
-        "m{} should have answered {expected:?}: {call:?}",
+        "m{} should have returned {expected:?}: {call:?}",
         call.member
     );
     let outdated = store.observed_at(read_revision + 1);

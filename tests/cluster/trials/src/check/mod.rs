@@ -19,7 +19,6 @@ mod watches;
 use crate::history::History;
 use store::Store;
 
-/// A guarantee to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// An acknowledged write is in the log, at its revision.

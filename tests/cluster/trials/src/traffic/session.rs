@@ -93,7 +93,6 @@ impl Session {
         })
     }
 
-    /// Sends a request and records it.
     pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Response> {
         let (request, client) = (request.into(), self.next_client().await);
         let began = self.now();

@@ -25,7 +25,6 @@ pub(super) fn prompt_at_terminal(mode: Mode, what: &str) {
     }
 }
 
-/// Reads stdin line by line.
 pub(super) struct Lines {
     source: Box<dyn BufRead + Send>,
     mode: Mode,

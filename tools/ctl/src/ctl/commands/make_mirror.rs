@@ -81,7 +81,6 @@ const PAGE_KEYS: i64 = 1000;
 /// The maximum size of a txn, below the default request limit of a server.
 const MAX_TXN_BYTES: usize = 3 << 19;
 const TXN_OVERHEAD_BYTES: usize = 64 << 10;
-/// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 struct Mirror<'a> {

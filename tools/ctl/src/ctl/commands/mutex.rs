@@ -39,7 +39,6 @@ pub(super) const DEFAULT_TTL: i64 = 60;
 pub(super) struct LockRequest<'a> {
     pub(super) name: &'a [u8],
     pub(super) value: &'a [u8],
-    /// The TTL of the lease in seconds.
     pub(super) ttl: i64,
     /// The command to run while holding the mutex. If empty, the mutex is held until a signal arrives.
     pub(super) command: &'a [Vec<u8>],
@@ -51,7 +50,6 @@ pub(super) struct LockRequest<'a> {
     pub(super) gone: Option<&'static str>,
 }
 
-/// Acquires the mutex, holds it and releases it.
 pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit> {
     session.run(async {
         let mut stop = StopSignals::listen()?;

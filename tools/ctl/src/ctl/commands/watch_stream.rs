@@ -32,7 +32,6 @@ struct Connection {
     responses: Streaming<pb::WatchResponse>,
 }
 
-/// All watchers of one command.
 pub(super) struct WatchStream<'c> {
     client: &'c Client,
     watchers: Vec<Watcher>,
@@ -41,7 +40,6 @@ pub(super) struct WatchStream<'c> {
     connection: Option<Connection>,
 }
 
-/// A response for one watcher.
 pub(super) struct WatchUpdate {
     pub(super) watcher: WatcherId,
     pub(super) report: WatchReport,

@@ -70,7 +70,6 @@ fn role(style: Style, name: &str, permissions: &[Permission]) -> Vec<u8> {
     out
 }
 
-/// Formats a key or a key range.
 fn keys(style: Style, permission: &Permission) -> Vec<u8> {
     let (key, end) = (&permission.key, &permission.range_end);
     // The lowest key is a zero byte, which a terminal does not show.

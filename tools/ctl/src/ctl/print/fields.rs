@@ -86,7 +86,6 @@ impl Fields {
         self.field(name, quote(value));
     }
 
-    /// A cluster or member id.
     fn id(&mut self, name: &str, id: u64) {
         if self.style.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
     }

@@ -53,9 +53,7 @@ impl Format {
 /// The parts of a key-value pair that the simple format prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// Key and value, one line each.
     KeysAndValues,
-    /// One line per value.
     Values,
     /// The exact bytes of the value, without a newline.
     Bytes,

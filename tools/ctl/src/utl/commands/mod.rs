@@ -96,7 +96,6 @@ static GLOBAL: [Flag; 2] = [
 static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
 static HELP: Command = Command { group: None, ..help::HELP };
 
-/// The flags of `check` and `inspect`.
 static FLAGS: [Flag; 1] =
     [Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir")];
 

@@ -118,7 +118,6 @@ fn line(segment: &SegmentReport) -> Segment {
     }
 }
 
-/// Converts a log error to a finding with its location.
 fn error_finding(dir: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged(damage) => {

@@ -21,7 +21,6 @@ use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
 
-/// The supported etcd versions.
 const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
 
 pub(super) static EXPORT: Command = Command {

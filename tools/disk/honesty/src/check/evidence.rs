@@ -9,7 +9,6 @@ use measure::{DirLocation, Mount, Root, virtualization};
 use super::judge::micros;
 use super::probe::{IoCounts, Probe};
 
-/// The input of the verdict.
 #[derive(Clone, Debug)]
 pub(super) struct Evidence {
     /// The file system type, such as `ext4`. Empty if no mount was found.
@@ -32,7 +31,6 @@ pub(super) struct Device {
     pub(super) reported_cache: Cache,
     pub(super) rotational: bool,
     pub(super) link: Link,
-    /// The backing file of a loop device.
     pub(super) backing_file: Option<String>,
     /// The I/O counted during the syncs, including that of other processes.
     pub(super) counts: Option<Counts>,

@@ -44,7 +44,6 @@ fn fsid(path: &Path, mount: &Mount) -> Option<String> {
 /// Identifies a boot and a mount. While both are unchanged, written data may still be in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Uptime {
-    /// The kernel's boot id.
     pub(crate) boot: String,
     /// The mount id. It is unique since Linux 6.8; older kernels may reuse it.
     pub(crate) mount: u64,

@@ -36,7 +36,6 @@ pub(crate) struct Run {
     /// The start time in milliseconds since the Unix epoch.
     pub(crate) begun: u64,
     pub(crate) lanes: u32,
-    /// The host name of the writer.
     pub(crate) host: String,
     /// The path of DIR and the identity of its file system.
     pub(crate) dir: String,
@@ -50,11 +49,8 @@ pub(crate) struct Ack {
     pub(crate) sequence: u64,
     /// When the sync returned, in microseconds since the start of the run.
     pub(crate) time: u64,
-    /// The file of the first range.
     pub(crate) file: u64,
-    /// The offset of the first range.
     pub(crate) offset: u64,
-    /// The total length of all ranges.
     pub(crate) length: u64,
 }
 
@@ -104,7 +100,6 @@ impl Line {
         text
     }
 
-    /// Decodes a line, with or without its newline.
     pub(crate) fn decode(line: &[u8]) -> Result<Line, String> {
         let invalid = |what: &str| Err(format!("{what}: {}", escape(&String::from_utf8_lossy(line), 80)));
         let Some(text) = std::str::from_utf8(line).ok().filter(|text| text.is_ascii()) else {
@@ -205,7 +200,6 @@ pub(crate) fn escape(text: &str, max_bytes: usize) -> String {
     if out.is_empty() { "%00".to_owned() } else { out }
 }
 
-/// Reverses [`escape`].
 fn unescape(word: &str) -> Option<String> {
     let mut bytes = Vec::new();
     let mut rest = word.as_bytes();

@@ -13,7 +13,6 @@ use super::protocol::{Ack, Line, MAX_LINE_BYTES, Run, read_line};
 /// The acks kept per lane. Verification needs only the last; the others supply timestamps for findings.
 const MAX_RECENT_ACKS: usize = 16_384;
 
-/// The maximum number of runs in a record.
 const MAX_RUNS: usize = 1000;
 
 #[derive(Clone, Debug)]
@@ -207,7 +206,6 @@ fn record_error(path: &Path, what: &str) -> Error {
     Error::Usage(format!("{} {what}", path.display()))
 }
 
-/// A record opened for appending.
 #[derive(Debug)]
 pub(crate) struct RecordFile {
     file: File,
@@ -220,7 +218,6 @@ pub(crate) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Opens or creates a record and locks it exclusively.
     pub(crate) fn open(path: &Path, limit: u64) -> Result<RecordFile> {
         let fail = |error: io::Error| record_error(path, &format!("cannot be written: {error}"));
         let options = OpenOptions::new().read(true).append(true).create(true).clone();

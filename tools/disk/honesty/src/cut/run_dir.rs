@@ -64,7 +64,6 @@ impl RunDir {
         Ok(RunDir { run_dir: run_dir.to_owned(), run })
     }
 
-    /// Writes and syncs the [`RUN`] file.
     pub(crate) fn write_info(&self, read_info: &RunInfo) -> Result<()> {
         let uptime = read_info.uptime.clone().map_or_else(String::new, |uptime| Line::Up(uptime).encode());
         let text = Line::Head.encode() + &Line::Run(read_info.run.clone()).encode() + &uptime;

@@ -47,7 +47,6 @@ pub(crate) struct Finding {
     pub(crate) found: String,
 }
 
-/// The result of a verification.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Verdict {
     pub(crate) acknowledged: u64,
@@ -373,7 +372,6 @@ fn find_reappeared(
     Ok(())
 }
 
-/// Formats microseconds as seconds.
 pub(crate) fn seconds(micros: u64) -> String {
     format!("{}.{:06} s", micros / 1_000_000, micros % 1_000_000)
 }

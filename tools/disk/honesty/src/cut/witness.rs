@@ -132,7 +132,6 @@ enum HandshakeError {
     Reason(String),
 }
 
-/// Sends the whole record to `verify`.
 fn send_record(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> {
     let mut content = record_file.lock().unwrap_or_else(PoisonError::into_inner).content()?;
     let mut to = BufWriter::new(stream);
