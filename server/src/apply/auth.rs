@@ -21,7 +21,7 @@ use crate::kv::{Failure, Operation, Proposal};
 pub(super) struct AuthApplier {
     pub(super) policy: Arc<AuthPolicy>,
     changed: bool,
-    rights: Arc<Authorizer>,
+    authorizer: Arc<Authorizer>,
 }
 
 pub(super) struct Entry<'e> {
@@ -36,8 +36,8 @@ pub(super) struct Entry<'e> {
 }
 
 impl AuthApplier {
-    pub(super) fn new(store: &Store, rights: Arc<Authorizer>) -> Result<AuthApplier, engine::Error> {
-        let mut auth = AuthApplier { policy: Arc::default(), changed: false, rights };
+    pub(super) fn new(store: &Store, authorizer: Arc<Authorizer>) -> Result<AuthApplier, engine::Error> {
+        let mut auth = AuthApplier { policy: Arc::default(), changed: false, authorizer };
         let policy = AuthPolicy::load(store.contents())?;
         fault!(Mutant::AuthNotLoaded, let policy = AuthPolicy::default());
         auth.replace(policy);
@@ -51,7 +51,7 @@ impl AuthApplier {
         for name in self.policy.user_names() {
             let password = |policy: &AuthPolicy| policy.user(&name).map(|user| user.record.password.clone());
             if !policy.enabled || password(&policy) != password(&self.policy) {
-                self.rights.invalidate_tokens_of(&name);
+                self.authorizer.invalidate_tokens_of(&name);
             }
         }
         self.policy = Arc::new(policy.after(&self.policy));
@@ -65,7 +65,7 @@ impl AuthApplier {
     /// Publishes the policy. Call it before publishing the writes made under it. Returns true if open streams must be
     /// authorized again.
     pub(super) fn publish(&mut self) -> bool {
-        std::mem::take(&mut self.changed) && self.rights.publish(Arc::clone(&self.policy))
+        std::mem::take(&mut self.changed) && self.authorizer.publish(Arc::clone(&self.policy))
     }
 
     /// Authorizes the user who proposed an entry. `whole` is the entry with its header, or `None` if authentication is
@@ -138,7 +138,7 @@ impl AuthApplier {
             }
             Operation::AuthDisable => {
                 if change.disable()? {
-                    self.rights.invalidate_all_tokens();
+                    self.authorizer.invalidate_all_tokens();
                     log("disabled authentication", "", "");
                 }
                 writer.message(&AuthDisableResponse { header })
@@ -153,14 +153,14 @@ impl AuthApplier {
             Operation::AuthUserDelete => {
                 let AuthUserDeleteRequest { name } = decode(body)?;
                 change.delete_user(&name)?;
-                self.rights.invalidate_tokens_of(&name);
+                self.authorizer.invalidate_tokens_of(&name);
                 log("deleted a user", &name, "");
                 writer.message(&AuthUserDeleteResponse { header })
             }
             Operation::AuthUserChangePassword => {
                 let request = decode::<AuthUserChangePasswordRequest>(body)?;
                 change.change_password(&request)?;
-                self.rights.invalidate_tokens_of(&request.name);
+                self.authorizer.invalidate_tokens_of(&request.name);
                 log("changed a password of a user", &request.name, "");
                 writer.message(&AuthUserChangePasswordResponse { header })
             }
@@ -226,7 +226,7 @@ impl AuthApplier {
         }
         Ok(match is_new {
             // etcd numbers a token with the index applied before its entry, and all members must assign the same token.
-            true => self.rights.assign(&request.simple_token, index - 1, &request.name),
+            true => self.authorizer.assign(&request.simple_token, index - 1, &request.name),
             false => String::new(),
         })
     }

@@ -102,7 +102,7 @@ pub struct Applier {
     metrics: Arc<Metrics>,
     executed: Executed,
     stopwatch: Stopwatch,
-    upkeep: Maintainer,
+    maintainer: Maintainer,
     completions: Completions,
     responses: CompletionBatch,
     buffer: BytesMut,
@@ -133,7 +133,7 @@ impl Applier {
             raft_term: store.applied().term,
         };
         Ok(Applier {
-            upkeep: parts.upkeep,
+            maintainer: parts.upkeep,
             store,
             header,
             events: parts.events,
@@ -288,7 +288,7 @@ impl Applier {
             // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
             // to publish those before their responses are sent.
             self.permissions_revoked |= self.publish();
-            self.upkeep.hash(self.store.reader(), revision, self.hashes.clone());
+            self.maintainer.hash(self.store.reader(), revision, self.hashes.clone());
         }
         self.store.compact(revision).map_err(|error| match error {
             CompactError::Compacted => grpc::COMPACTED,
@@ -586,14 +586,14 @@ impl Maintain for Applier {
             return Maintenance::default();
         }
         self.sizes.set(&self.store);
-        let maintenance = match self.upkeep.turn(&mut self.store, &self.sizes) {
+        let maintenance = match self.maintainer.turn(&mut self.store, &self.sizes) {
             Ok(maintenance) => maintenance,
             Err(error) => {
                 self.fail(&error);
                 return Maintenance::default();
             }
         };
-        if !self.compacting.is_empty() && !self.store.compaction_pending() && !self.upkeep.is_hashing() {
+        if !self.compacting.is_empty() && !self.store.compaction_pending() && !self.maintainer.is_hashing() {
             for ticket in std::mem::take(&mut self.compacting) {
                 let frame = self.compaction_response();
                 self.response(ticket, Ok(frame));
@@ -604,7 +604,7 @@ impl Maintain for Applier {
     }
 
     fn is_memory_full(&self) -> bool {
-        self.upkeep.is_full(&self.store)
+        self.maintainer.is_full(&self.store)
     }
 
     fn log_write_started(&mut self) {
@@ -616,7 +616,7 @@ impl Maintain for Applier {
     }
 
     fn log_restarted(&mut self) {
-        self.upkeep.log_restarted();
+        self.maintainer.log_restarted();
     }
 
     fn storage_failed(&mut self, error: &replication::Error) {

@@ -22,7 +22,7 @@ impl Member {
         }
         let (status, reader) = (self.status.clone(), self.reader.clone());
         let (sizes, hub) = (Arc::clone(&self.sizes), Arc::clone(&self.hub));
-        let (log_disk, rights) = (self.log_disk.clone(), Arc::clone(&self.rights));
+        let (log_disk, authorizer) = (self.log_disk.clone(), Arc::clone(&self.rights));
         let log = status.clone();
         metrics.on_render(move |text| {
             if let Some(wal) = log.wal() {
@@ -51,9 +51,9 @@ impl Member {
             if let Ok(keys) = view.count(&engine::KeyRange::all(), 0) {
                 families.debugging_mvcc_keys_total.set(signed(keys));
             }
-            families.debugging_auth_revision.set(signed(rights.policy().revision));
-            advance_counter(&families.passwords_compared_total, rights.passwords.compared());
-            advance_counter(&families.logins_refused_total, rights.passwords.rejected());
+            families.debugging_auth_revision.set(signed(authorizer.policy().revision));
+            advance_counter(&families.passwords_compared_total, authorizer.passwords.compared());
+            advance_counter(&families.logins_refused_total, authorizer.passwords.rejected());
             let watch = hub.counters();
             families.debugging_mvcc_watch_stream_total.set(watch.streams.load(Ordering::Relaxed));
             families.debugging_mvcc_watcher_total.set(watch.watchers.load(Ordering::Relaxed));

@@ -72,7 +72,7 @@ pub(super) fn assemble(
     config: &Config,
     opened: Opened,
     client: peers::Client,
-    rights: Arc<Authorizer>,
+    authorizer: Arc<Authorizer>,
     metrics: Arc<Metrics>,
 ) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
@@ -83,7 +83,7 @@ pub(super) fn assemble(
     let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
     let (identity, hooks) = (opener.identity(), Hooks::production(config));
     let components =
-        Components::new(config, identity, store.reader(), (quota, sizes), (rights, metrics), hooks);
+        Components::new(config, identity, store.reader(), (quota, sizes), (authorizer, metrics), hooks);
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
     let (mut machine, database_watch) = components.machine(config, store, scrub)?;
     let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
@@ -146,7 +146,7 @@ pub struct Components {
     members: Members,
     notices: Arc<TaskNotifier>,
     alarms: Alarms,
-    rights: Arc<Authorizer>,
+    authorizer: Arc<Authorizer>,
     hashes: Arc<CompactionHashes>,
     compactions: Arc<AutoCompactionResult>,
     sizes: Arc<StoreSizes>,
@@ -165,7 +165,7 @@ impl Components {
         identity: Identity,
         reader: engine::Reader,
         (quota, sizes): (Quota, Arc<StoreSizes>),
-        (rights, metrics): (Arc<Authorizer>, Arc<Metrics>),
+        (authorizer, metrics): (Arc<Authorizer>, Arc<Metrics>),
         hooks: Hooks,
     ) -> Components {
         let loops = Loops::prepare(config.clients.loops);
@@ -183,7 +183,7 @@ impl Components {
         };
         Components {
             identity,
-            rights,
+            authorizer,
             lessor: Arc::new(Lessor::new(Arc::clone(&hooks.clock), config.cluster.election)),
             members: Members::new(config.membership.clone()),
             notices: Arc::default(),
@@ -231,8 +231,8 @@ impl Components {
         store: engine::Store,
         log: impl FnOnce() -> wal::Scrub,
     ) -> Result<(Applier, wal::SyncMonitor)> {
-        let upkeep = self.start_maintainer(config, log)?;
-        let database_watch = upkeep.writes();
+        let maintainer = self.start_maintainer(config, log)?;
+        let database_watch = maintainer.writes();
         let parts = Parts {
             cluster_id: self.identity.cluster_id,
             member_id: self.identity.member_id,
@@ -242,14 +242,14 @@ impl Components {
             members: self.members.clone(),
             notices: Arc::clone(&self.notices),
             alarms: self.alarms.clone(),
-            rights: Arc::clone(&self.rights),
+            rights: Arc::clone(&self.authorizer),
             hashes: Arc::clone(&self.hashes),
             compactions: Arc::clone(&self.compactions),
             sizes: Arc::clone(&self.sizes),
             quota: Arc::clone(&self.quota),
             metrics: Arc::clone(&self.metrics),
             clock: Arc::clone(&self.hooks.clock),
-            upkeep,
+            upkeep: maintainer,
             fail_stop: Arc::clone(&self.hooks.fail_stop),
         };
         Ok((Applier::new(store, parts)?, database_watch))
@@ -277,7 +277,7 @@ impl Components {
         let member = Member {
             cluster_id: self.identity.cluster_id,
             member_id: self.identity.member_id,
-            rights: self.rights,
+            rights: self.authorizer,
             limits: RequestLimits::new(
                 clients.max_request_bytes,
                 clients.max_txn_ops,

@@ -61,7 +61,7 @@ impl Server {
         let mut sockets = Sockets::bind(config)?;
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
-        let rights = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
@@ -71,7 +71,7 @@ impl Server {
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
-        let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
+        let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(authorizer), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));

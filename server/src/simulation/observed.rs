@@ -39,7 +39,7 @@ pub(super) struct Observed {
     pub(super) seen: Vec<Seen>,
     /// Acts as if scrubbing had found corruption in the log.
     pub(super) reports_log_corruption: bool,
-    rights: Arc<Authorizer>,
+    authorizer: Arc<Authorizer>,
     port: Port,
     disk: Disk,
     leads: bool,
@@ -48,13 +48,13 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn new(machine: Applier, rights: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
+    pub(super) fn new(machine: Applier, authorizer: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
         let mut observed = Observed {
             machine,
             seen,
             reports_log_corruption: false,
-            rights,
+            authorizer,
             port,
             disk,
             leads: false,
@@ -69,7 +69,7 @@ impl Observed {
     }
 
     fn show(&mut self) {
-        let (view, policy, mut hasher) = (self.view(), self.rights.policy(), DefaultHasher::new());
+        let (view, policy, mut hasher) = (self.view(), self.authorizer.policy(), DefaultHasher::new());
         let (index, revision) = (view.applied().index, view.revision());
         (view.hash_kv(0).unwrap().hash, view.compact_revision(), policy.enabled, policy.revision)
             .hash(&mut hasher);
@@ -97,8 +97,13 @@ impl Observed {
     fn readable(&self, view: &View) -> Vec<Key> {
         let may_read = |key: &Key| {
             let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };
-            auth::authorize(&self.rights.policy(), header(0, GUEST), Access::Range(&range), view.contents())
-                .is_ok()
+            auth::authorize(
+                &self.authorizer.policy(),
+                header(0, GUEST),
+                Access::Range(&range),
+                view.contents(),
+            )
+            .is_ok()
         };
         KEYS.filter(may_read).collect()
     }

@@ -128,14 +128,14 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
 }
 
 impl Shared {
-    fn upkeep(&self, host: &Host, settings: &Settings) -> Result<Maintainer> {
+    fn maintainer(&self, host: &Host, settings: &Settings) -> Result<Maintainer> {
         let checkpoints = CheckpointPolicy {
             entries: settings.checkpoint_entries,
             spacing: Duration::from_millis(200),
             interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
             ..CheckpointPolicy::default()
         };
-        let mut upkeep = Maintainer::start(MaintainerParts {
+        let mut maintainer = Maintainer::start(MaintainerParts {
             checkpoints,
             auto_defragment: true,
             scrub: None,
@@ -146,12 +146,12 @@ impl Shared {
             long_view: Duration::from_secs(10),
             events: Arc::new(|_| {}),
         })?;
-        upkeep.inline.turn_on(settings.checkpoint_turns);
-        Ok(upkeep)
+        maintainer.inline.turn_on(settings.checkpoint_turns);
+        Ok(maintainer)
     }
 
     fn machine(&self, host: &Host, settings: &Settings, store: Store) -> Result<Observed> {
-        let rights = Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?);
+        let authorizer = Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?);
         let (sizes, port) = (Arc::<StoreSizes>::default(), self.port.clone());
         let parts = Parts {
             cluster_id: CLUSTER,
@@ -162,16 +162,16 @@ impl Shared {
             members: Members::new(ClusterOptions { max_learners: 3, ..ClusterOptions::default() }),
             notices: Arc::default(),
             alarms: Default::default(),
-            rights: Arc::clone(&rights),
+            rights: Arc::clone(&authorizer),
             hashes: Arc::default(),
             compactions: Arc::default(),
             quota: Arc::new(Quota::new(1 << 30, Arc::clone(&sizes))),
             sizes,
             metrics: Arc::clone(&host.metrics),
             clock: host.clock(),
-            upkeep: self.upkeep(host, settings)?,
+            upkeep: self.maintainer(host, settings)?,
             fail_stop: Arc::new(move |error| port.outbox().stopped = Some(error.to_string())),
         };
-        Ok(Observed::new(Applier::new(store, parts)?, rights, self.port.clone(), host.disk.clone()))
+        Ok(Observed::new(Applier::new(store, parts)?, authorizer, self.port.clone(), host.disk.clone()))
     }
 }

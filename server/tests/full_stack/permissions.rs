@@ -227,11 +227,11 @@ fn call_with_certificate(
 fn s04_every_method_with_every_identity() {
     run(|dir| async move {
         let member = Running::start(dir.path());
-        let anybody = Metadata::default();
+        let anonymous = Metadata::default();
         for &method in Method::ALL {
             assert!(REQUIREMENTS.iter().any(|(known, _)| *known == method), "what does {method:?} need?");
             // Authentication is off.
-            let (_, ended) = response(&member.services, method, &request(method), &anybody, Instant::now());
+            let (_, ended) = response(&member.services, method, &request(method), &anonymous, Instant::now());
             let rejected = [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN].map(Some);
             assert!(!rejected.contains(&ended), "{method:?}");
         }

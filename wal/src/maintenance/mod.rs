@@ -39,9 +39,9 @@ enum Next {
 }
 
 impl Maintainer {
-    pub(crate) fn start(allocator: SegmentAllocator, upkeep: Maintenance) -> io::Result<Self> {
+    pub(crate) fn start(allocator: SegmentAllocator, maintenance: Maintenance) -> io::Result<Self> {
         let shared = allocator.shared();
-        let mode = match upkeep {
+        let mode = match maintenance {
             Maintenance::Inline => Mode::Inline { allocator: Box::new(allocator), next: Next::Taken },
             Maintenance::Thread => Mode::Thread(Handoff::start(allocator)?),
         };
