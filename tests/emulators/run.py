@@ -105,7 +105,7 @@ def main() -> int:
     parser.add_argument("--writes", default="10000", help="in each of five phases")
     parser.add_argument("--restores", default="50")
     parser.add_argument("--emulators", type=Path, default=ROOT / "target/emulators", help="where they are installed")
-    parser.add_argument("--tests", default="cargo test --workspace --test backup --", help="the command that runs the tests")
+    parser.add_argument("--tests", default="cargo test --workspace --test system --", help="the command that runs the tests")
     options = parser.parse_args()
     size = {"BACKUP_TEST_WRITES": options.writes, "BACKUP_TEST_RESTORES": options.restores}
     command = [*shlex.split(options.tests), "--test-threads=1", "--nocapture", *TESTS]

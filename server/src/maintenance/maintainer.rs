@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{
-    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, Maintainer, MaintenanceInput,
-    MaintenanceOutput, MemoryPressure, Reader, Slice, SliceKind, Store, TimedSlice, WriterEvent,
+    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, MaintenanceInput,
+    MaintenanceOutput, Reader, Slice, SliceKind, Store, TimedSlice, WriterEvent,
 };
 use replication::Maintenance;
 
@@ -46,7 +46,7 @@ pub struct Parts {
 
 /// Runs checkpoints, compaction, defragmentation and scrubbing.
 pub struct Maintainer {
-    keeper: Maintainer,
+    keeper: engine::Maintainer,
     writer: BackgroundWriter,
     writes: wal::SyncMonitor,
     background: Background,
@@ -83,7 +83,8 @@ impl Maintainer {
         let scrubber = scrub.map(|parts| {
             Box::new(Scrubber::new(parts, Arc::clone(&clock), Arc::clone(&metrics), Arc::clone(&events)))
         });
-        let keeper = Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
+        let keeper =
+            engine::Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
         let duration = metrics.disk_backend_commit_duration_seconds.clone();
         let writes = wal::SyncMonitor::default();
         let (watch, seen, time) = (writes.clone(), writes.clone(), Arc::clone(&clock));
@@ -140,7 +141,7 @@ impl Maintainer {
 
     /// Whether so much dirty data is in memory that the member rejects writes.
     pub(crate) fn is_full(&self, store: &Store) -> bool {
-        self.keeper.load(store.checkpoint_backlog().dirty_bytes) >= MemoryPressure::Full
+        self.keeper.load(store.checkpoint_backlog().dirty_bytes) >= engine::MemoryPressure::Full
     }
 
     /// One iteration, of about a millisecond at most.

@@ -2,8 +2,6 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use engine::MemoryPressure;
-
 /// The driver sets it between batches, and the event loops read it for each proposal.
 #[derive(Debug, Default)]
 pub struct MemoryPressure(AtomicU8);
@@ -18,15 +16,15 @@ pub(crate) enum MemoryEffect {
 
 impl MemoryPressure {
     /// Returns whether the level changed.
-    pub(crate) fn set(&self, load: MemoryPressure) -> bool {
-        self.0.swap(load as u8, Ordering::Relaxed) != load as u8
+    pub(crate) fn set(&self, level: engine::MemoryPressure) -> bool {
+        self.0.swap(level as u8, Ordering::Relaxed) != level as u8
     }
 
     /// Whether a proposal must be rejected until earlier writes are checkpointed.
     pub(crate) fn rejects(&self, memory_effect: MemoryEffect) -> bool {
         let bound = match memory_effect {
-            MemoryEffect::Grows => MemoryPressure::Full,
-            MemoryEffect::Frees => MemoryPressure::Overfull,
+            MemoryEffect::Grows => engine::MemoryPressure::Full,
+            MemoryEffect::Frees => engine::MemoryPressure::Overfull,
         };
         self.0.load(Ordering::Relaxed) >= bound as u8
     }
@@ -40,11 +38,11 @@ mod tests {
     fn rejects_requests_that_free_memory_last() {
         let gauge = MemoryPressure::default();
         let cases = [
-            (MemoryPressure::Normal, false, false),
-            (MemoryPressure::Pressed, false, false),
-            (MemoryPressure::Urgent, false, false),
-            (MemoryPressure::Full, true, false),
-            (MemoryPressure::Overfull, true, true),
+            (engine::MemoryPressure::Normal, false, false),
+            (engine::MemoryPressure::Pressed, false, false),
+            (engine::MemoryPressure::Urgent, false, false),
+            (engine::MemoryPressure::Full, true, false),
+            (engine::MemoryPressure::Overfull, true, true),
         ];
         for (load, takes, frees) in cases {
             gauge.set(load);

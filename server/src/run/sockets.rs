@@ -27,9 +27,9 @@ const BACKLOG: i32 = 4096;
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Sockets that are bound but not served yet.
-pub(super) struct Sockets(Vec<BoundSocket>);
+pub(super) struct Sockets(Vec<BoundListener>);
 
-struct BoundSocket {
+struct BoundListener {
     socket: BoundSocket,
     /// With the port actually bound.
     address: Address,
@@ -63,7 +63,7 @@ impl Sockets {
                     BoundSocket::Tcp(socket) => Address::Tcp(socket.local_addr()?),
                     BoundSocket::Unix(_) => address.clone(),
                 };
-                sockets.push(BoundSocket { socket, address, security: *security, audience, serves });
+                sockets.push(BoundListener { socket, address, security: *security, audience, serves });
             }
         }
         Ok(Sockets(sockets))
@@ -72,7 +72,7 @@ impl Sockets {
     /// The TCP addresses for clients.
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
         let of_clients = self.0.iter().filter(|bound| bound.audience == Audience::Clients);
-        let address = |bound: &BoundSocket| match bound.address {
+        let address = |bound: &BoundListener| match bound.address {
             Address::Tcp(address) => Some(address),
             Address::Unix(_) => None,
         };
@@ -82,13 +82,13 @@ impl Sockets {
     /// Removes the sockets of one audience, and logs that they are served.
     pub(super) fn take(&mut self, audience: Audience, listener_tls: &ListenerTls) -> Vec<loops::Listener> {
         let taken = self.0.extract_if(.., |bound| bound.audience == audience);
-        taken.inspect(BoundSocket::log).map(|bound| bound.open(listener_tls)).collect()
+        taken.inspect(BoundListener::log).map(|bound| bound.open(listener_tls)).collect()
     }
 }
 
-impl BoundSocket {
+impl BoundListener {
     fn open(self, listener_tls: &ListenerTls) -> loops::Listener {
-        let BoundSocket { socket, security, audience, serves, .. } = self;
+        let BoundListener { socket, security, audience, serves, .. } = self;
         let tls = || {
             let tls = if audience == Audience::Peers { listener_tls.peers() } else { listener_tls.clients() };
             Arc::clone(tls.expect("opened if a listener needs it"))
@@ -105,7 +105,7 @@ impl BoundSocket {
     }
 
     fn log(&self) {
-        let BoundSocket { audience, address, security, serves, .. } = self;
+        let BoundListener { audience, address, security, serves, .. } = self;
         match audience {
             Audience::Clients => {
                 let traffic = match (serves.grpc, serves.http) {

@@ -66,10 +66,10 @@ enum Command {
         #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = size)]
         size: u64,
         /// Stop after this time if the power was not cut.
-        #[arg(long, value_name = "TIME", value_parser = time)]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         duration: Option<Duration>,
         /// How long the witness may be unreachable.
-        #[arg(long, value_name = "TIME", default_value = "1m", value_parser = time)]
+        #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration)]
         patience: Duration,
         /// Seed that determines the writes; random by default.
         #[arg(long, value_name = "NUMBER")]

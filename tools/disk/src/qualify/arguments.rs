@@ -37,10 +37,10 @@ pub(crate) struct QualifyArguments {
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
     /// Report unfit if the p99 of durable writes exceeds TIME.
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
     pub(crate) p99: Option<Duration>,
     /// Report unfit if the p99.9 of durable writes exceeds TIME.
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
     pub(crate) p999: Option<Duration>,
     /// Report unfit unless the disk sustains COUNT puts per second.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), allow_negative_numbers = true)]

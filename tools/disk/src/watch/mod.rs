@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "BYTES", default_value = "4096", value_parser = size)]
     pub(crate) bytes: usize,
     /// Count a slower write as a stall. etcd's default heartbeat interval is 100 ms.
-    #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = time)]
+    #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = parse_duration)]
     pub(crate) stall: Duration,
     /// How writes are made durable.
     #[arg(long, value_enum, default_value_t)]
