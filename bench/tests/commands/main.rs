@@ -137,20 +137,17 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + S
 
 /// Repeats a timed run until one reaches its expected counts. A busy machine can lower a count, but never raise it.
 fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
-    let mut last = Ok(());
-    poll(|| {
-        last = run();
-        last.as_ref().ok().copied()
-    });
-    last.unwrap();
+    if !(0..3).any(|_| run().inspect_err(|error| eprintln!("running again: {error}")).is_ok()) {
+        run().unwrap();
+    }
 }
 
-/// Repeats a test whose server did not start. `graven-bench` releases the ports that it picks before the server binds
+/// Repeats a test whose server found its port in use. `graven-bench` releases the ports that it picks before the server binds
 /// them, so another test can take one.
 fn retry_on_port_conflict(test: impl Fn() + std::panic::RefUnwindSafe) {
     for _ in 0..3 {
         let Err(panic) = std::panic::catch_unwind(&test) else { return };
-        if !panic.downcast_ref::<String>().is_some_and(|message| message.contains("does not start")) {
+        if !panic.downcast_ref::<String>().is_some_and(|message| message.contains("already in use")) {
             std::panic::resume_unwind(panic);
         }
     }

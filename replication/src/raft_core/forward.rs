@@ -1,4 +1,10 @@
-//! Forwarding of proposals to the leader.
+//! Forwarding of proposals to the leader: the part of a write that differs on a follower.
+//!
+//! ```text
+//!   follower   server/src/member/propose.rs -> queue/ -> propose.rs -> here -> server/src/transport/raft_messages.rs
+//!   leader     messages.rs -> here -> persist.rs
+//!   follower   messages.rs -> persist.rs -> apply.rs -> server/src/apply/machine.rs, which responds
+//! ```
 //!
 //! On a follower, raft turns the staged proposals into one `Propose` message. The callers wait by request ID until their
 //! entries come back committed, or until they time out (`reject.rs`). The receiver validates the proposals, keeps them in

@@ -74,7 +74,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     relay: Relay,
     /// Receiver and term of the snapshots to send after the state is published.
     snapshots: Vec<(u64, u64)>,
-    /// The transport has not yet been notified.
+    /// The membership changed, and the transport does not know yet.
     members_changed: bool,
     /// As of the last status update.
     had_followers: bool,
@@ -235,7 +235,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         (!self.leaderless.is_empty() && self.node.accepts_proposals())
             || (self.reads.needs_request() && self.leadership.leader != 0)
             || self.can_relay()
-            || self.can_change()
+            || self.can_propose_conf_change()
             || self.node.could_campaign_alone()
     }
 

@@ -38,7 +38,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.propose_change()
     }
 
-    pub(super) fn can_change(&self) -> bool {
+    pub(super) fn can_propose_conf_change(&self) -> bool {
         let waits = !self.changes.is_empty() || self.relay.has_changes();
         waits && self.node.accepts_proposals() && self.node.may_change_membership()
     }
@@ -131,7 +131,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn propose_change(&mut self) -> Result<(), Error> {
-        if !self.can_change() {
+        if !self.can_propose_conf_change() {
             return Ok(());
         }
         let Some((_, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };

@@ -56,7 +56,7 @@ impl ReadWaiter {
     /// is applied and published, or with a rejection. The callback must be short, must not block, and may run before
     /// `then` returns.
     ///
-    /// Reads of one iteration share a request. Lost messages are retried, so the caller needs its own deadline.
+    /// Reads of one iteration share a request. Retries never stop, so the caller needs its own deadline.
     pub fn then(self, callback: impl FnOnce(Result<u64, RejectReason>) + Send + 'static) {
         self.queue.enqueue(Box::new(callback));
     }

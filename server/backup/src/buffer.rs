@@ -1,6 +1,6 @@
 //! Buffers the effects of recent entries until they are known to be stored.
 //!
-//! The only backup code on the apply thread: a clock read and a copy per entry, and a short lock per batch.
+//! The only backup code on the driver thread: a clock read and a copy per entry, and a short lock per batch.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +66,7 @@ impl ChangeBuffer {
         self.is_live.store(true, Ordering::Relaxed);
     }
 
-    /// The apply thread blocks while this lock is held.
+    /// The driver thread blocks while this lock is held.
     pub(crate) fn recent(&self) -> MutexGuard<'_, Entries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -27,7 +27,7 @@ pub(super) struct AuthApplier {
 pub(super) struct Entry<'e> {
     pub(super) index: u64,
     /// The entry with its header, if authentication is enabled.
-    pub(super) whole: Option<&'e [u8]>,
+    pub(super) raw_entry: Option<&'e [u8]>,
     pub(super) operation: Operation,
     pub(super) body: Bytes,
     pub(super) ticket: Option<Ticket>,
@@ -68,16 +68,16 @@ impl AuthApplier {
         std::mem::take(&mut self.changed) && self.authorizer.publish(Arc::clone(&self.policy))
     }
 
-    /// Authorizes the user who proposed an entry. `whole` is the entry with its header, or `None` if authentication is
+    /// Authorizes the user who proposed an entry. `raw_entry` is the entry with its header, or `None` if authentication is
     /// disabled.
     pub(super) fn authorize(
         &self,
-        whole: Option<&[u8]>,
+        raw_entry: Option<&[u8]>,
         access: Access<'_>,
         contents: Contents<'_>,
     ) -> Result<(), Failure> {
-        let Some(whole) = whole else { return Ok(()) };
-        let header = Proposal::header(whole).map_err(|_| undecodable())?;
+        let Some(raw_entry) = raw_entry else { return Ok(()) };
+        let header = Proposal::header(raw_entry).map_err(|_| undecodable())?;
         auth::authorize(&self.policy, header, access, contents)
     }
 
@@ -87,11 +87,13 @@ impl AuthApplier {
         entry: Entry<'_>,
         writer: &mut ResponseWriter<'_>,
     ) -> Result<ApplyResult, Failure> {
-        let Entry { index, whole, operation, body, ticket, is_new } = entry;
+        let Entry { index, raw_entry, operation, body, ticket, is_new } = entry;
         let header = Some(writer.header(store.revision()));
         let log = |what: &str, name: &str, role: &str| {
             if is_new {
-                let by = whole.and_then(|whole| Proposal::header(whole).ok()).map(|header| header.username);
+                let by = raw_entry
+                    .and_then(|raw_entry| Proposal::header(raw_entry).ok())
+                    .map(|header| header.username);
                 tracing::info!(name, role, by, "{what}");
             }
         };
@@ -107,17 +109,17 @@ impl AuthApplier {
             }
             Operation::AuthUserGet => {
                 let AuthUserGetRequest { name } = decode(body)?;
-                self.authorize(whole, Access::User(&name), store.contents())?;
+                self.authorize(raw_entry, Access::User(&name), store.contents())?;
                 let user = self.policy.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
                 return Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }));
             }
             Operation::AuthRoleGet => {
                 let AuthRoleGetRequest { role } = decode(body)?;
-                self.authorize(whole, Access::Role(&role), store.contents())?;
+                self.authorize(raw_entry, Access::Role(&role), store.contents())?;
                 let perm = self.policy.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
                 return Ok(writer.message(&AuthRoleGetResponse { header, perm }));
             }
-            _ => self.authorize(whole, Access::Admin, store.contents())?,
+            _ => self.authorize(raw_entry, Access::Admin, store.contents())?,
         }
         match operation {
             Operation::AuthUserList => {

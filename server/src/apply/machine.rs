@@ -169,11 +169,11 @@ impl Applier {
         &self.store
     }
 
-    /// `whole` is the entry with its header, if authentication is enabled.
+    /// `raw_entry` is the entry with its header, if authentication is enabled.
     fn execute(
         &mut self,
         at: Position,
-        whole: Option<&[u8]>,
+        raw_entry: Option<&[u8]>,
         proposal: Proposal,
         ticket: Option<Ticket>,
     ) -> Result<ApplyResult, Failure> {
@@ -184,7 +184,7 @@ impl Applier {
         match proposal.operation {
             Operation::Put => {
                 let request = decode::<PutRequest>(body)?;
-                self.auth.authorize(whole, Access::Put(&request), self.store.contents())?;
+                self.auth.authorize(raw_entry, Access::Put(&request), self.store.contents())?;
                 let mut counted = Operations::default();
                 let checked = put::check(self.store.contents(), &request, &mut counted);
                 if checked.is_err() {
@@ -201,7 +201,7 @@ impl Applier {
             }
             Operation::DeleteRange => {
                 let request = decode::<DeleteRangeRequest>(body)?;
-                self.auth.authorize(whole, Access::DeleteRange(&request), self.store.contents())?;
+                self.auth.authorize(raw_entry, Access::DeleteRange(&request), self.store.contents())?;
                 let mut write = self.store.begin();
                 let header = writer.header;
                 let mut counted = Operations::default();
@@ -213,7 +213,7 @@ impl Applier {
             }
             Operation::Txn => {
                 let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
-                self.auth.authorize(whole, Access::Txn(&request), self.store.contents())?;
+                self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
                 let write = self.store.begin();
                 txn::execute(write, &request, &mut writer, &mut self.executed, &mut self.changes)
             }
@@ -228,7 +228,7 @@ impl Applier {
             }
             Operation::LeaseRevoke => {
                 let request = decode::<LeaseRevokeRequest>(body)?;
-                self.auth.authorize(whole, Access::Attached(request.id), self.store.contents())?;
+                self.auth.authorize(raw_entry, Access::Attached(request.id), self.store.contents())?;
                 self.revoke(request.id)?;
                 if ticket == Some(Ticket::Errand(InternalProposal::ExpireLease)) {
                     self.metrics.debugging_server_lease_expired_total.inc();
@@ -251,7 +251,7 @@ impl Applier {
             }
             operation if is_auth_operation(operation) => {
                 let is_new = self.had_leader;
-                let entry = Entry { index: at.index, whole, operation, body, ticket, is_new };
+                let entry = Entry { index: at.index, raw_entry, operation, body, ticket, is_new };
                 self.auth.execute(&mut self.store, entry, &mut writer)
             }
             Operation::LeaseCheckpoint => {
@@ -404,11 +404,11 @@ impl Apply for Applier {
         self.advance(applied);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let ticket = waiter.map(|waiter| waiter.ticket);
-        let whole = self.auth.is_on().then(|| proposal.clone());
+        let raw_entry = self.auth.is_on().then(|| proposal.clone());
         let result = match Proposal::decode(proposal) {
             Ok(proposal) => {
                 let request = proposal.clone();
-                let result = self.execute(at, whole.as_deref(), proposal, ticket);
+                let result = self.execute(at, raw_entry.as_deref(), proposal, ticket);
                 self.stopwatch.applied(started, request, is_success(&result), waiter);
                 result
             }
@@ -466,9 +466,9 @@ impl Apply for Applier {
     }
 
     fn reject(&mut self, waiter: Waiter, why: RejectReason) {
-        let agreed =
+        let was_proposed =
             matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
-        self.stopwatch.rejected(&waiter, agreed);
+        self.stopwatch.rejected(&waiter, was_proposed);
         match waiter.ticket {
             // Bypass the batch: a rejection may come without one, and the batch is not published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {

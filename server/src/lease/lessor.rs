@@ -1,4 +1,4 @@
-//! The lessor shares lease deadlines between the apply thread, the event loops and the expiry task.
+//! The lessor shares lease deadlines between the driver thread, the event loops and the expiry task.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

@@ -48,10 +48,10 @@ impl Member {
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
         // A request that frees space triggers maintenance, which must run on the driver thread.
-        let alone = call.alone && space_effect == SpaceEffect::Needs;
+        let may_run_inline = call.alone && space_effect == SpaceEffect::Needs;
         match self.submit(
             waiter,
-            alone,
+            may_run_inline,
             caller,
             ProposalRequest { operation, request, space_effect, span: call.metadata.span() },
         ) {
@@ -81,7 +81,7 @@ impl Member {
     fn submit(
         &self,
         waiter: Waiter,
-        alone: bool,
+        may_run_inline: bool,
         caller: &Caller,
         proposal_request: ProposalRequest<'_>,
     ) -> Result<(), Status> {
@@ -97,26 +97,26 @@ impl Member {
         }
         // etcd's metrics include requests that are rejected here, and count an oversized one as a success.
         let id = waiter.ticket.caller().unwrap_or_default();
-        let ended = |success| {
+        let record_metrics = |success| {
             let cells = self.metrics.of_loop(id.loop_id());
             cells.request(waiter.kind, success, waiter.since.elapsed(), 1);
         };
         let proposal = Proposal::wrap(caller.header(self.ids.next()), operation, request);
         if proposal.remaining() > self.limits.max_request_bytes {
-            ended(true);
+            record_metrics(true);
             return Err(grpc::REQUEST_TOO_LARGE);
         }
         if let Some(work) = span.and_then(Span::operation) {
             work.event("Send raft proposal", Instant::now());
             self.metrics.traced.add(id, work.clone());
         }
-        let proposed = match alone {
+        let proposed = match may_run_inline {
             true => self.proposer.propose_without_wake(proposal, waiter, space_effect),
             false => self.proposer.propose(proposal, waiter, space_effect),
         };
         proposed.map_err(|rejected| {
             self.metrics.traced.take(id);
-            ended(false);
+            record_metrics(false);
             rejection(rejected.why)
         })
     }

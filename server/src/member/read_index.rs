@@ -1,6 +1,6 @@
 //! Linearizable reads with ReadIndex, for unary calls, streams and HTTP endpoints.
 //!
-//! The only voter reads immediately. Any other member makes a ReadIndex request (`replication::Reads`): a quorum
+//! A cluster of one member reads at once. Any other member makes a ReadIndex request (`replication::Reads`): a quorum
 //! confirms the leader's commit index, and the member applies up to it. Meanwhile the read is parked under its call id.
 //! It is then posted back to the caller's event loop, runs there, and completes like any other call.
 
@@ -32,7 +32,7 @@ pub(crate) struct ReadCaller {
 }
 
 impl Member {
-    /// Whether a linearizable read needs no ReadIndex request: this member is the only voter, and up to date.
+    /// Whether a linearizable read needs no ReadIndex request: this is the only member, and it is up to date.
     pub(crate) fn can_read_locally(&self) -> bool {
         matches!(self.reads.read_index(), ReadGate::Now)
     }

@@ -43,7 +43,7 @@ pub struct Metrics {
     families: Families,
     registry: Registry,
     front: Arc<Counters>,
-    /// One for each event loop, and the last for the apply thread.
+    /// One for each event loop, and the last for the driver thread.
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,

@@ -1,4 +1,6 @@
 //! The tables of all RPCs: for each method its validation, its permission and its handler.
+//!
+//! A new RPC also needs its messages in `server/api/proto/` and its name in `server/front/src/call/method.rs`.
 
 use std::sync::Arc;
 

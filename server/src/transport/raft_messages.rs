@@ -44,7 +44,7 @@ impl RaftTransport {
 
     /// Call this after the driver starts, and before peers are served.
     pub(crate) fn connect(&self, driver: replication::PeerInbox<Received>, state: Reader) {
-        assert!(self.0.member.set((driver, state)).is_ok(), "a carrier is connected once");
+        assert!(self.0.member.set((driver, state)).is_ok(), "the transport is connected once");
     }
 
     fn driver(&self) -> &replication::PeerInbox<Received> {

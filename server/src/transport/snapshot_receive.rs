@@ -21,12 +21,12 @@ pub(super) fn receive(
     own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
     let mut state = staging.empty_state()?;
-    // A sender times out if the receiver pauses, as a slow disk makes it do for a checkpoint. So spool the next
-    // attempt.
+    // A sender times out if the receiver pauses, as a slow disk makes it do for a checkpoint. So after an
+    // interrupted transfer, the next one is written to a temporary file first.
     let history = if staging.was_interrupted.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
     let stored = restore_stream(database, history.clone(), staging.unlinked_file()?, &mut state.store);
-    let has_ended = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
-    staging.was_interrupted.store(has_ended && !history.is_empty(), Ordering::Relaxed);
+    let stream_broke = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
+    staging.was_interrupted.store(stream_broke && !history.is_empty(), Ordering::Relaxed);
     complete(state, stored?, head, own)
 }
 

@@ -1,4 +1,8 @@
 //! Sends a snapshot to a peer, in etcd's format.
+//!
+//! The driver takes the view (`replication/src/raft_core/snapshots.rs`), and `raft_messages.rs` starts a thread for the
+//! transfer. `server/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
+//! them with `snapshot_staging.rs`.
 
 use std::io;
 
@@ -22,12 +26,12 @@ pub(super) enum SendError {
 /// sent.
 pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
-    let (head, saving) = prepare(snapshot)?;
+    let (head, writer) = prepare(snapshot)?;
     let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
-    let (bytes, mut corruption) = (saving.file_bytes(), None);
+    let (bytes, mut corruption) = (writer.file_bytes(), None);
     let found = &mut corruption;
     let sent = peers.send_snapshot(&head, move |out| {
-        saving.write(out).map(drop).map_err(|error| {
+        writer.write(out).map(drop).map_err(|error| {
             let reported = io::Error::other(error.to_string());
             *found = matches!(error, snapshot::Error::Store(_)).then_some(error);
             reported
@@ -49,13 +53,13 @@ pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHeader, Snaps
         is_learner,
     };
     let members: Vec<_> = members.into_iter().map(to_etcd_member).collect();
-    let saving = SnapshotWriter::begin(snapshot.state)?;
+    let writer = SnapshotWriter::begin(snapshot.state)?;
     let head = SnapshotHeader {
         at: snapshot.at,
         membership: replication::Membership::decode(&snapshot.conf_state)?,
         data: etcd::encode_v2_store(&members, &removed, &cluster_version.unwrap_or_default()).into(),
-        history: saving.history_bytes(),
+        history: writer.history_bytes(),
         ..SnapshotHeader::default()
     };
-    Ok((head, saving))
+    Ok((head, writer))
 }

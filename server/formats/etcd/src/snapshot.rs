@@ -105,8 +105,7 @@ pub(crate) fn write(dir: &Path, at: Position, members: &[Member], version: &str)
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
-    create_new(&path)?;
-    files::write_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
+    files::create_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
 }
 
 /// Only the owner can access the files.

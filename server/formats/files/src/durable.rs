@@ -23,15 +23,20 @@ pub fn rename_synced(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Creates or overwrites a file and syncs its contents, but not its name. `mode` applies to a new file.
 pub fn write_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
-    file.write_all(contents)?;
-    file.sync_all()
+    write_and_sync(
+        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?,
+        contents,
+    )
 }
 
 /// Like [`write_synced`], but fails if the file exists.
 pub fn create_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    write_synced(path, mode, contents)
+    write_and_sync(OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?, contents)
+}
+
+fn write_and_sync(mut file: File, contents: &[u8]) -> io::Result<()> {
+    file.write_all(contents)?;
+    file.sync_all()
 }
 
 /// Replaces a file: a crash leaves either the old or the new contents. The temporary file has the extension `new`.

@@ -28,7 +28,7 @@ use crate::net::{LocalAddress, Origin};
 
 /// The status of a call whose client disconnected or reset it.
 pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");
-/// The status of a call whose `grpc_counters-timeout` has expired.
+/// The status of a call whose `grpc-timeout` has expired.
 pub(crate) const DEADLINE_EXPIRED: Status =
     Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
 

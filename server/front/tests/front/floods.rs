@@ -79,16 +79,17 @@ async fn disconnects_a_client_that_ignores_pings() {
 
 #[tokio::test]
 async fn keeps_a_client_that_acknowledges_pings() {
-    let short = Duration::from_millis(20);
+    let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
     let server = Server::with(
-        |options| (options.keepalive_interval, options.keepalive_timeout) = (short, test_support::TIMEOUT),
+        |options| (options.keepalive_interval, options.keepalive_timeout) = (interval, timeout),
         Protocols::GRPC,
     );
     let mut client = Client::open(server.address).await;
     let (mut inbound, mut body) = client.stream("/etcdserverpb.Watch/Watch", b"x").await;
-    // Ten consecutive stream timers take longer than several ping intervals.
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
-    for _ in 0..10 {
+    // Long enough for an ignored acknowledgment to close the connection.
+    let started = std::time::Instant::now();
+    while started.elapsed() < timeout + 25 * interval {
         body.send_data(frame(b"timer"), false).expect("open");
         assert_eq!(inbound.next().await.expect("open").expect("a message"), "woken");
     }

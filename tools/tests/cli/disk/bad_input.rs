@@ -196,8 +196,14 @@ fn rejects_a_disk_with_too_little_space() {
 #[test]
 fn rejects_a_block_device() {
     // The test's own device node, which `nodev` keeps from being opened.
-    let script =
-        r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0; exec "$2" qualify --quick "$1/disk""#;
-    assert_rejected(&in_namespace(script), "is a block device, and writing to it");
+    let script = r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0 || exit 77; exec "$2" qualify --quick "$1/disk""#;
+    let output = in_namespace(script);
+    if output.status.code() == Some(77) && !rustix::process::geteuid().is_root() {
+        // Not through `eprintln!`, which the test harness would hide.
+        std::io::Write::write_all(&mut std::io::stderr(), b"skipped: only root can make a block device\n")
+            .unwrap();
+    } else {
+        assert_rejected(&output, "is a block device, and writing to it");
+    }
     assert_rejected(&quick(Path::new("/dev/null"), &[]), "is not a directory");
 }

@@ -49,7 +49,7 @@ fn assert_rejected(output: &Output, expected: &str) {
 /// which a bug produces every time, and panics on any other failure.
 #[expect(clippy::print_stderr, reason = "shown if the test fails")]
 fn repeat_until_plausible(measure: impl Fn() -> anyhow::Result<()>) {
-    if !(1..5).any(|_| measure().inspect_err(|error| eprintln!("measuring again: {error}")).is_ok()) {
+    if !(1..3).any(|_| measure().inspect_err(|error| eprintln!("measuring again: {error}")).is_ok()) {
         measure().unwrap();
     }
 }
