@@ -8,7 +8,7 @@ use crate::{code_lines, members, production_sources, root, words, write};
 /// The layers of the server, from the top. A module uses only lower layers; modules that are not listed are the lowest.
 const SERVER_LAYERS: &[&[&str]] = &[
     &["run"],
-    &["services", "transport"],
+    &["services", "systemd", "transport"],
     &["gateway", "tasks"],
     &["member"],
     &["apply"],

@@ -30,7 +30,8 @@ const NO_FILES: [&str; 0] = [];
 #[test]
 fn raft_rs_is_used_by_four_files() {
     let files = files_with(&with_tests("replication/src"), |line| line.contains("raft::"));
-    assert_eq!(files, NO_FILES);
+    let expected = ["membership.rs", "node/log.rs", "node/ready.rs", "node.rs"];
+    assert_eq!(files, expected.map(|file| format!("replication/src/{file}")));
 }
 
 #[test]

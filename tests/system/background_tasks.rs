@@ -108,7 +108,12 @@ async fn a_fragmented_database_is_defragmented_automatically() {
     let server = start(&["--checkpoint-bytes=1048576"]);
     let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
     for number in 0..60 {
-        kv.put(put(&format!("k{number:02}"), &vec![number; 1 << 20])).await.unwrap();
+        // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.
+        let started = std::time::Instant::now();
+        while let Err(status) = kv.put(put(&format!("k{number:02}"), &vec![number; 1 << 20])).await {
+            assert_eq!(status.message(), "etcdserver: too many requests");
+            assert!(started.elapsed() < test_support::TIMEOUT, "the backpressure never ends");
+        }
     }
     let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };
     let revision = kv.delete_range(all_but_one).await.unwrap().into_inner().header.unwrap().revision;

@@ -117,7 +117,6 @@
 //! * *During creation:* the first segment gets its name after its header is durable. Until then there is no log.
 
 mod batch;
-mod read_ahead;
 #[rustfmt::skip]
 mod deprecated;
 mod error;
@@ -129,7 +128,6 @@ mod monitor;
 mod options;
 mod poison;
 mod probe;
-mod reading;
 mod recovered;
 mod recovery;
 mod scan;
@@ -155,7 +153,7 @@ pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options};
 pub use probe::{Probe, ProbeRow, Timing, probe};
-pub use read_ahead::RecoveredBatch;
 pub use recovered::{Recovered, TornTail};
+pub use recovery::read_ahead::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use api::etcdserverpb::{HashKvRequest, MoveLeaderRequest};
-use tempfile::TempDir;
 use tls::testing::TestCa;
 use tokio::time::timeout;
 
+use crate::member::Shared;
 use crate::reaper::Reaper;
 use crate::{Member, Network, Plan, eventually};
 
@@ -20,14 +20,6 @@ const LOG_LINES_SHOWN: usize = 30;
 /// One round of the leader search skips a member that does not respond within this time.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) plan: Plan,
-    pub(crate) reaper: Reaper,
-    pub(crate) network: Network,
-    pub(crate) dir: TempDir,
-}
-
 /// Dereferences to a slice of all members, including stopped and removed ones.
 #[derive(Debug)]
 pub struct Cluster {
@@ -35,8 +27,22 @@ pub struct Cluster {
     shared: Arc<Shared>,
 }
 
+impl Plan {
+    /// Assigns ports, a directory and flags to each member, without starting any.
+    pub fn prepare(self) -> anyhow::Result<Cluster> {
+        Cluster::prepare(self)
+    }
+
+    /// Starts all members and waits until they are ready.
+    pub async fn start(self) -> anyhow::Result<Cluster> {
+        let mut cluster = self.prepare()?;
+        cluster.start().await?;
+        Ok(cluster)
+    }
+}
+
 impl Cluster {
-    pub(crate) fn prepare(mut plan: Plan) -> anyhow::Result<Self> {
+    fn prepare(mut plan: Plan) -> anyhow::Result<Self> {
         let keep = std::env::var_os("GRAVEN_KEEP").is_some();
         let dir = tempfile::Builder::new().prefix("graven-cluster-").disable_cleanup(keep).tempdir()?;
         if plan.peer_tls {

@@ -8,8 +8,15 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use test_support::{Port, Process, Signal};
 
-use crate::cluster::Shared;
-use crate::{Client, eventually};
+use crate::{Client, Network, Plan, Reaper, eventually};
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) plan: Plan,
+    pub(crate) reaper: Reaper,
+    pub(crate) network: Network,
+    pub(crate) dir: tempfile::TempDir,
+}
 
 /// A member of a [`Cluster`](crate::Cluster), running or not.
 #[derive(Debug)]

@@ -4,9 +4,7 @@ use std::path::{Path, PathBuf};
 
 use test_support::server_binary;
 
-use crate::Cluster;
-
-/// A builder of a [`Cluster`].
+/// A builder of a [`Cluster`](crate::Cluster).
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Plan {
@@ -33,25 +31,13 @@ impl Plan {
         self
     }
 
-    /// Peers reach each other through [`Cluster::network`].
+    /// Peers reach each other through [`crate::Cluster::network`].
     pub fn proxied(self) -> Self {
         Self { proxied: true, ..self }
     }
 
-    /// Peers use mutual TLS, with `ca.crt`, `peer.crt` and `peer.key` in [`Cluster::dir`].
+    /// Peers use mutual TLS, with `ca.crt`, `peer.crt` and `peer.key` in [`crate::Cluster::dir`].
     pub fn peer_tls(self) -> Self {
         Self { peer_tls: true, ..self }
-    }
-
-    /// Assigns ports, a directory and flags to each member, without starting any.
-    pub fn prepare(self) -> anyhow::Result<Cluster> {
-        Cluster::prepare(self)
-    }
-
-    /// Starts all members and waits until they are ready.
-    pub async fn start(self) -> anyhow::Result<Cluster> {
-        let mut cluster = self.prepare()?;
-        cluster.start().await?;
-        Ok(cluster)
     }
 }

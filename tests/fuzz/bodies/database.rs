@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 
 use engine::{Options, OsFile, Store};
 
@@ -31,7 +31,7 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = test_support::memory_dir();
         let path = dir.path().join("db");
         let file = OsFile::open(&path).expect("a file");
         let options = Options { grow_bytes: 64 << 10, ..Options::default() };
@@ -134,9 +134,8 @@ pub(super) fn edits() -> Vec<Vec<u8>> {
 /// Each edit is five bytes: the page, the offset (two bytes), the kind of edit, and a value.
 pub(super) fn pages(edits: &[u8]) {
     static BASE: LazyLock<Base> = LazyLock::new(Base::make);
-    static FILE: LazyLock<Mutex<tempfile::NamedTempFile>> =
-        LazyLock::new(|| Mutex::new(tempfile::NamedTempFile::new().expect("a file")));
-    let file = FILE.lock().expect("no input runs after a panic");
+    let dir = test_support::memory_dir();
+    let file = tempfile::NamedTempFile::new_in(&dir).expect("a file");
     let bytes = BASE.corrupt(edits);
     file.as_file().set_len(bytes.len() as u64).expect("a length");
     file.as_file().write_all_at(&bytes, 0).expect("the write succeeds");

@@ -20,7 +20,7 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = test_support::memory_dir();
         let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
         [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a temporary directory"));
         let layout = bolt::Sizes::new().finish().expect("an empty layout is valid");

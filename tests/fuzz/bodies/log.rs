@@ -3,7 +3,7 @@
 //! The format is documented in `wal/src/segment`. This file parses it independently.
 
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 
 use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, SegmentContent, Start, Wal};
 
@@ -24,7 +24,7 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = test_support::memory_dir();
         let io = Arc::new(OsIo::new());
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
         let mut log = Wal::create(dir.path(), io.clone(), Metadata("m".into()), Start::default(), options)

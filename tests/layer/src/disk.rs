@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ use rustix::io::Errno;
 use crate::error::Error;
 use crate::faults::Faults;
 use crate::handles::{Handle, Handles};
-use crate::journal::Journal;
+use crate::journal::{Cut, Journal};
 use crate::names::{Names, TRASH};
 use crate::nodes::{Node, Nodes, ROOT};
 use crate::throttle::{Operation, Throttle};
@@ -26,33 +25,6 @@ use crate::throttle::{Operation, Throttle};
 /// `O_DSYNC`, whose bit `O_SYNC` has as well; rustix gives both the value of `O_SYNC`. The kernel sets it on each write
 /// with `RWF_DSYNC` too.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10000);
-
-/// What a power cut does to unsynced changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
-    /// All are lost.
-    Lost,
-    /// Each write survives or is lost as a whole, at random. A random prefix of the directory changes survives.
-    Reordered,
-    /// Each sector of 512 bytes survives or is lost at random. Directory changes are as in `Reordered`.
-    Torn,
-    /// None is lost: the machine was reset, but the disk kept its power.
-    Nothing,
-}
-
-impl FromStr for Cut {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Cut, Error> {
-        match text {
-            "lost" => Ok(Cut::Lost),
-            "reordered" => Ok(Cut::Reordered),
-            "torn" => Ok(Cut::Torn),
-            "nothing" => Ok(Cut::Nothing),
-            _ => Err(Error::Setting(format!("cut {text}: is none of lost, reordered, torn and nothing"))),
-        }
-    }
-}
 
 /// The effects of a power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -17,10 +17,37 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 use rustix::fs::FallocateFlags;
 
-use crate::disk::Cut;
+use crate::error::Error;
 
 /// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
+
+/// What a power cut does to unsynced changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cut {
+    /// All are lost.
+    Lost,
+    /// Each write survives or is lost as a whole, at random. A random prefix of the directory changes survives.
+    Reordered,
+    /// Each sector of 512 bytes survives or is lost at random. Directory changes are as in `Reordered`.
+    Torn,
+    /// None is lost: the machine was reset, but the disk kept its power.
+    Nothing,
+}
+
+impl std::str::FromStr for Cut {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Cut, Error> {
+        match text {
+            "lost" => Ok(Cut::Lost),
+            "reordered" => Ok(Cut::Reordered),
+            "torn" => Ok(Cut::Torn),
+            "nothing" => Ok(Cut::Nothing),
+            _ => Err(Error::Setting(format!("cut {text}: is none of lost, reordered, torn and nothing"))),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {

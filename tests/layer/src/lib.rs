@@ -26,7 +26,8 @@ mod nodes;
 mod throttle;
 
 pub use control::CONTROL;
-pub use disk::{Counts, Cut, CutReport};
+pub use disk::{Counts, CutReport};
 pub use error::{Error, Result};
 pub use faults::{Faults, SETTINGS};
+pub use journal::Cut;
 pub use mount::{Layer, Options, is_fuse};

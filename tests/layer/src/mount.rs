@@ -11,10 +11,11 @@ use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 
 use crate::control;
-use crate::disk::{Counts, Cut, CutReport, Disk};
+use crate::disk::{Counts, CutReport, Disk};
 use crate::error::{Error, Result};
 use crate::faults::{Faults, size};
 use crate::filesystem::Mounted;
+use crate::journal::Cut;
 
 /// The options of a mount.
 #[derive(Clone, Debug)]

@@ -44,3 +44,13 @@ pub fn poll<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
         std::thread::sleep((elapsed / 8).clamp(Duration::from_millis(1), Duration::from_millis(50)));
     }
 }
+
+/// A temporary directory in memory if there is space, for the many short-lived files whose durability is not under test.
+///
+/// # Panics
+/// If no directory can be created.
+pub fn memory_dir() -> tempfile::TempDir {
+    let has_space = rustix::fs::statvfs("/dev/shm").is_ok_and(|shm| shm.f_bavail * shm.f_frsize >= 1 << 30);
+    let in_memory = has_space.then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
+    in_memory.unwrap_or_else(|| tempfile::tempdir().expect("a temporary directory"))
+}

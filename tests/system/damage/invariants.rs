@@ -39,7 +39,7 @@ struct Location {
 
 pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::Result<()> {
     let base = bases.of(case.origin);
-    let dir = tempfile::tempdir()?;
+    let dir = if case.serve { tempfile::tempdir()? } else { test_support::memory_dir() };
     let data = dir.path().join("data");
     base::copy(&base.data, &data)?;
     (case.corrupt)(&data);

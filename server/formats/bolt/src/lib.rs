@@ -54,8 +54,6 @@
 //! [`Writer`] stores a bucket's pages contiguously and its leaves in order, so [`BucketStream`] can read one from a
 //! stream.
 
-mod check;
-mod cursor;
 mod stream;
 #[rustfmt::skip]
 mod deprecated;
@@ -68,11 +66,11 @@ mod reader;
 mod source;
 mod writer;
 
-pub use check::Contents;
-pub use cursor::{Cursor, Entry};
 pub use deprecated::*;
 pub use error::Error;
 pub use layout::{Layout, Sizes};
+pub use reader::check::Contents;
+pub use reader::cursor::{Cursor, Entry};
 pub use reader::{Bucket, Reader};
 pub use source::Source;
 pub use stream::{BucketStream, StreamedBucket};

@@ -11,7 +11,8 @@ use crate::collector::{Collector, ExportError};
 use crate::context::Sampler;
 use crate::otlp::{self, Any, AnyValue, ExportRequest, KeyValue};
 use crate::queue::{Batch, Queue};
-use crate::span::{Origin, Record, Tracer, Value};
+use crate::record::{Origin, Record, Value};
+use crate::span::Tracer;
 
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A batch is retried for this long, and then dropped.

@@ -14,8 +14,10 @@ mod deprecated;
 mod exporter;
 mod otlp;
 mod queue;
+mod record;
 mod span;
 
 pub use context::is_trace_parent;
 pub use exporter::{Exporter, Options};
-pub use span::{Attributes, Failure, Span, Tracer, Value};
+pub use record::{Attributes, Failure, Value};
+pub use span::{Span, Tracer};

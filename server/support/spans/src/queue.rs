@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::span::Record;
+use crate::record::Record;
 
 /// The default of OpenTelemetry's own exporters.
 pub(crate) const MAX_QUEUED_SPANS: usize = 2048;

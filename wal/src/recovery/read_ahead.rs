@@ -14,8 +14,8 @@ use mutants::fault;
 
 use crate::batch::{Entry, HardState, Position};
 use crate::error::Error;
-use crate::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES, read};
 use crate::recovery::Recovery;
+use crate::recovery::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES, read};
 use crate::scan::{Frame, Scanned, Successor};
 use crate::segment::header::SegmentHeader;
 

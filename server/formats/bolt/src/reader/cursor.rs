@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use crate::check::PageSet;
 use crate::node::{MAX_CACHED_BYTES, Node, Value};
 use crate::page::Kind;
+use crate::reader::check::PageSet;
 use crate::reader::{Bucket, Location};
 use crate::{Error, Reader, Source};
 

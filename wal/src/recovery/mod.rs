@@ -1,5 +1,8 @@
 //! Recovers the log from the files in its directory.
 
+pub(crate) mod read_ahead;
+pub(crate) mod reading;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -9,9 +12,9 @@ use mutants::fault;
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io, Method};
-use crate::read_ahead::{BatchConsumer, Job, ReadAhead};
-use crate::reading::{ReadRequest, ReadSegment, read_while};
 use crate::recovered::TornTail;
+use crate::recovery::read_ahead::{BatchConsumer, Job, ReadAhead};
+use crate::recovery::reading::{ReadRequest, ReadSegment, read_while};
 use crate::scan::{Frame, Scanned, Successor, Tail, check_never_started, scan};
 use crate::segment::header::{NotAHeader, SegmentHeader, VERSION};
 use crate::segment::lanes::{ForeignSectors, Lanes};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cursor::{Cursor, Entry};
 use crate::page::{HEADER_BYTES, Kind, u64_at};
+use crate::reader::cursor::{Cursor, Entry};
 use crate::{Error, Reader, Source};
 
 /// Freelist entries per read.

@@ -1,11 +1,14 @@
 //! Opens a file and reads its pages.
 
+pub(crate) mod check;
+pub(crate) mod cursor;
+
 use std::borrow::Cow;
 
-use crate::cursor::{Cursor, Entry};
 use crate::meta::{META_PAGE_BYTES, Meta};
 use crate::node::{self, MAX_CACHED_BYTES, Node};
 use crate::page::{BUCKET_BYTES, PageHeader, u64_at};
+use crate::reader::cursor::{Cursor, Entry};
 use crate::{Error, Source};
 
 /// The range of page sizes that bbolt itself probes.
