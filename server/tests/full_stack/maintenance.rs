@@ -237,7 +237,7 @@ fn scrubbing_finds_a_corrupt_page() {
         let setup = Setup { scrub_interval: Some(Duration::from_secs(1)), fail_stop, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let reason = reasons.recv().await.unwrap();
-        assert!(reason.contains("page") && reason.contains("damaged"), "{reason}");
+        assert!(reason.contains("page") && reason.contains("corrupt"), "{reason}");
         assert_eq!(metric(&member, "graven_scrub_damage_total"), 1.0);
         assert_eq!(metric(&member, "graven_scrub_last_completed_seconds"), 0.0);
         member.stop();

@@ -77,7 +77,7 @@ fn discards_a_torn_last_write() {
     }
     fs::write(&test_dir.log, &whole[..end - 8]).expect("written");
     let error = requests(&test_dir).expect_err("a truncated file is corrupt").to_string();
-    assert!(error.contains(&format!("damaged at byte {start}")), "{error}");
+    assert!(error.contains(&format!("corrupt at byte {start}")), "{error}");
 }
 
 /// A flipped bit is detected anywhere but in the padding, and never loses data silently.
