@@ -136,6 +136,7 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + S
 }
 
 /// Repeats a timed run until one reaches its expected counts. A busy machine can lower a count, but never raise it.
+#[expect(clippy::print_stderr, reason = "shown if the test fails")]
 fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
     if !(0..3).any(|_| run().inspect_err(|error| eprintln!("running again: {error}")).is_ok()) {
         run().unwrap();

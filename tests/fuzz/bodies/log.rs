@@ -3,7 +3,7 @@
 //! The format is documented in `wal/src/segment`. This file parses it independently.
 
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use wal::{Batch, Entry, HardState, Metadata, Options, OsIo, SegmentContent, Start, Wal};
 
