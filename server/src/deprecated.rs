@@ -87,3 +87,6 @@ impl crate::Server { #[deprecated(note = "use `liveness_probe`")] pub fn pulse(&
 impl crate::member::Member { #[deprecated(note = "use `transfer_leadership_before_stop`")] pub fn hand_over(self: &std::sync::Arc<Self>) { self.transfer_leadership_before_stop() } }
 impl crate::watch::Hub { #[deprecated(note = "use `has_watchers`")] pub fn is_wanted(&self) -> bool { self.has_watchers() } }
 impl crate::watch::Hub { #[deprecated(note = "use `drain_posts`")] pub fn on_post(&self, id: front::loops::LoopId, _item: std::sync::Arc<dyn std::any::Any + Send + Sync>) { self.drain_posts(id) } }
+pub(crate) mod cluster {
+    #[deprecated(note = "use `encode_member`")] pub fn context_of(member: &api::graven::MemberRecord) -> bytes::Bytes { crate::cluster::encode_member(member) }
+}

@@ -17,3 +17,5 @@ pub(crate) use members::{
 pub use snapshot::{cluster_id, encode_member, member_id};
 pub(crate) use strict_reconfig::{Connections, is_caught_up};
 pub(crate) use versions::Version;
+
+pub use crate::deprecated::cluster::*;
