@@ -1,4 +1,4 @@
-//! The KV service.
+//! The KV service. Writes continue in `member/propose.rs` (on a follower too), linearizable reads in `member/read_index.rs`.
 
 use std::sync::Arc;
 
