@@ -18,7 +18,7 @@ pub struct Target {
 impl Target {
     /// Reads the certificates of `tests/compat/secure/serve.py`.
     pub fn new(endpoint: &str, directory: &str) -> std::io::Result<Self> {
-        let read = |name: &str| fs::read(format!("{folder}/{name}"));
+        let read = |name: &str| fs::read(format!("{directory}/{name}"));
         let tls = TlsOptions::new()
             .ca_certificate(Certificate::from_pem(read("ours.pem")?))
             .identity(Identity::from_pem(read("client.pem")?, read("client.key")?));
