@@ -230,6 +230,9 @@ class Side:
             text = PROGRESS.sub("", text)
             text = re.sub(r"used : -?[0-9.]+ MB", "used : <size> MB", text)
             # Earlier exception cases may have written a different number of revisions.
+            # Up to a minute has passed of a lease of 1000 or 500 seconds: as a field, in JSON and as a protobuf varint.
+            text = re.sub(r'("TTL" : |"ttl":)([49])[4-9]\d\b', r"\1\2<remaining>", text)
+            text = re.sub(r"\x18[\xac-\xe7]\x07(?= \xe8\x07)", "<remaining>", text)
             text = re.sub(r"(Compact(?:ing|ed) with revision) \d+", r"\1 <revision>", text)
             text = "".join(line for line in text.splitlines(True) if not line.startswith(('{"level":', "stty: ")))
             for name, value in self.captured.items():
