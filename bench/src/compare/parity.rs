@@ -83,8 +83,12 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
         if seen >= MIN_OPS_PER_PUT && interquartile_range(&others) <= MAX_BACKGROUND_SPREAD {
             return found(Verdict::Syncs, how);
         }
-        // Heavy background flushing can hide the server's flushes, because the block layer merges concurrent ones.
-        if seen < MIN_OPS_PER_PUT && median(others).is_some_and(|others| others <= MAX_BACKGROUND_OPS) {
+        // The block layer merges concurrent flushes, so a subtraction can remove the server's own. Only the total can
+        // disprove durability.
+        let total = median(counted.iter().map(|(puts, during, _)| which(during) as f64 / puts).collect());
+        if total.is_some_and(|total| total < MIN_OPS_PER_PUT)
+            && median(others).is_some_and(|others| others <= MAX_BACKGROUND_OPS)
+        {
             return found(Verdict::DoesNotSync, how);
         }
     }
@@ -174,6 +178,9 @@ mod tests {
         // Background I/O that saturates the device with flushes hides the server's.
         let full = [sample(1000, (900, 700), (880, 690)), sample(1000, (910, 720), (890, 700))];
         assert_eq!(verdict(&full, WriteCache::Volatile), Verdict::Unknown);
+        // One flush per put, some of them shared with the background.
+        let merged = [sample(100, (150, 100), (30, 24))];
+        assert_eq!(verdict(&merged, WriteCache::Volatile), Verdict::Unknown);
         let noisy = [
             sample(1000, (1500, 1500), (100, 100)),
             sample(1000, (1500, 1500), (2000, 2000)),
