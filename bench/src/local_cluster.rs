@@ -62,8 +62,8 @@ fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
     let reaper = Rc::new(Reaper::start()?);
     let programs = if arguments.server.is_empty() { &[graven()][..] } else { &arguments.server };
     let mut members = Vec::new();
-    for (addresses, program) in MemberAddresses::free(arguments.members)?.iter().zip(programs.iter().cycle())
-    {
+    let reserved = MemberAddresses::reserve(arguments.members)?;
+    for (addresses, program) in reserved.iter().zip(programs.iter().cycle()) {
         let member_dir = dir.scratch_dir(&addresses.name)?;
         let mut command = Command::new(program);
         command.args(addresses.flags(member_dir.path())).args(&arguments.flags);

@@ -73,7 +73,8 @@ impl Rounds<'_> {
     fn start(&self, command: &Command, certificates: &Path) -> Result<Cluster> {
         let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
         let mut members = Vec::new();
-        for addresses in MemberAddresses::free(self.arguments.members)? {
+        let reserved = MemberAddresses::reserve(self.arguments.members)?;
+        for addresses in reserved.iter().cloned() {
             let (dir, target) =
                 (self.dir.scratch_dir(&addresses.name)?, Target::local(addresses.client, tls.clone()));
             let mut shell = process::Command::new("/bin/sh");

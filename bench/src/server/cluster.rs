@@ -1,11 +1,14 @@
 //! A cluster of local server processes.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Instant;
 
 use api::etcdserverpb::{StatusRequest, StatusResponse};
 use measure::Stop;
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use super::{EXIT_GRACE, POLL_INTERVAL, START_TIMEOUT, Server};
 use crate::client::{Client, Method, Target, call_unary};
@@ -18,20 +21,23 @@ pub(crate) struct MemberAddresses {
     pub(crate) peer: u16,
     /// The value of `--initial-cluster`.
     pub(crate) all: String,
+    pub(crate) _sockets: Rc<[OwnedFd]>,
 }
 
 impl MemberAddresses {
-    /// Addresses for `members` members, on ports that are currently free.
-    pub(crate) fn free(members: u8) -> Result<Vec<MemberAddresses>> {
-        let mut held = Vec::new();
-        let mut port = || {
-            let bound = TcpListener::bind("127.0.0.1:0").and_then(|one| Ok((one.local_addr()?.port(), one)));
-            let (port, listener) = bound.map_err(|error| Error::Runtime(format!("no free port: {error}")))?;
-            held.push(listener);
-            Ok::<_, Error>(port)
+    /// Addresses for `members` members. Their ports stay reserved while the values exist.
+    pub(crate) fn reserve(members: u8) -> Result<Vec<MemberAddresses>> {
+        let port = || reserve_port().map_err(|error| Error::Runtime(format!("no free port: {error}")));
+        let member = |n| {
+            let ((client, first), (peer, second)) = (port()?, port()?);
+            Ok(Self {
+                name: format!("m{n}"),
+                client,
+                peer,
+                all: String::new(),
+                _sockets: Rc::new([first, second]),
+            })
         };
-        let member =
-            |n| Ok(Self { name: format!("m{n}"), client: port()?, peer: port()?, all: String::new() });
         let members = (1..=members).map(member).collect::<Result<Vec<_>>>()?;
         let all: Vec<_> = members.iter().map(|one| format!("{}={}", one.name, url(one.peer))).collect();
         Ok(members.into_iter().map(|member| Self { all: all.join(","), ..member }).collect())
@@ -50,6 +56,16 @@ impl MemberAddresses {
             format!("--initial-cluster={}", self.all),
         ]
     }
+}
+
+/// Binds a loopback port without listening. No other socket gets it as an ephemeral port, but a server that sets
+/// `SO_REUSEADDR`, as Graven and etcd do, can listen on it.
+fn reserve_port() -> rustix::io::Result<(u16, OwnedFd)> {
+    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+    // Set after the bind, so that two reservations never share a port.
+    net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    Ok((SocketAddrV4::try_from(net::getsockname(&socket)?)?.port(), socket))
 }
 
 fn url(port: u16) -> String {

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use test_support::server_binary;
 
 use crate::compare::{compare, graven_command};
-use crate::{command, entries, retry_on_port_conflict, send_ctrl_c, text};
+use crate::{command, entries, send_ctrl_c, text};
 
 /// Flags that prevent a leader election on a busy machine.
 const TOLERANT_FLAGS: &str = "--election-timeout=3000 --disk-stall-warning=0";
@@ -21,19 +21,17 @@ fn cluster(dir: &TempDir) -> Command {
 
 #[test]
 fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
-    retry_on_port_conflict(|| {
-        let dir = TempDir::new().unwrap();
-        let mut cluster =
-            cluster(&dir).arg("--").args(TOLERANT_FLAGS.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
-        let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next();
-        let endpoints = endpoints.expect("the cluster does not start").unwrap();
-        // A load rejects endpoints of different clusters, so its success shows that the members formed one.
-        let put = command(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
-        send_ctrl_c(&cluster);
-        assert!(cluster.wait().unwrap().success());
-        assert!(put.status.success(), "{}", text(&put.stderr));
-        assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
-    });
+    let dir = TempDir::new().unwrap();
+    let mut cluster =
+        cluster(&dir).arg("--").args(TOLERANT_FLAGS.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
+    let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next();
+    let endpoints = endpoints.expect("the cluster does not start").unwrap();
+    // A load rejects endpoints of different clusters, so its success shows that the members formed one.
+    let put = command(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
+    send_ctrl_c(&cluster);
+    assert!(cluster.wait().unwrap().success());
+    assert!(put.status.success(), "{}", text(&put.stderr));
+    assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
 }
 
 #[test]
@@ -50,20 +48,18 @@ fn reports_the_log_of_a_member_that_fails_to_start() {
 
 #[test]
 fn clusters_are_compared_at_leader_and_followers() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let json = out.path().join("compare.json");
-        let line =
-            format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display());
-        let more =
-            ["--members", "3", "--rounds", "1", "--loads", "put,range-followers", "--clients", "2", "--json"];
-        let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
-        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-        let document: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-        assert_eq!(document["settings"]["members"], 3);
-        assert_eq!(document["servers"][1]["loads"][1]["name"], "range-followers");
-        assert_eq!(entries(dir.path()).len(), 0);
-    });
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let json = out.path().join("compare.json");
+    let line =
+        format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display());
+    let more =
+        ["--members", "3", "--rounds", "1", "--loads", "put,range-followers", "--clients", "2", "--json"];
+    let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+    let document: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+    assert_eq!(document["settings"]["members"], 3);
+    assert_eq!(document["servers"][1]["loads"][1]["name"], "range-followers");
+    assert_eq!(entries(dir.path()).len(), 0);
 }
 
 #[test]

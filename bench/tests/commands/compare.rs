@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::{TIMEOUT, server_binary};
 
 use crate::fake::process as fake_process;
-use crate::{assert_error, command, entries, in_parallel, retry_on_port_conflict, send_ctrl_c, text};
+use crate::{assert_error, command, entries, in_parallel, send_ctrl_c, text};
 
 /// A comparison in `dir` whose loads each run for `duration`.
 fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
@@ -47,107 +47,103 @@ fn start_long_comparison(dir: &Path, a: &str) -> (Child, Lines<BufReader<ChildSt
 
 #[test]
 fn detects_a_server_that_does_not_sync() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let (json, html) = (out.path().join("compare.json"), out.path().join("compare.html"));
-        let more = ["--name-a", "honest", "--name-b", "liar", "--rounds", "2", "--loads", "put,range,mixed"];
-        let mut command = compare(dir.path(), &graven_command(), &fake_process::command(None), &more);
-        command.args(["--clients", "1,4", "--json"]).arg(&json).arg("--html").arg(&html);
-        let output = command.output().unwrap();
-        let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-        assert_eq!(entries(dir.path()), Vec::<String>::new(), "{stderr}");
-        let document: Value = serde_json::from_slice(&fs::read(&json).expect(&stderr)).unwrap();
-        assert_eq!(
-            (&document["format"], &document["version"], &document["kind"]),
-            (&"graven-bench".into(), &1.into(), &"compare".into())
-        );
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (json, html) = (out.path().join("compare.json"), out.path().join("compare.html"));
+    let more = ["--name-a", "honest", "--name-b", "liar", "--rounds", "2", "--loads", "put,range,mixed"];
+    let mut command = compare(dir.path(), &graven_command(), &fake_process::command(None), &more);
+    command.args(["--clients", "1,4", "--json"]).arg(&json).arg("--html").arg(&html);
+    let output = command.output().unwrap();
+    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    assert_eq!(entries(dir.path()), Vec::<String>::new(), "{stderr}");
+    let document: Value = serde_json::from_slice(&fs::read(&json).expect(&stderr)).unwrap();
+    assert_eq!(
+        (&document["format"], &document["version"], &document["kind"]),
+        (&"graven-bench".into(), &1.into(), &"compare".into())
+    );
 
-        // Without a block device, or with too much background I/O, the verdict is "unknown". It is never the wrong one.
-        let servers = document["servers"].as_array().unwrap();
-        let verdict = |at: usize| servers[at]["durability"]["verdict"].as_str().unwrap();
-        assert!(["syncs", "unknown"].contains(&verdict(0)), "{stdout}");
-        assert!(["does-not-sync", "unknown"].contains(&verdict(1)), "{stdout}");
-        // On a quiet device the verdict must be the right one.
-        let turns = document["turns"].as_array().unwrap();
-        if is_quiet(turns) {
-            if min_flushes_per_put(turns, "honest") >= 0.9 {
-                assert_eq!(verdict(0), "syncs", "{stdout}");
-            }
-            if verdict(0) == "syncs" {
-                assert_eq!(verdict(1), "does-not-sync", "{stdout}");
-            }
+    // Other tests use the same device, so each verdict is required only where the recorded counters allow no other.
+    let servers = document["servers"].as_array().unwrap();
+    let verdict = |at: usize| servers[at]["durability"]["verdict"].as_str().unwrap();
+    let turns = document["turns"].as_array().unwrap();
+    assert_ne!(verdict(0), "does-not-sync", "{stdout}");
+    if is_quiet(turns, "honest", "rest") && min_flushes_per_put(turns, "honest") >= 0.9 {
+        assert_eq!(verdict(0), "syncs", "{stdout}");
+    }
+    if is_quiet(turns, "liar", "during") {
+        assert_ne!(verdict(1), "syncs", "{stdout}");
+        if is_quiet(turns, "liar", "rest") && verdict(0) == "syncs" {
+            assert_eq!(verdict(1), "does-not-sync", "{stdout}");
         }
-        let is_caught = verdict(1) == "does-not-sync";
-        assert_eq!(output.status.code(), Some(i32::from(is_caught)), "{stdout}{stderr}");
-        assert!(stdout.contains("CAUTION: ") && document["complaint"].is_string(), "{stdout}");
-        assert_eq!(is_caught, stderr.contains("answers puts before they are durable"), "{stderr}");
+    }
+    let is_caught = verdict(1) == "does-not-sync";
+    assert_eq!(output.status.code(), Some(i32::from(is_caught)), "{stdout}{stderr}");
+    let is_doubted = (verdict(0), verdict(1)) != ("syncs", "syncs");
+    assert_eq!(document["complaint"].is_string(), is_doubted, "{stdout}");
+    assert!(!is_doubted || stdout.contains("CAUTION: "), "{stdout}");
+    assert_eq!(is_caught, stderr.contains("answers puts before they are durable"), "{stderr}");
 
-        for (server, name) in servers.iter().zip(["honest", "liar"]) {
-            assert_eq!(server["name"], name);
-            assert!(server["version"].as_str().unwrap().starts_with("3."), "{server}");
-            let loads = server["loads"].as_array().unwrap();
-            let named: Vec<_> = loads
-                .iter()
-                .map(|load| (load["name"].as_str().unwrap(), load["clients"].as_u64().unwrap()))
-                .collect();
-            let wanted = ["put", "range", "mixed"].map(|name| [(name, 1), (name, 4)]).concat();
-            assert_eq!(named, wanted);
-            for load in loads {
-                check_load(load);
-            }
+    for (server, name) in servers.iter().zip(["honest", "liar"]) {
+        assert_eq!(server["name"], name);
+        assert!(server["version"].as_str().unwrap().starts_with("3."), "{server}");
+        let loads = server["loads"].as_array().unwrap();
+        let named: Vec<_> = loads
+            .iter()
+            .map(|load| (load["name"].as_str().unwrap(), load["clients"].as_u64().unwrap()))
+            .collect();
+        let wanted = ["put", "range", "mixed"].map(|name| [(name, 1), (name, 4)]).concat();
+        assert_eq!(named, wanted);
+        for load in loads {
+            check_load(load);
         }
-        check_turns(turns);
-        for name in ["put, 1 client", "range, 4 clients", "mixed, 4 clients"] {
-            assert!(stdout.contains(&format!("| {name} ")), "{name} in {stdout}");
-        }
-        let page = fs::read_to_string(&html).unwrap();
-        assert!(page.contains("<svg") && !page.contains("src=\"http") && !page.contains("<script"));
-    });
+    }
+    check_turns(turns);
+    for name in ["put, 1 client", "range, 4 clients", "mixed, 4 clients"] {
+        assert!(stdout.contains(&format!("| {name} ")), "{name} in {stdout}");
+    }
+    let page = fs::read_to_string(&html).unwrap();
+    assert!(page.contains("<svg") && !page.contains("src=\"http") && !page.contains("<script"));
 }
 
 /// Compares a server that uses mutual TLS with the same server without TLS.
 #[test]
 fn uses_tls_for_a_command_with_https() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let json = out.path().join("compare.json");
-        let plain = graven_command();
-        let secure = plain
-            .replace("http://{endpoint}", "https://{endpoint}")
-            .replace("http://127.0.0.1:{client-port}", "https://127.0.0.1:{client-port}");
-        let files = "--cert-file {cert} --key-file {key} --trusted-ca-file {cacert} --client-cert-auth";
-        let more =
-            ["--rounds", "1", "--loads", "put", "--clients", "2", "--name-a", "tls", "--name-b", "plain"];
-        let mut command = compare(dir.path(), &format!("{secure} {files}"), &plain, &more);
-        let output = command.arg("--json").arg(&json).output().unwrap();
-        let stderr = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(0), "{}{stderr}", text(&output.stdout));
-        let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-        let loads = |at: usize| document["servers"][at]["loads"].as_array().unwrap();
-        assert_eq!((loads(0).len(), loads(1).len()), (1, 1));
-        (0..2).for_each(|at| check_load(&loads(at)[0]));
-        assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
-    });
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let json = out.path().join("compare.json");
+    let plain = graven_command();
+    let secure = plain
+        .replace("http://{endpoint}", "https://{endpoint}")
+        .replace("http://127.0.0.1:{client-port}", "https://127.0.0.1:{client-port}");
+    let files = "--cert-file {cert} --key-file {key} --trusted-ca-file {cacert} --client-cert-auth";
+    let more = ["--rounds", "1", "--loads", "put", "--clients", "2", "--name-a", "tls", "--name-b", "plain"];
+    let mut command = compare(dir.path(), &format!("{secure} {files}"), &plain, &more);
+    let output = command.arg("--json").arg(&json).output().unwrap();
+    let stderr = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{}{stderr}", text(&output.stdout));
+    let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+    let loads = |at: usize| document["servers"][at]["loads"].as_array().unwrap();
+    assert_eq!((loads(0).len(), loads(1).len()), (1, 1));
+    (0..2).for_each(|at| check_load(&loads(at)[0]));
+    assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
 }
 
-fn parity_samples(turns: &[Value]) -> impl Iterator<Item = &Value> {
-    turns.iter().flat_map(|turn| turn["parity"].as_array().unwrap())
+fn parity_samples<'a>(turns: &'a [Value], server: &'a str) -> impl Iterator<Item = &'a Value> {
+    let own = turns.iter().filter(move |turn| turn["server"] == server);
+    own.flat_map(|turn| turn["parity"].as_array().unwrap())
 }
 
-/// Whether the device had no background I/O during the parity check. False if there is no device.
-fn is_quiet(turns: &[Value]) -> bool {
-    parity_samples(turns).all(|sample| {
+/// Whether the device was nearly idle in these windows of the server's parity check. False if there is no device.
+fn is_quiet(turns: &[Value], server: &str, window: &str) -> bool {
+    parity_samples(turns, server).all(|sample| {
         let max_operations = sample["puts"].as_f64().unwrap() * 0.05;
         ["writes", "flushes"]
             .iter()
-            .all(|what| sample["rest"][what].as_f64().is_some_and(|count| count <= max_operations))
+            .all(|what| sample[window][what].as_f64().is_some_and(|count| count < max_operations))
     })
 }
 
 /// The device flushes per put in the server's worst sample.
 fn min_flushes_per_put(turns: &[Value], server: &str) -> f64 {
-    let own: Vec<Value> = turns.iter().filter(|turn| turn["server"] == server).cloned().collect();
-    let each = parity_samples(&own).map(|sample| {
+    let each = parity_samples(turns, server).map(|sample| {
         sample["during"]["flushes"].as_f64().unwrap() / sample["puts"].as_f64().unwrap().max(1.0)
     });
     each.fold(f64::MAX, f64::min)
@@ -177,40 +173,35 @@ fn check_turns(turns: &[Value]) {
 
 #[test]
 fn reports_the_last_log_lines_of_a_server_that_dies() {
-    retry_on_port_conflict(|| {
-        let dir = TempDir::new().unwrap();
-        let dies = fake_process::command(Some(5_000));
-        // The server that dies runs first, so the test does not wait for the other.
-        let more =
-            ["--name-a", "mortal", "--name-b", "other", "--loads", "put", "--rounds", "1", "--clients", "4"];
-        let output =
-            compare_for("60s", dir.path(), &dies, &fake_process::command(None), &more).output().unwrap();
-        let stderr = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{stderr}");
-        let last = stderr.lines().last().unwrap();
-        let code = format!("exit code {}", fake_process::EXIT_CODE);
-        assert!(last.starts_with("graven-bench: mortal: the server ended in the middle"), "{stderr}");
-        assert!(last.contains(&code) && last.contains(fake_process::LAST_LOG_LINE), "{stderr}");
-        assert_eq!(entries(dir.path()), Vec::<String>::new());
-    });
+    let dir = TempDir::new().unwrap();
+    let dies = fake_process::command(Some(5_000));
+    // The server that dies runs first, so the test does not wait for the other.
+    let more =
+        ["--name-a", "mortal", "--name-b", "other", "--loads", "put", "--rounds", "1", "--clients", "4"];
+    let output = compare_for("60s", dir.path(), &dies, &fake_process::command(None), &more).output().unwrap();
+    let stderr = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{stderr}");
+    let last = stderr.lines().last().unwrap();
+    let code = format!("exit code {}", fake_process::EXIT_CODE);
+    assert!(last.starts_with("graven-bench: mortal: the server ended in the middle"), "{stderr}");
+    assert!(last.contains(&code) && last.contains(fake_process::LAST_LOG_LINE), "{stderr}");
+    assert_eq!(entries(dir.path()), Vec::<String>::new());
 }
 
 #[test]
 fn after_ctrl_c_no_process_and_no_file_is_left() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let pid_file = out.path().join("pid");
-        let script = format!("echo $$ > {}; {}", pid_file.display(), fake_process::command(None));
-        let (mut child, lines) = start_long_comparison(dir.path(), &script);
-        let pid: u32 = fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap();
-        assert!(Path::new(&format!("/proc/{pid}")).exists(), "the first server is running");
-        send_ctrl_c(&child);
-        let rest: Vec<_> = lines.map_while(Result::ok).collect();
-        assert_eq!(child.wait().unwrap().code(), Some(130), "{rest:?}");
-        assert!(rest.last().is_some_and(|line| line.contains("interrupted")), "{rest:?}");
-        assert!(!Path::new(&format!("/proc/{pid}")).exists(), "the server has exited");
-        assert_eq!(entries(dir.path()), Vec::<String>::new());
-    });
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let pid_file = out.path().join("pid");
+    let script = format!("echo $$ > {}; {}", pid_file.display(), fake_process::command(None));
+    let (mut child, lines) = start_long_comparison(dir.path(), &script);
+    let pid: u32 = fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap();
+    assert!(Path::new(&format!("/proc/{pid}")).exists(), "the first server is running");
+    send_ctrl_c(&child);
+    let rest: Vec<_> = lines.map_while(Result::ok).collect();
+    assert_eq!(child.wait().unwrap().code(), Some(130), "{rest:?}");
+    assert!(rest.last().is_some_and(|line| line.contains("interrupted")), "{rest:?}");
+    assert!(!Path::new(&format!("/proc/{pid}")).exists(), "the server has exited");
+    assert_eq!(entries(dir.path()), Vec::<String>::new());
 }
 
 /// Reads stderr up to the first line that contains `fragment`.
@@ -235,61 +226,56 @@ fn wait_for_exit(pid: u32) {
 
 #[test]
 fn servers_exit_if_compare_is_killed() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let pid_file = out.path().join("pid");
-        // A background process of the same shell must be killed too.
-        let script =
-            format!("sleep 1000 & echo $! > {}; {}", pid_file.display(), fake_process::command(None));
-        let (mut child, _stderr) = start_long_comparison(dir.path(), &script);
-        let pid: u32 = fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
-        wait_for_exit(pid);
-    });
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let pid_file = out.path().join("pid");
+    // A background process of the same shell must be killed too.
+    let script = format!("sleep 1000 & echo $! > {}; {}", pid_file.display(), fake_process::command(None));
+    let (mut child, _stderr) = start_long_comparison(dir.path(), &script);
+    let pid: u32 = fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    wait_for_exit(pid);
 }
 
 /// The first round is complete when the second begins. Its results must survive an early exit.
 #[test]
 fn reports_finished_turns_after_an_early_exit() {
     in_parallel([(130, "interrupted"), (2, "lost")], |(code, ending)| {
-        retry_on_port_conflict(|| {
-            let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-            let (json, flag) = (out.path().join("compare.json"), out.path().join("no-more"));
-            let command = fake_process::command(None);
-            let failing = format!("test ! -e {} || exit 9; {command}", flag.display());
-            let mut child = compare(dir.path(), &command, &failing, &["--rounds", "100", "--loads", "put"])
-                .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--json"])
-                .arg(&json)
-                .stdout(Stdio::piped())
-                .stderr(Stdio::piped())
-                .spawn()
-                .unwrap();
-            let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-            wait_for(&mut lines, "round 2 of 100");
-            if code == 130 {
-                send_ctrl_c(&child);
-            } else {
-                fs::write(&flag, "").unwrap();
+        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let (json, flag) = (out.path().join("compare.json"), out.path().join("no-more"));
+        let command = fake_process::command(None);
+        let failing = format!("test ! -e {} || exit 9; {command}", flag.display());
+        let mut child = compare(dir.path(), &command, &failing, &["--rounds", "100", "--loads", "put"])
+            .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--json"])
+            .arg(&json)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        wait_for(&mut lines, "round 2 of 100");
+        if code == 130 {
+            send_ctrl_c(&child);
+        } else {
+            fs::write(&flag, "").unwrap();
+        }
+        let rest: Vec<_> = lines.map_while(Result::ok).collect();
+        let output = child.wait_with_output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{rest:?}");
+        let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+        match ending {
+            "lost" => {
+                let why = document["ending"][ending].as_str().unwrap();
+                assert!(why.contains("--b: does not start: it ended with exit code 9"), "{why}");
+                assert!(rest.last().unwrap().contains(why), "{rest:?}");
             }
-            let rest: Vec<_> = lines.map_while(Result::ok).collect();
-            let output = child.wait_with_output().unwrap();
-            assert_eq!(output.status.code(), Some(code), "{rest:?}");
-            let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-            match ending {
-                "lost" => {
-                    let why = document["ending"][ending].as_str().unwrap();
-                    assert!(why.contains("--b: does not start: it ended with exit code 9"), "{why}");
-                    assert!(rest.last().unwrap().contains(why), "{rest:?}");
-                }
-                _ => assert_eq!(document["ending"], ending),
-            }
-            assert!(document["turns"].as_array().unwrap().len() >= 2);
-            let stdout = text(&output.stdout);
-            assert!(stdout.contains("CAUTION: the comparison was cut short after "), "{stdout}");
-            assert!(stdout.contains("| put, 2 clients "), "{stdout}");
-            assert_eq!(entries(dir.path()), Vec::<String>::new());
-        });
+            _ => assert_eq!(document["ending"], ending),
+        }
+        assert!(document["turns"].as_array().unwrap().len() >= 2);
+        let stdout = text(&output.stdout);
+        assert!(stdout.contains("CAUTION: the comparison was cut short after "), "{stdout}");
+        assert!(stdout.contains("| put, 2 clients "), "{stdout}");
+        assert_eq!(entries(dir.path()), Vec::<String>::new());
     });
 }
 

@@ -142,15 +142,3 @@ fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
         run().unwrap();
     }
 }
-
-/// Repeats a test whose server found its port in use. `graven-bench` releases the ports that it picks before the server binds
-/// them, so another test can take one.
-fn retry_on_port_conflict(test: impl Fn() + std::panic::RefUnwindSafe) {
-    for _ in 0..3 {
-        let Err(panic) = std::panic::catch_unwind(&test) else { return };
-        if !panic.downcast_ref::<String>().is_some_and(|message| message.contains("already in use")) {
-            std::panic::resume_unwind(panic);
-        }
-    }
-    test();
-}

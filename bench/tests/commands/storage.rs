@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use test_support::server_binary;
 
-use crate::{assert_error, command, entries, json as report, retry_on_port_conflict, send_ctrl_c, text};
+use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
 
 /// All rows, in report order.
 const ROWS: &[&str] = &[
@@ -73,20 +73,18 @@ fn every_row_is_measured_and_nothing_is_left() {
 /// The only row of `storage` that starts a server. The server and its data must be gone afterwards.
 #[test]
 fn the_memory_of_a_member_is_measured() {
-    retry_on_port_conflict(|| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let json = out.path().join("report.json");
-        let mut command = storage(dir.path(), &["--only", "memory", "--server"]);
-        let output = command.arg(server_binary()).arg("--json").arg(&json).output().unwrap();
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        assert_eq!(entries(dir.path()), Vec::<String>::new());
-        let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-        let measures = report["rows"][0]["measures"].as_array().unwrap();
-        assert_eq!(measures.len(), 3);
-        for measure in measures {
-            assert!(measure["median"].as_f64().is_some_and(|value| value > 0.0), "{measure}");
-        }
-    });
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let json = out.path().join("report.json");
+    let mut command = storage(dir.path(), &["--only", "memory", "--server"]);
+    let output = command.arg(server_binary()).arg("--json").arg(&json).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(entries(dir.path()), Vec::<String>::new());
+    let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+    let measures = report["rows"][0]["measures"].as_array().unwrap();
+    assert_eq!(measures.len(), 3);
+    for measure in measures {
+        assert!(measure["median"].as_f64().is_some_and(|value| value > 0.0), "{measure}");
+    }
 }
 
 fn check_row(row: &Value) {

@@ -59,7 +59,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 fn start(program: &Path, dir: ScratchDir, stop: &Stop) -> Result<Cluster> {
-    let addresses = &MemberAddresses::free(1)?[0];
+    let addresses = &MemberAddresses::reserve(1)?[0];
     let mut command = Command::new(program);
     command.args(addresses.flags(dir.path())).args(["--quota-backend-bytes", QUOTA]);
     let flag = format!("--server {}", program.display());
