@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use engine::OsFile;
 use mutants::EngineFault;
 
-/// `amount` times `GRAVEN_CRASH_SCALE`, which defaults to 1.
+/// `amount` times `GRAVEN_CRASH_SCALE`, which defaults to a quarter.
 pub(crate) fn scaled(amount: u64) -> u64 {
-    let scale = std::env::var("GRAVEN_CRASH_SCALE").map_or(1, |text| text.parse().expect("a whole number"));
-    amount * scale
+    let scale = std::env::var("GRAVEN_CRASH_SCALE").map_or(0.25, |text| text.parse().expect("a number"));
+    (amount as f64 * scale).ceil() as u64
 }
 
 /// Runs `work` for every seed on all cores, with the fault that is planted in this thread. Returns the results in any

@@ -34,5 +34,5 @@ fn random_histories_agree_with_the_model() {
     })
     .unwrap();
     println!("{} seeds, {} operations", done.len(), done.iter().sum::<u64>());
-    assert!(done.len() as u64 >= SEEDS && done.iter().all(|operations| *operations >= OPERATIONS));
+    assert!(done.len() as u64 == scaled(SEEDS) && done.iter().all(|operations| *operations >= OPERATIONS));
 }

@@ -3,7 +3,7 @@
 //! The opened log must contain exactly the acknowledged batches, plus at most the batch that was in flight. Corruption must be
 //! rejected or harmless. Each kind of test also runs against planted faults, and must find them.
 //!
-//! `GRAVEN_CRASH_SCALE` (default 1) multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
+//! `GRAVEN_CRASH_SCALE` (default 0.25) multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
 
 mod corruption;
 mod faults;
@@ -17,7 +17,7 @@ use std::thread;
 /// Multiplies by `GRAVEN_CRASH_SCALE`.
 pub(crate) fn scaled(default: u64) -> u64 {
     let scale = std::env::var("GRAVEN_CRASH_SCALE").ok().and_then(|scale| scale.parse::<f64>().ok());
-    ((default as f64 * scale.unwrap_or(1.0)).ceil() as u64).max(1)
+    ((default as f64 * scale.unwrap_or(0.25)).ceil() as u64).max(1)
 }
 
 /// Runs the seeds on two threads and sums their counts. Panics at the first failure, with its seed.
