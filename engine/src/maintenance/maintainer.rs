@@ -322,7 +322,9 @@ impl Maintainer {
             return None;
         }
         let urgency = if wants_checkpoint { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
-        let backlog = store.checkpoint_backlog();
+        let mut backlog = store.checkpoint_backlog();
+        // The end of a compaction that removes nothing changes neither a page nor the applied index.
+        backlog.entries = backlog.entries.max(u64::from(!store.is_checkpointed()));
         if self.schedule.is_due(now, backlog, urgency) {
             return self.begin_checkpoint(store, now);
         }

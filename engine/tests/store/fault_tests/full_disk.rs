@@ -25,7 +25,8 @@ impl Driver {
     fn compact(&mut self, store: &mut Store) -> Result<u32, Error> {
         let Driver { maintainer, input, now } = self;
         let (mut writing, mut no_space) = (None, 0);
-        while no_space < 20 {
+        let deadline = *now + Duration::from_secs(3600);
+        while no_space < 20 && *now < deadline {
             if !store.compaction_pending() && store.is_checkpointed() {
                 return Ok(no_space);
             }
@@ -80,4 +81,22 @@ fn a_compaction_leaves_space_for_its_final_checkpoint() {
         let sizes = store.sizes();
         assert!(sizes.in_use_bytes < 24 << 20, "{sizes:?}");
     }
+}
+
+/// The end of such a compaction changes no page, so there are no dirty bytes that make a checkpoint due.
+#[test]
+fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
+    let mut store = Store::open(Arc::new(crate::campaign::memory_file()), Options::default()).unwrap();
+    let mut write = store.begin();
+    write.put(b"key", b"value", 0).unwrap();
+    write.finish().unwrap();
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    let written = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
+    store.end_checkpoint(written).unwrap();
+    store.publish();
+    let now = Instant::now();
+    let maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
+    let mut driver = Driver { maintainer, input: MaintenanceInput::default(), now };
+    assert_eq!(driver.compact(&mut store).unwrap(), 0);
 }
