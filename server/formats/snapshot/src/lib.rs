@@ -10,9 +10,10 @@
 //! | `lease`, `alarm` | granted leases, raised alarms |
 //! | `auth`, `authUsers`, `authRoles` | whether authentication is enabled, users and roles |
 //!
-//! Except for the members and `meta`, the store has the same bytes as the snapshot. This crate also derives ids and
-//! encodes members as JSON, because a restore creates a new cluster from them.
+//! Except for the members, `meta` and the first auth revision, the store has the same bytes as the snapshot. This crate
+//! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
+mod auth;
 mod meta;
 mod stream;
 #[rustfmt::skip]

@@ -145,6 +145,7 @@ fn restore_bucket<S: Source>(
     is_valid: impl Fn(&[u8], &[u8]) -> bool,
 ) -> Result<(), Error> {
     each_record(snapshot, name, |key, value| match is_valid(key, value) {
+        true if bucket == SystemBucket::Auth && crate::auth::is_implied(key, value) => Ok(()),
         true => {
             store.system_put(bucket, &name_key(key), value)?;
             checkpoint_if_needed(store)

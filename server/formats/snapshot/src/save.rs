@@ -120,7 +120,7 @@ fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Resul
     pass.bucket("alarm")?;
     emit_as_stored(view, SystemBucket::Alarm, pass)?;
     pass.bucket("auth")?;
-    emit_as_stored(view, SystemBucket::Auth, pass)?;
+    crate::auth::records(view)?.iter().try_for_each(|(key, value)| pass.record(key, value))?;
     pass.bucket("authRoles")?;
     emit_by_name(view, SystemBucket::AuthRoles, pass, |role| Some(authpb::Role::decode(role).ok()?.name))?;
     pass.bucket("authUsers")?;

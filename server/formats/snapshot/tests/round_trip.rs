@@ -320,3 +320,33 @@ fn leases_get_their_full_ttl_in_a_backup_and_in_a_new_member() {
     let file = OsFile::open(&files::database(&data_dir)).unwrap();
     assert_eq!(remaining(&Store::open(Arc::new(file), Options::default()).unwrap()), 0);
 }
+
+/// etcd 3.7 has these keys after its first start. It reads most of them without a default.
+#[test]
+fn a_snapshot_of_an_unused_store_has_the_keys_of_a_new_etcd() {
+    let mut stores = Stores::new();
+    let mut store = stores.store();
+    store.system_put(SystemBucket::Cluster, snapshot::VERSION_KEY, b"3.7.0").unwrap();
+    store.publish();
+    let file = save(store.reader().view());
+    let reader = Reader::open(file.as_slice()).unwrap();
+    let records = |name: &str| {
+        let mut cursor = reader.cursor(reader.bucket(name.as_bytes()).unwrap().unwrap()).unwrap();
+        let mut records = Vec::new();
+        while let Some(bolt::Entry::Record { key, value }) = cursor.next().unwrap() {
+            records.push((String::from_utf8_lossy(key).into_owned(), value.to_vec()));
+        }
+        records
+    };
+    assert_eq!(records("auth"), [("authRevision".to_owned(), 1_u64.to_be_bytes().to_vec())]);
+    assert_eq!(records("cluster"), [("clusterVersion".to_owned(), b"3.7.0".to_vec())]);
+    let meta: Vec<_> = records("meta").into_iter().map(|(key, _)| key).collect();
+    assert_eq!(meta, ["confState", "consistent_index", "storageVersion", "term"]);
+    for name in ["alarm", "authRoles", "authUsers", "key", "lease", "members", "members_removed"] {
+        assert_eq!(records(name), [], "{name}");
+    }
+
+    let mut restored = stores.store();
+    restore(&reader, &mut restored, Compacted::AsSaved).unwrap();
+    assert_eq!(restored.system_get(SystemBucket::Auth, b"authRevision").unwrap(), None);
+}
