@@ -1,5 +1,6 @@
 //! Reads a stopped etcd member's data directory.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -128,14 +129,16 @@ impl Directory {
         // Applied entries are committed, even if the log does not record that.
         let committed = self.log.commit.max(self.applied);
         let after = |index: u64| (std::ops::Bound::Excluded(index), std::ops::Bound::Unbounded);
-        for (_, change) in self.log.changes.range(after(begins)).take_while(|(index, _)| **index <= committed)
+        let ever_added = Some(member_ids(&self.database)?).filter(|ids| ids.contains(&id));
+        for (index, change) in
+            self.log.changes.range(after(begins)).take_while(|(index, _)| **index <= committed)
         {
-            members.apply(change);
+            members.apply(change, ever_added.as_ref().filter(|_| *index <= self.applied));
         }
         let mut last = committed;
         if members.is_only_voter(id) {
             // The only voter commits its whole log as soon as it starts.
-            self.log.changes.range(after(committed)).for_each(|(_, change)| members.apply(change));
+            self.log.changes.range(after(committed)).for_each(|(_, change)| members.apply(change, None));
             last = self.log.last;
         }
         let member = as_single_member(id, &members, cluster)?;
@@ -158,7 +161,7 @@ pub fn single_member<'l>(
     for change in changes {
         let invalid = |reason| Error::foreign(log, format!("a change of the members {reason}"));
         if let Effect::Members(change) = effect_of(MEMBERSHIP, change).map_err(invalid)? {
-            members.apply(&change);
+            members.apply(&change, None);
         }
     }
     as_single_member(id, &members, cluster)
@@ -166,7 +169,7 @@ pub fn single_member<'l>(
 
 fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> {
     let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
-    if cluster == Cluster::AsIs && !members.is_only_voter(id) {
+    if cluster == Cluster::AsIs && (members.known.len() > 1 || member.is_learner) {
         let others = members.known.values().filter(|other| other.id != id);
         let names = others.map(|other| match other.name.as_str() {
             "" => format!("{:x}", other.id),
@@ -185,6 +188,21 @@ fn lock(database: &Path) -> Result<File, Error> {
         Err(Errno::WOULDBLOCK) => Err(Error::InUse(database.to_owned())),
         Err(error) => Err(Error::io("lock", database)(error.into())),
     }
+}
+
+/// The ids of a database's current and removed members.
+fn member_ids(path: &Path) -> Result<BTreeSet<u64>, Error> {
+    let failed = |source| Error::Database { path: path.to_owned(), source };
+    let reader = Reader::open(File::open(path).map_err(Error::io("open", path))?).map_err(failed)?;
+    let mut ids = BTreeSet::new();
+    for name in [&b"members"[..], b"members_removed"] {
+        let Some(bucket) = reader.bucket(name).map_err(failed)? else { continue };
+        let mut cursor = reader.cursor(bucket).map_err(failed)?;
+        while let Some(Entry::Record { key, .. }) = cursor.next().map_err(failed)? {
+            ids.extend(u64::from_str_radix(&String::from_utf8_lossy(key), 16));
+        }
+    }
+    Ok(ids)
 }
 
 /// The index of the last entry applied to a database.

@@ -181,3 +181,17 @@ fn reports_unsupported_entries() {
     let empty = tempfile::tempdir().expect("a directory");
     assert!(matches!(Directory::open(empty.path(), None), Err(Error::Foreign { .. })));
 }
+
+/// etcd records the commit index later than it acknowledges a write.
+#[test]
+fn the_only_voter_keeps_its_whole_log_beside_a_learner() {
+    let learner = Member { is_learner: true, ..member(7) };
+    let test_dir = make(vec![member(IDENTITY.member_id), learner], &entries());
+    let whole = fs::read(&test_dir.log).expect("the log");
+    let starts = records(&whole);
+    fs::write(&test_dir.log, &whole[..starts[starts.len() - 2]])
+        .expect("written without the last hard state");
+    let directory = Directory::open(test_dir.dir.path(), None).expect("the directory is valid");
+    assert!(matches!(directory.state(Cluster::AsIs), Err(Error::Others(_))));
+    assert_eq!(directory.state(Cluster::Forced).expect("a new cluster is forced").requests, entries());
+}
