@@ -26,7 +26,7 @@ pub struct MembershipChange {
     pub id: u64,
     /// The kind of change.
     pub kind: MembershipKind,
-    /// The affected member; never 0.
+    /// The affected member. etcd commits changes of member 0, which have no effect.
     pub member_id: u64,
     /// Opaque to this crate (etcd: the member's attributes).
     pub context: Bytes,
@@ -81,9 +81,6 @@ impl MembershipChange {
             other => return Err(malformed_change(format!("type {other}"))),
         };
         let member_id = node_id.unwrap_or_default();
-        if member_id == 0 {
-            return Err(malformed_change("member 0"));
-        }
         let (id, context) = (id.unwrap_or_default(), context.unwrap_or_default());
         Ok(MembershipChange { id, kind, member_id, context })
     }
@@ -167,8 +164,11 @@ impl Membership {
     }
 }
 
-/// Converts a change for raft. An update does not concern raft.
+/// Converts a change for raft. An update does not concern raft, and no member has the ID 0.
 pub(crate) fn to_raft_change(change: &MembershipChange) -> Option<ConfChangeV2> {
+    if change.member_id == 0 {
+        return None;
+    }
     let change_type = match change.kind {
         MembershipKind::AddVoter => ConfChangeType::AddNode,
         MembershipKind::AddLearner => ConfChangeType::AddLearnerNode,
@@ -217,8 +217,17 @@ mod tests {
         let data = change.encode();
         assert_eq!(data, [&head[..], context].concat());
         assert_eq!(MembershipChange::decode(&data).unwrap(), change);
-        for wrong in [&b"\x10\x04\x18\x01"[..], b"\x10\x00", b"\x10", b"nonsense"] {
+        for wrong in [&b"\x10\x04\x18\x01"[..], b"\x10", b"nonsense"] {
             assert!(MembershipChange::decode(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    /// `member remove 0` and `member update 0`. A missing ID is 0 too.
+    #[test]
+    fn a_change_of_member_0_is_read_and_does_not_reach_raft() {
+        for data in [&b"\x08\x07\x10\x01\x18\x00"[..], b"\x08\x07\x10\x02\x18\x00\x22\x02{}", b"\x10\x01"] {
+            let change = MembershipChange::decode(data).unwrap();
+            assert_eq!((change.member_id, to_raft_change(&change)), (0, None));
         }
     }
 }
