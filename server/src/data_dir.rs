@@ -7,6 +7,7 @@
 //!   member/wal-method    the fastest WAL write method on this disk; safe to delete
 //!   member/quota         whether the default quota applies to this store
 //!   member/first-peers   the initial peers, until the database has the membership
+//!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!

@@ -36,6 +36,10 @@ impl AlarmApplier {
         self.shared.set(active);
     }
 
+    pub(super) fn active(&self) -> &ActiveAlarms {
+        &self.active
+    }
+
     fn show(&self, alarm: &AlarmMember, is_active: i64) {
         let labels = [&format!("{:x}", alarm.member_id), &AlarmName(alarm.alarm).to_string()];
         self.metrics.debugging_server_alarms.with_label_values(&labels.map(String::as_str)).set(is_active);

@@ -1,6 +1,6 @@
 //! Applies lease grants, checkpoints and revocations.
 
-use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse};
+use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
 use api::leasepb;
 use engine::{Change, Store, SystemBucket};
 use front::grpc;
@@ -9,18 +9,18 @@ use prost::Message;
 use super::put::lease_exists;
 use super::response_writer::{ApplyResult, ResponseWriter};
 use crate::kv::Failure;
-use crate::lease::{Lessor, MAX_TTL_SECONDS};
+use crate::lease::{Grant, Lessor, MAX_TTL_SECONDS};
 use crate::metrics::{Metrics, Operations};
 
-/// Stores a lease and starts its TTL.
+/// Stores a lease and starts its TTL, which is at least this member's minimum.
 pub(super) fn grant(
     store: &mut Store,
     lessor: &Lessor,
     metrics: &Metrics,
-    request: &LeaseGrantRequest,
+    request: &Grant,
     writer: &mut ResponseWriter<'_>,
 ) -> Result<ApplyResult, Failure> {
-    let (id, ttl) = (request.id, request.ttl);
+    let (id, ttl) = (request.id, request.ttl.max(lessor.min_ttl()));
     if id == 0 {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }
@@ -30,7 +30,8 @@ pub(super) fn grant(
     if lease_exists(store.contents(), id)? {
         return Err(grpc::LEASE_EXIST.into());
     }
-    let record = leasepb::Lease { id, ttl, remaining_ttl: 0 };
+    let record =
+        leasepb::Lease { id, ttl: if request.is_final { request.ttl } else { ttl }, remaining_ttl: 0 };
     store.system_put(SystemBucket::Lease, &id.to_be_bytes(), &record.encode_to_vec())?;
     lessor.granted(id, ttl);
     metrics.debugging_lease_granted_total.inc();
@@ -79,7 +80,9 @@ pub(super) fn checkpoint(
     Ok(())
 }
 
-pub(super) fn stored(store: &Store) -> Result<Vec<leasepb::Lease>, engine::Error> {
+/// The leases for `lessor`. A TTL that was stored with another minimum is raised, as in etcd.
+pub(super) fn stored(store: &Store, lessor: &Lessor) -> Result<Vec<leasepb::Lease>, engine::Error> {
     let records = store.contents().system_range(SystemBucket::Lease)?.into_iter();
-    Ok(records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok()).collect())
+    let leases = records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok());
+    Ok(leases.map(|lease| leasepb::Lease { ttl: lease.ttl.max(lessor.min_ttl()), ..lease }).collect())
 }

@@ -1,10 +1,11 @@
 //! The state machine: dispatches each committed proposal, and publishes the results of a batch.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseGrantRequest,
-    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, ResponseHeader,
+    AlarmRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseRevokeRequest,
+    LeaseRevokeResponse, PutRequest, ResponseHeader,
 };
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, CompactError, Contents, Store, View};
@@ -22,13 +23,15 @@ use super::errors::{ApplyError, InstallError, decode, rejection, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::{ApplyResult, ResponseWriter, corruption_status};
 use super::stopwatch::{Stopwatch, is_success};
-use super::{EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter, delete, lease, put, txn};
+use super::{
+    EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter, delete, divergence, lease, put, txn,
+};
 use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy, Authorizer};
 use crate::cluster::{self, Members, Membership};
 use crate::compaction::AutoCompactionResult;
 use crate::kv::{CompactionHashes, Failure, Operation, Proposal, Quota, StoreSizes, Txn};
-use crate::lease::{Clock, ExpiredLease, Lessor};
+use crate::lease::{Clock, ExpiredLease, Grant, Lessor};
 use crate::maintenance::Maintainer;
 use crate::metrics::{Executed, Metrics, Operations};
 
@@ -121,7 +124,7 @@ pub struct Applier {
 impl Applier {
     /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
-        parts.lessor.replace(lease::stored(&store)?);
+        parts.lessor.replace(lease::stored(&store, &parts.lessor)?);
         let membership = MembershipApplier::new(&store, parts.members)?;
         parts.sizes.set(&store);
         let alarms = AlarmApplier::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
@@ -162,6 +165,11 @@ impl Applier {
             fail_stop: parts.fail_stop,
             failed: false,
         })
+    }
+
+    /// Reads and keeps in `file` the values of `--max-learners` with which etcd's entries were applied.
+    pub(crate) fn open_learner_limits(&mut self, file: PathBuf) -> std::io::Result<()> {
+        self.membership.learner_limits.open(file)
     }
 
     /// The store, for tests and for shutdown.
@@ -223,7 +231,7 @@ impl Applier {
                 self.compact(&decode(body)?, has_caller)
             }
             Operation::LeaseGrant => {
-                let request = decode::<LeaseGrantRequest>(body)?;
+                let request = decode::<Grant>(body)?;
                 lease::grant(&mut self.store, &self.lessor, &self.metrics, &request, &mut writer)
             }
             Operation::LeaseRevoke => {
@@ -354,7 +362,8 @@ impl Applier {
         }
         store.set_applied(Applied { index: at.index, term: at.term });
         cluster::store_conf_state(&mut store, &conf_state)?;
-        let (leases, membership) = (lease::stored(&store)?, Membership::load(store.contents())?);
+        let (leases, membership) =
+            (lease::stored(&store, &self.lessor)?, Membership::load(store.contents())?);
         let (active, policy) = (ActiveAlarms::load(store.contents())?, AuthPolicy::load(store.contents())?);
         keep().map_err(InstallError::NotPersisted)?;
         store.publish();
@@ -408,7 +417,21 @@ impl Apply for Applier {
         let result = match Proposal::decode(proposal) {
             Ok(proposal) => {
                 let request = proposal.clone();
-                let result = self.execute(at, raw_entry.as_deref(), proposal, ticket);
+                let mut result = self.execute(at, raw_entry.as_deref(), proposal, ticket);
+                if matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable())
+                    && let Some(readable) = request.with_known_fields()
+                {
+                    result = self.execute(at, raw_entry.as_deref(), readable, ticket);
+                }
+                if let Err(Failure::Rejected(why)) = &result {
+                    divergence::report(
+                        self.membership.members(),
+                        self.alarms.active(),
+                        at.index,
+                        &request,
+                        why,
+                    );
+                }
                 self.stopwatch.applied(started, request, is_success(&result), waiter);
                 result
             }

@@ -6,19 +6,25 @@ use engine::Store;
 use replication::MembershipChange;
 
 use super::errors::{decode, undecodable};
-use crate::cluster::{self, Members, Membership, Version};
+use crate::cluster::{self, LearnerLimits, Members, Membership, Version};
 use crate::kv::{Failure, Operation};
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
     shared: Members,
+    pub(super) learner_limits: LearnerLimits,
     changed: bool,
 }
 
 impl MembershipApplier {
     pub(super) fn new(store: &Store, shared: Members) -> Result<MembershipApplier, engine::Error> {
         shared.set(Membership::load(store.contents())?);
-        Ok(MembershipApplier { shared, changed: false })
+        let learner_limits = LearnerLimits::new(shared.options().max_learners);
+        Ok(MembershipApplier { shared, learner_limits, changed: false })
+    }
+
+    pub(super) fn members(&self) -> &Members {
+        &self.shared
     }
 
     /// Whether the cluster may have members that propose requests of the v2 API.
@@ -54,7 +60,7 @@ impl MembershipApplier {
 
     pub(super) fn admits(&self, store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
         let membership = Membership::load(store.contents())?;
-        Ok(cluster::validate(&membership, change, self.shared.options().max_learners).is_ok())
+        Ok(cluster::validate(&membership, change, self.learner_limits.of(change)).is_ok())
     }
 
     /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.
@@ -65,8 +71,12 @@ impl MembershipApplier {
         conf_state: &[u8],
     ) -> Result<(), Failure> {
         cluster::store_conf_state(store, conf_state)?;
+        // A full disk must not stop apply, which frees space.
+        if let Err(error) = self.learner_limits.record(change) {
+            tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
+        }
         let membership = Membership::load(store.contents())?;
-        let effect = cluster::validate(&membership, change, self.shared.options().max_learners)?;
+        let effect = cluster::validate(&membership, change, self.learner_limits.of(change))?;
         self.changed = true;
         Ok(cluster::store_change(store, &effect)?)
     }

@@ -1,8 +1,18 @@
 //! The deterministic part of a member: turns a log entry into a change of the store, a response and watch events.
 //!
-//! This module never waits, reads the clock, or uses anything that could differ between members. Given the same
-//! entries, two members end with the same bytes and the same responses. The only local input is the ticket: only the
-//! member whose client waits has one, and no response is built without it.
+//! Given the same entries, two members end with the same bytes and the same responses. Apply reads the entry, the store
+//! and the following local inputs, and no other flag:
+//!
+//! | input | affects |
+//! |---|---|
+//! | the ticket, which only the member whose client waits has | whether a response is built |
+//! | `--max-learners` | only etcd's entries, and only the first time (`cluster/learner_limits.rs`) |
+//! | `--election-timeout` | when a lease expires; the stored TTL only of etcd's entries (`lease/grant.rs`) |
+//! | `--auth-token`, and whether the member has had a leader | tokens, which are not stored |
+//! | the leadership | lease expiry and response headers |
+//! | the clock, the quota, the releases of etcd members | metrics, logs and later proposals |
+//!
+//! Apply waits only to record `--max-learners` for an entry of etcd that adds a learner.
 //!
 //! # A batch
 //!
@@ -29,6 +39,7 @@
 mod alarm;
 mod auth;
 mod delete;
+mod divergence;
 mod errors;
 mod lease;
 mod machine;
@@ -44,6 +55,8 @@ mod txn_responses;
 
 #[cfg(test)]
 mod checkpoint_tests;
+#[cfg(test)]
+mod etcd_entry_tests;
 #[cfg(test)]
 mod metrics_tests;
 #[cfg(test)]

@@ -57,8 +57,8 @@ pub(super) fn execute(
 
 /// Finds every error that the chosen branches could return, before the first write.
 fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Result<(), Failure> {
-    // Request validation lets a delete without an upper end overlap with puts. Reject a put that keeps the value of a
-    // key that such a delete removes first. (etcd panics in this case.)
+    // etcd and earlier releases may propose a put that keeps the value of a key which a delete without an upper end
+    // removes first. Reject it. (etcd panics in this case.)
     let mut open_ended: Vec<&DeleteRangeRequest> = Vec::new();
     for step in path.steps() {
         let Step::Run(op) = step else { continue };

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use api::authpb::{self, Permission, UserAddOptions};
 use api::etcdserverpb::{
-    AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
+    AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest,
 };
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use front::grpc::{self, Status};
@@ -28,6 +29,18 @@ const MAX_NAME_BYTES: usize = 32 << 10;
 const MAX_RECORD_BYTES: usize = 32 << 20;
 
 const _: () = assert!(MAX_RECORD_BYTES < engine::MAX_PUT_BYTES);
+
+/// Go's standard base64, which does not check the unused bits of the last character.
+const GO_BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
+
+/// Keeps a name that is too long for etcd out of the log.
+pub(crate) fn check_name(name: &str) -> Result<(), Status> {
+    if name.len() > MAX_NAME_BYTES { Err(grpc::REQUEST_TOO_LARGE) } else { Ok(()) }
+}
+
+pub(crate) fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Status> {
+    check_name(&request.name)
+}
 
 pub(crate) struct Change<'s> {
     pub(crate) policy: &'s mut AuthPolicy,
@@ -246,7 +259,8 @@ fn password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
     if options.no_password {
         return Ok(Bytes::new());
     }
-    STANDARD.decode(hashed).map(Bytes::from).map_err(|_| NO_PASSWORD_USER)
+    // A client may send the hash itself. Go ignores line breaks in it.
+    GO_BASE64.decode(hashed.replace(['\r', '\n'], "")).map(Bytes::from).map_err(|_| NO_PASSWORD_USER)
 }
 
 /// Whether a permission covers at least one key.

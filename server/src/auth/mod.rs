@@ -30,7 +30,7 @@ pub use crate::deprecated::auth::*;
 pub use access::Access;
 pub(crate) use authorizer::authorize;
 pub use authorizer::{Authorizer, Caller, Credentials};
-pub(crate) use changes::Change;
+pub(crate) use changes::{Change, check_name, check_role_add};
 pub use jwt::KeyError;
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
 pub(crate) use passwords::{LoginRequest, check_password};

@@ -33,7 +33,7 @@ pub(crate) fn validate(
     max_learners: usize,
 ) -> Result<Effect, Status> {
     let id = change.member_id;
-    if membership.removed.contains(&id) {
+    if id == 0 || membership.removed.contains(&id) {
         return Err(grpc::MEMBER_NOT_FOUND);
     }
     let existing = membership.member(id).cloned().ok_or(grpc::MEMBER_NOT_FOUND);
@@ -110,6 +110,9 @@ mod tests {
             (AddVoter, 1, promotion_context(1), grpc::MEMBER_NOT_LEARNER),
             (AddVoter, 3, promotion_context(3), grpc::MEMBER_NOT_FOUND),
             (Remove, 3, Bytes::new(), grpc::MEMBER_NOT_FOUND),
+            (Remove, 0, Bytes::new(), grpc::MEMBER_NOT_FOUND),
+            (Update, 0, at("new"), grpc::MEMBER_NOT_FOUND),
+            (AddVoter, 0, at("new"), grpc::MEMBER_NOT_FOUND),
             (Remove, 1, Bytes::new(), grpc::MEMBER_NOT_ENOUGH_STARTED),
             (Update, 3, at("peer-1"), grpc::MEMBER_NOT_FOUND),
             (Update, 2, at("peer-1"), grpc::PEER_URL_EXIST),

@@ -1,5 +1,6 @@
 //! The members and the cluster version: their stored form, and the copy that all threads read.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use api::etcdserverpb;
@@ -10,6 +11,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
+use super::EtcdRelease;
 use crate::config::ClusterOptions;
 
 const CONF_STATE_KEY: &[u8] = b"confState";
@@ -114,6 +116,8 @@ struct Shared {
     newest: ArcSwap<Membership>,
     options: ClusterOptions,
     observers: Mutex<Vec<Observer>>,
+    /// The peers that were etcd in their last response.
+    etcd_peers: Mutex<BTreeMap<u64, EtcdRelease>>,
 }
 
 impl Members {
@@ -137,6 +141,35 @@ impl Members {
         let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         observer(&self.get());
         observers.push(Box::new(observer));
+    }
+
+    /// Records what a peer runs; `None` is Graven. Logs an error when an outdated etcd appears.
+    pub(crate) fn set_release(&self, id: u64, release: Option<EtcdRelease>) {
+        let mut peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(release) = release else {
+            peers.remove(&id);
+            return;
+        };
+        let is_new = peers.insert(id, release) != Some(release);
+        drop(peers);
+        if is_new && let Some(upgrade) = release.required_upgrade() {
+            tracing::error!(
+                "remote-member-id" = format!("{id:x}"),
+                "remote-member-version" = %release,
+                "an outdated etcd member applies some requests that this member rejects; upgrade it to {upgrade} or replace it"
+            );
+        }
+    }
+
+    /// Whether a current member is known to be an etcd of such a release.
+    pub(crate) fn has_etcd(&self, is_match: impl Fn(EtcdRelease) -> bool) -> bool {
+        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.iter().any(|(id, release)| is_match(*release) && self.get().member(*id).is_some())
+    }
+
+    /// With `--allow-outdated-etcd` this is true even before the peers have responded.
+    pub(crate) fn may_have_outdated_etcd(&self) -> bool {
+        self.options().allow_outdated_etcd || self.has_etcd(|release| release.required_upgrade().is_some())
     }
 
     pub(crate) fn set(&self, membership: Membership) {

@@ -3,12 +3,16 @@
 
 mod changes;
 mod corruption;
+mod etcd_release;
+mod learner_limits;
 mod members;
 mod strict_reconfig;
 mod versions;
 
 pub(crate) use changes::{promotion_context, store_change, validate};
 pub(crate) use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
+pub(crate) use etcd_release::{EtcdRelease, GRAVEN_HEADER};
+pub(crate) use learner_limits::{LearnerLimits, learner_context};
 pub use members::{Members, Membership};
 pub(crate) use members::{
     conf_state, listed, members_from_json, members_to_json, store_attributes, store_conf_state,

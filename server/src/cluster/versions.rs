@@ -3,7 +3,9 @@
 
 use std::fmt;
 
-use front::grpc::{self, Status};
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType};
+use front::grpc::{self, Code, Status};
 
 use super::Membership;
 
@@ -76,6 +78,17 @@ impl Membership {
         self.downgrade_target().is_some_and(|target| reported.iter().all(|version| *version == Some(target)))
     }
 
+    /// etcd 3.5 exits when it activates an alarm of an unknown type.
+    pub(crate) fn may_propose_alarm(&self, request: &AlarmRequest) -> Result<(), Status> {
+        let is_unknown =
+            request.action == AlarmAction::Activate as i32 && AlarmType::try_from(request.alarm).is_err();
+        if is_unknown && self.version() <= Some(Version::OLDEST) {
+            let text = format!("etcdserver: cluster version 3.5 has no alarm type {}", request.alarm);
+            return Err(Status::new(Code::InvalidArgument, text));
+        }
+        Ok(())
+    }
+
     pub(crate) fn may_downgrade(&self, target: Version) -> Result<(), Status> {
         let current = self.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?;
         if current.previous() != Some(target) || target < Version::OLDEST {
@@ -133,5 +146,16 @@ mod tests {
         assert_eq!(cluster("3.6", "3.6").may_downgrade(Version(3, 5)), Err(grpc::DOWNGRADE_IN_PROCESS));
         let is_over = |last| cluster("3.6", "3.6").is_downgraded(&["3.6.1", last].map(Version::parse));
         assert_eq!(["3.6.17", "3.7.1", ""].map(is_over), [true, false, false]);
+    }
+
+    #[test]
+    fn an_unknown_alarm_is_not_activated_where_etcd_3_5_may_be_a_member() {
+        let is_allowed = |version, action: AlarmAction, alarm| {
+            let request = AlarmRequest { action: action.into(), member_id: 1, alarm };
+            cluster(version, "").may_propose_alarm(&request).is_ok()
+        };
+        assert!(!is_allowed("3.5", AlarmAction::Activate, 7));
+        assert!(is_allowed("3.5", AlarmAction::Activate, 2) && is_allowed("3.5", AlarmAction::Deactivate, 7));
+        assert!(is_allowed("3.6", AlarmAction::Activate, 7));
     }
 }

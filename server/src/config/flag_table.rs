@@ -270,7 +270,7 @@ pub const FLAGS: &[Flag] = &[
     flag("watch-progress-notify-interval", Duration, "0s", Used, "Interval of progress notifications."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Duration above which an apply is logged."),
     flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Inert, "See --auto-defragment."),
-    flag("max-learners", Int, "1", Used, "Maximum number of learners; the same on all members."),
+    flag("max-learners", Int, "1", Used, "Maximum number of learners; the same as on etcd members."),
     flag("downgrade-check-time", Duration, "5s", Used, "Interval of downgrade checks."),
     // Unsafe
     flag("force-new-cluster", Bool, "false", Used, "Start a one-member cluster from this data."),
@@ -291,6 +291,7 @@ pub const FLAGS: &[Flag] = &[
         crate::version::ETCD_VERSION,
         "etcd version reported to peers and clients: 3.5, 3.6 or 3.7, with or without a patch.",
     ),
+    own("allow-outdated-etcd", Bool, "false", "Join etcd members older than 3.5.36, 3.6.14 or 3.7.1."),
     own("learner-auto-promote", Bool, "false", "As a learner, request promotion once caught up."),
     own(
         "peer-cert-bind-member",

@@ -16,7 +16,7 @@ const RELEASES: [(&str, &str); 3] = [("3.5", "3.5.36"), ("3.6", "3.6.17"), ("3.7
 pub struct ClusterOptions {
     /// Reject membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
-    /// Checked when a change is applied, so it must be the same on all members.
+    /// The limit for learners that are added through this member, or through an etcd member.
     pub max_learners: usize,
     /// As a learner, propose its own promotion once it has caught up.
     pub auto_promote: bool,
@@ -32,6 +32,8 @@ pub struct ClusterOptions {
     pub compact_hash_check: Duration,
     /// The feature gate `LeaseCheckpoint`: etcd members keep lease checkpoints up to date too.
     pub lease_checkpoint_gate: bool,
+    /// Join etcd members of releases that apply some entries differently.
+    pub allow_outdated_etcd: bool,
 }
 
 impl Default for ClusterOptions {
@@ -46,6 +48,7 @@ impl Default for ClusterOptions {
             corrupt_check: Duration::ZERO,
             compact_hash_check: Duration::ZERO,
             lease_checkpoint_gate: false,
+            allow_outdated_etcd: false,
         }
     }
 }
@@ -68,6 +71,7 @@ pub(super) fn from_flags(
             false => Duration::ZERO,
         },
         lease_checkpoint_gate: is_on(gates, "LeaseCheckpoint"),
+        allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
     })
 }
 

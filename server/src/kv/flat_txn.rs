@@ -18,15 +18,15 @@ use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
 
 // Fields of TxnRequest.
-const COMPARE: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
+pub(super) const COMPARE: u32 = 1;
+pub(super) const SUCCESS: u32 = 2;
+pub(super) const FAILURE: u32 = 3;
 
 // Fields of RequestOp.
-const RANGE: u32 = 1;
-const PUT: u32 = 2;
-const DELETE_RANGE: u32 = 3;
-const TXN: u32 = 4;
+pub(super) const RANGE: u32 = 1;
+pub(super) const PUT: u32 = 2;
+pub(super) const DELETE_RANGE: u32 = 3;
+pub(super) const TXN: u32 = 4;
 
 /// A transaction with all its nested transactions.
 #[derive(Debug)]
@@ -76,13 +76,13 @@ impl From<Undecodable> for Status {
     }
 }
 
-const TOO_DEEP: Status = Status::fixed(
+pub(super) const TOO_DEEP: Status = Status::fixed(
     Code::Internal,
     "grpc: error unmarshalling request: proto: exceeded maximum recursion depth",
 );
 
 /// The maximum nesting of messages, including the request itself, as in Go's decoder.
-const MAX_LEVELS: usize = 10_000;
+pub(super) const MAX_LEVELS: usize = 10_000;
 
 impl Txn {
     pub(crate) fn decode_request(bytes: Bytes) -> Result<Txn, Undecodable> {

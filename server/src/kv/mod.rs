@@ -3,12 +3,14 @@
 //! Reads run on the connection's event loop against the newest published view, and never pass through the driver.
 //! Writes are validated here and wrapped in a proposal; `apply` responds to them.
 
+mod canonical;
 mod compare;
 mod describe;
 mod failure;
 mod flat_txn;
 pub(crate) mod go_sort;
 mod hash;
+mod known_fields;
 mod overlap;
 mod proposal;
 mod quota;
@@ -22,6 +24,7 @@ mod validate;
 mod tests;
 
 pub use crate::deprecated::kv::*;
+pub(crate) use canonical::Canonical;
 pub(crate) use describe::{Describe, describe};
 pub(crate) use failure::Failure;
 pub(crate) use flat_txn::Op;
@@ -36,7 +39,7 @@ pub(crate) use range::{
 };
 pub(crate) use record::{append_key, append_record};
 #[cfg(test)]
-pub(crate) use tests::{check_message, nest};
+pub(crate) use tests::{check_message, delimited, nest};
 pub(crate) use txn::{
     HEADER as TXN_HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, append_read_only, check_revision,
 };

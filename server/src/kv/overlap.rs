@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::etcdserverpb::DeleteRangeRequest;
-use front::grpc::{DUPLICATE_KEY, Status};
+use front::grpc::{DUPLICATE_KEY, KEY_NOT_FOUND, Status};
 
 use super::flat_txn::{Op, Txn};
 
@@ -27,6 +27,39 @@ pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
         let failure = WriteSet::of(&part.failure, &mut written)?;
         if at > 0 {
             written[at - 1] = success.or(failure);
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a put that keeps the value or lease of a key which an earlier delete without an upper end may remove. Every
+/// etcd member exits when it applies such a put, so the compares must not decide whether it does.
+pub(crate) fn check_kept_keys(txn: &Txn) -> Result<(), Status> {
+    let keeps = |op: &Op| matches!(op, Op::Put(put) if put.ignore_value || put.ignore_lease);
+    if !txn.operations().any(keeps) {
+        return Ok(());
+    }
+    // For each part: the lowest start of such a delete, and the highest key that such a put keeps.
+    let mut bounds = vec![(None::<&[u8]>, None::<&[u8]>); txn.parts().len()];
+    let lower = |one: Option<_>, other| one.into_iter().chain(other).min();
+    for (at, part) in txn.parts().iter().enumerate().rev() {
+        for branch in [&part.success, &part.failure] {
+            let mut deleted_from = None;
+            for op in branch {
+                let (deletes, kept) = match op {
+                    Op::DeleteRange(delete) if delete.range_end[..] == *b"\0" => {
+                        (Some(&delete.key[..]), None)
+                    }
+                    Op::Put(put) if keeps(op) => (None, Some(&put.key[..])),
+                    Op::Txn(nested) => bounds[*nested],
+                    _ => continue,
+                };
+                if deleted_from.is_some() && deleted_from <= kept {
+                    return Err(KEY_NOT_FOUND);
+                }
+                deleted_from = lower(deleted_from, deletes);
+                bounds[at] = (lower(bounds[at].0, deletes), bounds[at].1.max(kept));
+            }
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The encoding of proposals: an `InternalRaftRequest` exactly as etcd writes it, so that etcd members can apply it.
 //!
-//! The client's request becomes one field, byte for byte, so wrapping is a copy and unwrapping is a slice. A member
+//! The encoded request (`canonical.rs`) becomes one field, so wrapping is a copy and unwrapping is a slice. A member
 //! cannot skip an unknown request, because it would diverge from members that know it. So only the operations listed
 //! here may enter the log.
 

@@ -21,6 +21,13 @@ fn flat(request: &TxnRequest) -> Txn {
     Txn::decode_request(request.encode_to_vec().into()).expect("it was just encoded")
 }
 
+/// A length-delimited field.
+pub(crate) fn delimited(field: u32, contents: &[u8]) -> Vec<u8> {
+    let mut out = bytes::BytesMut::new();
+    crate::wire::bytes(&mut out, field, contents);
+    out.to_vec()
+}
+
 /// A transaction that contains `op`, nested in `others` further transactions.
 pub(crate) fn nest(others: usize, op: &RequestOp) -> Bytes {
     let op = op.encode_to_vec();
@@ -417,5 +424,40 @@ fn finds_duplicate_keys_at_any_depth() {
         append(&mut txn, 2, &op.encode_to_vec());
         let txn = Txn::decode_request(txn.into()).unwrap();
         assert_eq!(super::overlap::check(&txn).is_err(), conflicts, "{key}");
+    }
+}
+
+#[test]
+fn a_txn_that_would_be_too_deep_as_an_entry_is_rejected() {
+    let compare = vec![api::etcdserverpb::Compare { key: "k".into(), ..Default::default() }];
+    let innermost =
+        RequestOp { request: Some(Request::RequestTxn(TxnRequest { compare, ..Default::default() })) };
+    let check = |others| check_txn(&Txn::decode_request(nest(others, &innermost)).unwrap(), usize::MAX);
+    assert_eq!(check(4997), Ok(()));
+    assert_eq!(check(4998), Err(super::flat_txn::TOO_DEEP));
+}
+
+#[test]
+fn a_put_must_not_keep_what_an_open_ended_delete_may_remove() {
+    let op = |request| RequestOp { request: Some(request) };
+    let keep = |key: &'static str| {
+        op(Request::RequestPut(PutRequest { key: key.into(), ignore_value: true, ..Default::default() }))
+    };
+    let delete = || {
+        let delete = DeleteRangeRequest { key: "m".into(), range_end: "\0".into(), prev_kv: false };
+        op(Request::RequestDeleteRange(delete))
+    };
+    let txn = |success, failure| TxnRequest { success, failure, ..Default::default() };
+    let nested = |success, failure| op(Request::RequestTxn(txn(success, failure)));
+    for (branch, is_valid) in [
+        (vec![delete(), keep("m")], false),
+        (vec![nested(vec![], vec![delete()]), nested(vec![keep("z"), keep("a")], vec![])], false),
+        (vec![nested(vec![], vec![delete(), keep("z")])], false),
+        (vec![delete(), keep("a"), put_op("z")], true),
+        (vec![keep("z"), delete()], true),
+        (vec![nested(vec![delete()], vec![keep("z")])], true),
+    ] {
+        let expected = if is_valid { Ok(()) } else { Err(front::grpc::KEY_NOT_FOUND) };
+        assert_eq!(check_message(&txn(vec![], branch.clone()), 128), expected, "{branch:?}");
     }
 }

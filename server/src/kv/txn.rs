@@ -115,6 +115,11 @@ impl Txn {
         self.operations().any(|op| matches!(op, Op::Put(_)))
     }
 
+    /// Whether it has puts, but only in nested transactions.
+    pub(crate) fn has_only_nested_puts(&self) -> bool {
+        self.may_put() && !self.outermost().operations().any(|op| matches!(op, Op::Put(_)))
+    }
+
     /// Whether no compare or operation has a range end, so that it costs about as much as that many puts.
     pub(crate) fn has_only_single_keys(&self) -> bool {
         self.parts().iter().flat_map(|part| &part.compare).all(|compare| compare.range_end.is_empty())

@@ -4,7 +4,7 @@ use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use front::grpc::{self, Code, Status};
 
-use super::flat_txn::{Op, Part, Txn};
+use super::flat_txn::{MAX_LEVELS, Op, Part, TOO_DEEP, Txn};
 use super::overlap;
 
 const STREAM_SORT_ORDER: Status =
@@ -58,7 +58,8 @@ pub(crate) fn check_delete(request: &DeleteRangeRequest) -> Result<(), Status> {
 /// Checks a transaction's size, each operation, and that no branch writes a key twice.
 pub(crate) fn check_txn(request: &Txn, max_ops: usize) -> Result<(), Status> {
     check_operations(request, max_ops)?;
-    overlap::check(request)
+    overlap::check(request)?;
+    overlap::check_kept_keys(request)
 }
 
 /// Checks the operations in order, because the first error is returned. A nested transaction may use only what its
@@ -75,6 +76,11 @@ fn check_operations(request: &Txn, budget: usize) -> Result<(), Status> {
             Some(Op::Txn(part)) => {
                 let part = &request.parts()[*part];
                 let left = check_part(part, budget)?;
+                // The entry adds a level around the request, and etcd exits on an entry that is too deep.
+                let level_in_entry = 2 * (outer.len() + 2);
+                if level_in_entry >= MAX_LEVELS && !part.compare.is_empty() {
+                    return Err(TOO_DEEP);
+                }
                 outer.push((std::mem::replace(&mut here, part.operations()), budget));
                 budget = left;
             }

@@ -60,6 +60,11 @@ impl Lessor {
         (self.clock)()
     }
 
+    /// The minimum TTL in seconds.
+    pub(crate) fn min_ttl(&self) -> i64 {
+        super::min_ttl_seconds(self.extend)
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

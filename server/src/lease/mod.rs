@@ -6,10 +6,12 @@
 
 mod checkpoint;
 mod deadlines;
+mod grant;
 mod lessor;
 
 pub(crate) use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::Renewal;
+pub(crate) use grant::{Grant, min_ttl_seconds};
 pub use lessor::{Clock, ExpiredLease, Lessor};
 
 /// The maximum TTL in seconds: 285 years.

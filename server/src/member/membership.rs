@@ -9,7 +9,9 @@ use peers::{Request, Response};
 use replication::{MembershipChange, MembershipKind};
 
 use super::Member;
-use crate::cluster::{Connections, encode_member, is_caught_up, members_from_json, promotion_context};
+use crate::cluster::{
+    Connections, encode_member, is_caught_up, learner_context, members_from_json, promotion_context, validate,
+};
 use crate::metrics;
 
 /// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
@@ -35,8 +37,22 @@ pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
 impl Member {
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
         self.check_strict_reconfig("add", self.members.get().may_add(new, &self.connections()))?;
-        let kind = if new.is_learner { MembershipKind::AddLearner } else { MembershipKind::AddVoter };
-        self.change(kind, new.id, encode_member(new)).await
+        if !new.is_learner {
+            return self.change(MembershipKind::AddVoter, new.id, encode_member(new)).await;
+        }
+        let (kind, max_learners) = (MembershipKind::AddLearner, self.members.options().max_learners);
+        let change =
+            MembershipChange { id: 0, kind, member_id: new.id, context: learner_context(new, max_learners) };
+        // A learner beyond the limit stays out of the log, because etcd members would apply their own limit to it.
+        let is_over_limit =
+            || validate(&self.members.get(), &change, max_learners) == Err(grpc::TOO_MANY_LEARNERS);
+        if is_over_limit() {
+            self.catch_up().await?;
+            if is_over_limit() {
+                return Err(grpc::TOO_MANY_LEARNERS);
+            }
+        }
+        self.change(kind, new.id, change.context).await
     }
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {

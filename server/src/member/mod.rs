@@ -62,13 +62,11 @@ pub struct RequestLimits {
 impl RequestLimits {
     /// Derives the timeout and the minimum TTL from the election timeout, as etcd does.
     pub fn new(max_request_bytes: usize, max_txn_ops: usize, election_timeout: Duration) -> RequestLimits {
-        let half_more = election_timeout + election_timeout / 2;
-        let whole = half_more.as_secs() + u64::from(half_more.subsec_nanos() > 0);
         RequestLimits {
             max_request_bytes,
             max_txn_ops,
             request_timeout: Duration::from_secs(5) + 2 * election_timeout,
-            min_lease_ttl: whole.cast_signed(),
+            min_lease_ttl: crate::lease::min_ttl_seconds(election_timeout),
         }
     }
 }

@@ -252,7 +252,12 @@ impl Components {
             upkeep: maintainer,
             fail_stop: Arc::clone(&self.hooks.fail_stop),
         };
-        Ok((Applier::new(store, parts)?, database_watch))
+        let (mut machine, file) =
+            (Applier::new(store, parts)?, files::learner_limits(&config.storage.data_dir));
+        machine.open_learner_limits(file.clone()).with_context(|| {
+            format!("cannot read {}; delete it, and start with the previous --max-learners", file.display())
+        })?;
+        Ok((machine, database_watch))
     }
 
     fn transport(&self, config: &Config, links: &PeerLinks, data_dir: &DataDir) -> RaftTransport {

@@ -55,6 +55,7 @@ pub(super) struct PeerLinks {
     pub(super) peers: Peers,
     pub(super) removal: Removal,
     first: InitialPeers,
+    options: crate::config::ClusterOptions,
     may_send: Arc<AtomicBool>,
 }
 
@@ -78,7 +79,7 @@ impl PeerLinks {
         peers.on_removed(move || reported.announce());
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
-        PeerLinks { peers, removal, first, may_send }
+        PeerLinks { peers, removal, first, options: config.membership.clone(), may_send }
     }
 
     /// Keeps the transport's list of members up to date.
@@ -106,7 +107,7 @@ impl PeerLinks {
     /// records a confirmation in `file`.
     pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
         if self.first.origin == Origin::Unconfirmed
-            && bootstrap::confirm(&self.first, self.peers.client(), CONFIRM_TIMEOUT)?
+            && bootstrap::confirm(&self.first, &self.options, self.peers.client(), CONFIRM_TIMEOUT)?
         {
             // Persist first: once the member sends, its peers report that it has run.
             self.first.confirm(file)?;

@@ -32,7 +32,7 @@ impl Decode for Txn {
 
 pub(crate) struct Admitted<M> {
     pub(super) request: M,
-    /// The original encoding, for the log.
+    /// As received. It enters the log only through [`Canonical`](crate::kv::Canonical).
     pub(super) bytes: Bytes,
     pub(super) caller: Caller,
 }

@@ -25,7 +25,7 @@ macro_rules! proposed {
     ($($handler:ident $request:ident $operation:ident;)*) => {
         impl Member {
             $(pub(crate) fn $handler(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<$request>) -> Outcome {
-                self.propose(call, &admitted.caller, Operation::$operation, &admitted.bytes)
+                self.propose(call, &admitted.caller, Operation::$operation, &admitted.request.encode_to_vec())
             })*
         }
     };
@@ -50,6 +50,7 @@ proposed! {
 
 /// etcd hashes the password before it authorizes the caller.
 pub(super) fn check_user_add(request: &AuthUserAddRequest) -> Result<(), Status> {
+    crate::auth::check_name(&request.name)?;
     match request.options {
         Some(options) if options.no_password => Ok(()),
         _ => check_password(&request.password),

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::BytesMut;
 use front::grpc::{self, Call, Frame, Outcome, Status, Timeout};
+use prost::Message;
 use replication::SpaceEffect;
 
 use super::admission::Admitted;
 use super::tracing_spans;
-use crate::kv::{Operation, Txn, append_range, append_read_only};
+use crate::kv::{Canonical, Operation, Txn, append_range, append_read_only};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 use crate::metrics::{Operations, Request};
@@ -54,7 +55,7 @@ impl Member {
 
     pub(crate) fn put(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
         tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
-        self.propose(call, &admitted.caller, Operation::Put, &admitted.bytes)
+        self.propose(call, &admitted.caller, Operation::Put, &admitted.request.canonical(&admitted.bytes))
     }
 
     pub(crate) fn delete_range(
@@ -65,13 +66,26 @@ impl Member {
         tracing_spans::begin(call.metadata, "delete_range", || {
             tracing_spans::delete_range(&admitted.request)
         });
-        self.propose(call, &admitted.caller, Operation::DeleteRange, &admitted.bytes)
+        self.propose(
+            call,
+            &admitted.caller,
+            Operation::DeleteRange,
+            &admitted.request.canonical(&admitted.bytes),
+        )
     }
 
     pub(crate) fn txn(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
         let Admitted { request, bytes, caller } = admitted;
         tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
         if !request.is_read_only() {
+            // An outdated etcd would apply it in spite of the alarm.
+            if request.has_only_nested_puts()
+                && self.alarms.get().any(AlarmType::Nospace)
+                && self.members.may_have_outdated_etcd()
+            {
+                return grpc::NO_SPACE.into();
+            }
+            let bytes = request.canonical(&bytes);
             let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
             return self.propose_with_space_effect(call, &caller, Operation::Txn, &bytes, space_effect);
         }
@@ -93,7 +107,7 @@ impl Member {
         admitted: Admitted<CompactionRequest>,
     ) -> Outcome {
         tracing_spans::begin(call.metadata, "compact", || tracing_spans::compact(&admitted.request));
-        match self.propose(call, &admitted.caller, Operation::Compaction, &admitted.bytes) {
+        match self.propose(call, &admitted.caller, Operation::Compaction, &admitted.request.encode_to_vec()) {
             Outcome::Pending(timeout) if admitted.request.physical => {
                 Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..timeout })
             }

@@ -13,6 +13,7 @@ use super::admission::Admitted;
 use super::tracing_spans;
 use crate::auth::Access;
 use crate::kv::Operation;
+use crate::lease::Grant;
 use crate::member::Member;
 
 /// Listing the keys of a lease needs read permission on them.
@@ -31,9 +32,8 @@ impl Member {
             request.id = self.ids.next_lease();
         }
         tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
-        // Raise the TTL here and not in `apply`, so that it does not depend on each member's settings.
-        request.ttl = request.ttl.max(self.limits.min_lease_ttl);
-        self.propose(call, &admitted.caller, Operation::LeaseGrant, &request.encode_to_vec())
+        let grant = Grant { ttl: request.ttl.max(self.limits.min_lease_ttl), id: request.id, is_final: true };
+        self.propose(call, &admitted.caller, Operation::LeaseGrant, &grant.encode_to_vec())
     }
 
     pub(crate) fn lease_revoke(
@@ -42,7 +42,7 @@ impl Member {
         admitted: Admitted<LeaseRevokeRequest>,
     ) -> Outcome {
         tracing_spans::begin(call.metadata, "lease_revoke", || tracing_spans::lease(admitted.request.id));
-        self.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.bytes)
+        self.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.request.encode_to_vec())
     }
 
     pub(crate) fn lease_time_to_live(

@@ -99,7 +99,15 @@ impl Member {
 
     /// Even listing alarms goes through the log, as in etcd.
     pub(crate) fn alarm(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
-        self.propose(call, &admitted.caller, Operation::Alarm, &admitted.bytes)
+        if let Err(status) = self.members.get().may_propose_alarm(&admitted.request) {
+            return status.into();
+        }
+        self.propose(
+            call,
+            &admitted.caller,
+            Operation::Alarm,
+            &prost::Message::encode_to_vec(&admitted.request),
+        )
     }
 
     /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.

@@ -12,9 +12,10 @@ use prost::Message;
 
 use super::http::plain_error;
 use crate::auth::{Access, Credentials};
+use crate::cluster::GRAVEN_HEADER;
 use crate::cluster::members_to_json;
 use crate::member::{EXPIRING, Member, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
-use crate::tasks::{GRAVEN_HEADER, RevisionBody};
+use crate::tasks::RevisionBody;
 
 const PROMOTE: &str = "/members/promote/";
 

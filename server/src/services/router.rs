@@ -22,7 +22,7 @@ use super::range_stream::RangeStream;
 use super::require_leader::RequireLeader;
 use super::snapshot_stream::SnapshotStream;
 use super::{lease, watch};
-use crate::auth::Access;
+use crate::auth::{Access, check_role_add};
 use crate::config::HttpOptions;
 use crate::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 use crate::member::Member;
@@ -170,7 +170,7 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
         Method::UserRevokeRole => {
             admission.admit_unary(no_validation, |_| Access::Admin, Member::user_revoke_role)
         }
-        Method::RoleAdd => admission.admit_unary(no_validation, |_| Access::Admin, Member::role_add),
+        Method::RoleAdd => admission.admit_unary(check_role_add, |_| Access::Admin, Member::role_add),
         Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), Member::role_get),
         Method::RoleList => admission.admit_unary(no_validation, |_| Access::Admin, Member::role_list),
         Method::RoleDelete => admission.admit_unary(no_validation, |_| Access::Admin, Member::role_delete),

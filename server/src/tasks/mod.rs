@@ -28,7 +28,6 @@ use crate::member::Member;
 use auto_compaction::AutoCompactor;
 pub(crate) use corruption_check::RevisionBody;
 pub use corruption_check::StartupCheckError;
-pub(crate) use versions::GRAVEN_HEADER;
 use versions::PeerKinds;
 
 /// The running background tasks. Dropping this stops them.

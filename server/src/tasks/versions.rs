@@ -10,12 +10,9 @@ use peers::Request;
 use tokio::time::timeout;
 
 use super::StartupCheckError;
-use crate::cluster::Version;
+use crate::cluster::{EtcdRelease, GRAVEN_HEADER, Version};
 use crate::kv::Operation;
 use crate::member::Member;
-
-/// The header of `/version` that identifies a Graven member to its peers.
-pub(crate) const GRAVEN_HEADER: &str = "X-Graven-Version";
 
 /// The polling interval, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -122,6 +119,7 @@ impl Member {
             let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
             let version = Version::parse(body["etcdserver"].as_str()?)?;
             peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
+            self.members.set_release(id, EtcdRelease::of_peer(&response));
             Some(version)
         });
         of_peers.chain([Version::parse(&options.version)]).collect()

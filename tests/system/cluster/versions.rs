@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
-use cluster_tests::{Cluster, Plan, eventually};
+use cluster_tests::{Cluster, Plan, Role, eventually};
 use test_support::server_binary;
 use tonic::Status;
 
@@ -117,4 +117,33 @@ async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_etcd_as_leader() -
 #[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
 async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_graven_as_leader() -> Result<()> {
     downgrade_beside_etcd([etcd()?.as_path(), server_binary()]).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD, and etcd-3.5.1 beside it"]
+async fn an_outdated_etcd_is_joined_only_with_a_flag() -> Result<()> {
+    let outdated = etcd()?.with_file_name("etcd-3.5.1");
+    let founded = Plan::mix(&[&outdated, server_binary()]).prepare()?;
+    let mut joined = Plan::mix(&[&outdated]).start().await?;
+    joined.add(server_binary(), Role::Learner).await?;
+    for mut cluster in [founded, joined] {
+        if !cluster[0].is_running() {
+            cluster[0].start()?;
+        }
+        eventually("the new member exits", async || {
+            // It also exits if etcd has not decided the cluster version yet.
+            if !cluster[1].is_running() {
+                cluster[1].start()?;
+            }
+            let status = cluster[1].exited().await?;
+            let is_named = cluster[1].log().contains("runs etcd 3.5.1 and needs 3.5.36");
+            (status.code() == Some(1) && is_named).then_some(()).context("not because of the release")
+        })
+        .await?;
+        cluster[1].set_flag("--allow-outdated-etcd=true");
+        cluster.start().await?;
+        cluster[1].logs("an outdated etcd member applies some requests").await?;
+        cluster.close();
+    }
+    Ok(())
 }

@@ -38,6 +38,11 @@ pub fn first_peers(data_dir: &Path) -> PathBuf {
     data_dir.join("member/first-peers")
 }
 
+/// The values of `--max-learners` with which the member applied etcd's entries.
+pub fn learner_limits(data_dir: &Path) -> PathBuf {
+    data_dir.join("member/learner-limits")
+}
+
 /// The log's directory, unless `--wal-dir` names another.
 pub fn wal(data_dir: &Path) -> PathBuf {
     data_dir.join("member/wal")

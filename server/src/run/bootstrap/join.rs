@@ -28,6 +28,7 @@ pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Clie
     );
     let first = find_self(&remotes, &listed, &config.name)?;
     ensure!(is_compatible(config, client, &urls), "incompatible with current running cluster");
+    super::etcd_peers::reject_outdated(&config.membership, client, &urls, config.cluster.request_timeout())?;
     let learners = first.members.iter().filter(|member| member.is_learner).count();
     ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
     Ok(first)

@@ -11,6 +11,7 @@
 //! their member list. A founder may find no peer running, so it starts, but sends no raft messages until a majority
 //! confirms that it is new ([`confirm`]).
 
+mod etcd_peers;
 mod first_peers;
 mod join;
 mod new_cluster;

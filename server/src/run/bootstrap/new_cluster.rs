@@ -11,7 +11,7 @@ use super::{
     InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, peer_queries, reject_duplicate_urls,
 };
 use crate::cluster::{cluster_id, member_id};
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+use crate::config::{ClusterOptions, Config, InitialCluster, InitialMember, MemberSource};
 
 /// Short, because founders that start together already listen, but respond only after their own queries.
 const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(super) fn found(
         "discovery cluster {listed} has another member called {:?}: each needs a --name of its own",
         config.name
     );
-    if !confirm(&first, client, FIRST_QUERY_TIMEOUT)? {
+    if !confirm(&first, &config.membership, client, FIRST_QUERY_TIMEOUT)? {
         first.origin = Origin::Unconfirmed;
     }
     Ok(first)
@@ -47,8 +47,14 @@ pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
     founders(&InitialCluster::of_one(&config.name, urls), member_id(urls, token, None), token)
 }
 
-/// Whether this founder and the peers that confirm it never ran form a majority. Fails if a peer has seen it run.
-pub(in crate::run) fn confirm(first: &InitialPeers, client: &peers::Client, limit: Duration) -> Result<bool> {
+/// Whether this founder and the peers that confirm it never ran form a majority. Fails if a peer has seen it run, or
+/// is an outdated etcd.
+pub(in crate::run) fn confirm(
+    first: &InitialPeers,
+    options: &ClusterOptions,
+    client: &peers::Client,
+    limit: Duration,
+) -> Result<bool> {
     let Identity { cluster_id, member_id } = first.identity;
     let mut confirming_urls = Vec::new();
     for reply in peer_queries::remotes(client, &first.peer_urls_of_others(), limit) {
@@ -61,6 +67,7 @@ pub(in crate::run) fn confirm(first: &InitialPeers, client: &peers::Client, limi
             confirming_urls.push(reply.url);
         }
     }
+    super::etcd_peers::reject_outdated(options, client, &confirming_urls, limit)?;
     let has_confirmed =
         |member: &&MemberRecord| member.peer_urls.iter().any(|url| confirming_urls.contains(url));
     Ok(first.members.iter().filter(has_confirmed).count() >= first.members.len() / 2)
