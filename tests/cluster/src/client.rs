@@ -78,6 +78,16 @@ impl Client {
         Self { channel: self.channel.clone(), token: other.token.clone() }
     }
 
+    /// The connection, for calls with pre-encoded requests.
+    pub fn channel(&self) -> &Channel {
+        &self.channel
+    }
+
+    /// The auth token, for such calls.
+    pub fn token(&self) -> Option<&str> {
+        self.token.0.as_ref()?.to_str().ok()
+    }
+
     /// Puts a key and returns the revision.
     pub async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request =

@@ -43,6 +43,15 @@ impl Program {
             .is_some_and(|(own, _)| own == release)
     }
 
+    /// Whether Graven joins this etcd only with `--allow-outdated-etcd`.
+    pub(crate) fn is_outdated_etcd(&self) -> bool {
+        let patch =
+            self.etcd_version.as_ref().and_then(|version| version.rsplit('.').next()?.parse::<u32>().ok());
+        [("3.5", 36), ("3.6", 14), ("3.7", 1)]
+            .iter()
+            .any(|(release, first)| self.is_etcd(release) && patch < Some(*first))
+    }
+
     /// Sets a short log, so that a member that was down needs a snapshot, and frequent corruption checks. In a mixed
     /// cluster Graven reports the oldest etcd version.
     fn configure(&self, member: &mut Member, all: &[Program]) {
@@ -62,6 +71,9 @@ impl Program {
             .for_each(|flag| member.set_flag(flag));
         if self.is_graven() {
             tests::FREQUENT_CHECKPOINTS.chunks(2).for_each(|flag| member.set_flag(&flag.join("=")));
+            if all.iter().any(Program::is_outdated_etcd) {
+                member.set_flag("--allow-outdated-etcd=true");
+            }
             if let Some(version) = all.iter().filter_map(|other| other.etcd_version.as_ref()).min() {
                 member.set_flag(&format!("--reported-version={version}"));
             }

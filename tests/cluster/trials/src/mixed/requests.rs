@@ -27,6 +27,20 @@ pub(super) fn for_old_etcd(mut request: Request) -> Option<Request> {
     Some(request)
 }
 
+/// Removes the parts of transactions that an outdated etcd applies without permission or under an alarm.
+pub(super) fn for_outdated_etcd(mut request: Request) -> Request {
+    if let Request::Txn(txn) = &mut request {
+        for branch in [&mut txn.success, &mut txn.failure] {
+            branch.retain(|op| match &op.request {
+                Some(Op::RequestPut(put)) => !put.prev_kv && put.lease == 0,
+                Some(Op::RequestTxn(_)) => false,
+                _ => true,
+            });
+        }
+    }
+    request
+}
+
 /// This crashes etcd 3.5.
 fn has_unknown_sort(range: &RangeRequest) -> bool {
     SortTarget::try_from(range.sort_target).is_err()
