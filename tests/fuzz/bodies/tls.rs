@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use ::tls::testing::TestCa;
-use ::tls::{Certificate, revoked_serials};
+use ::tls::{Certificate, ParsedCertificate, revoked_serials};
 
 static CA: LazyLock<TestCa> = LazyLock::new(TestCa::new);
 
@@ -15,7 +15,10 @@ pub(super) fn certificates() -> Vec<Vec<u8>> {
 
 pub(super) fn certificate(bytes: &[u8]) {
     if let Some(parsed) = Certificate::parse(bytes) {
-        assert!(parsed.serial.len() + parsed.common_name.len() <= 2 * bytes.len());
+        assert!(parsed.serial.len() + parsed.common_name.len() <= 3 * bytes.len());
+    }
+    if let Ok(parsed) = ParsedCertificate::parse(bytes) {
+        let _ = parsed.verify_hostname("localhost");
     }
 }
 

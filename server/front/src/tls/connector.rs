@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ::tls::ParsedCertificate;
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
@@ -38,9 +39,9 @@ impl Connector {
         let result = TlsConnector::from(config).connect(::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| TlsError(rejections::reason(&error)))?;
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        allowed.check(
-            presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?,
-        )?;
+        let presented =
+            presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?;
+        allowed.check(&ParsedCertificate::parse(presented).map_err(|error| TlsError(error.to_string()))?)?;
         Ok(NetStream::Tls(Box::new(stream.into())))
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ::tls::Certificate;
+use ::tls::ParsedCertificate;
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -26,9 +26,9 @@ impl RevocationList {
     }
 
     /// The reason to reject the certificate, if it is revoked.
-    pub(super) fn rejection(&self, certificate: &Certificate<'_>) -> Option<String> {
-        self.0.contains(certificate.serial).then(|| {
-            let digits: String = certificate.serial.iter().map(|byte| format!("{byte:02x}")).collect();
+    pub(super) fn rejection(&self, certificate: &ParsedCertificate<'_>) -> Option<String> {
+        self.0.contains(certificate.serial()).then(|| {
+            let digits: String = certificate.serial().iter().map(|byte| format!("{byte:02x}")).collect();
             format!("transport: certificate serial {digits} revoked")
         })
     }

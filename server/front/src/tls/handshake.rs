@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::server::Acceptor;
+use ::tls::ParsedCertificate;
 use tokio::time::timeout;
-use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::StartHandshake;
 
-use super::{Tls, address, verifier};
+use super::client_hello::{self, ClientHello};
+use super::{Tls, address, invalid_server_name, verifier};
 use crate::net::NetStream;
 use crate::net::Protocols;
 
@@ -38,23 +39,31 @@ impl Tls {
 
     async fn handshake(
         &self,
-        socket: NetStream,
+        mut socket: NetStream,
         serves: Protocols,
         peer: Option<SocketAddr>,
         server_name: &mut String,
     ) -> io::Result<Established> {
-        let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
-        server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
-        let stream = hello.into_stream(self.config(serves)).await?;
+        let stream = match client_hello::read(&mut socket).await? {
+            ClientHello::Accepted(hello) => {
+                server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
+                let handshake = StartHandshake::from_parts(*hello, socket).into_stream(self.config(serves));
+                verifier::with_reason(Box::pin(handshake)).await?
+            }
+            ClientHello::InvalidServerName(received) => {
+                let config = self.config_for_invalid_server_name(serves).map_err(io::Error::other)?;
+                verifier::with_reason(Box::pin(invalid_server_name::accept(socket, received, config))).await?
+            }
+        };
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let mut common_name = None;
         if let (Some(rules), Some(certificate)) = (&self.settings.callers, presented) {
-            let parsed = verifier::parse(certificate).map_err(io::Error::other)?;
+            let parsed = ParsedCertificate::parse(certificate).map_err(io::Error::other)?;
             if let (true, Some(peer)) = (rules.check_address, peer) {
-                address::check(&parsed, peer.ip()).await.map_err(io::Error::other)?;
+                address::check(&parsed, peer.ip(), self.reverse_lookup).await.map_err(io::Error::other)?;
             }
             common_name =
-                (rules.tell_name && !parsed.common_name.is_empty()).then(|| parsed.common_name.into());
+                (rules.tell_name && !parsed.common_name().is_empty()).then(|| parsed.common_name().into());
         }
         Ok(Established { stream: NetStream::Tls(Box::new(stream.into())), common_name })
     }

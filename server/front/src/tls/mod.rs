@@ -16,9 +16,11 @@
 //! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
 mod address;
+mod client_hello;
 mod connector;
 mod crl;
 mod handshake;
+mod invalid_server_name;
 mod rejections;
 mod reload;
 mod suites;
@@ -29,8 +31,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ::tls::KeyPairError;
 use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crl::RevocationList;
@@ -41,6 +44,7 @@ use verifier::{TrustedCas, Verifier};
 use crate::net::Protocols;
 
 pub use crate::deprecated::tls::*;
+pub use address::ReverseLookup;
 pub use connector::Connector;
 pub(crate) use handshake::Established;
 pub use suites::{Suite, SuiteError, Version};
@@ -116,6 +120,7 @@ pub struct Tls {
     settings: Settings,
     state: Mutex<TlsState>,
     rejections: Rejections,
+    reverse_lookup: ReverseLookup,
 }
 
 /// The loaded files and the configurations built from them.
@@ -132,6 +137,7 @@ struct TlsState {
 struct AlpnConfigs {
     all: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
+    verifier: Option<Arc<Verifier>>,
 }
 
 impl Tls {
@@ -152,7 +158,12 @@ impl Tls {
         let config = build_configs(&settings, &certified, cas.as_ref(), revoked.as_ref())?;
         let rejections = Rejections::new(settings.endpoint);
         let state = Mutex::new(TlsState { certified, cas, revoked, config });
-        Ok(Tls { settings, state, rejections })
+        Ok(Tls { settings, state, rejections, reverse_lookup: |_| Ok(Vec::new()) })
+    }
+
+    /// Sets the reverse lookup for [`ClientAuth::check_address`]. Without one, no wildcard matches an address.
+    pub fn with_reverse_lookup(self, reverse_lookup: ReverseLookup) -> Tls {
+        Tls { reverse_lookup, ..self }
     }
 
     /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
@@ -173,6 +184,17 @@ impl Tls {
             }
         }
         Arc::clone(if serves.grpc { &config.all } else { &config.http })
+    }
+
+    /// Like `config`, for the handshakes of `invalid_server_name`. Their sessions are not resumed.
+    fn config_for_invalid_server_name(&self, serves: Protocols) -> Result<Arc<ServerConfig>, TlsError> {
+        let usual = self.config(serves);
+        let verifier = self.state.lock().unwrap_or_else(PoisonError::into_inner).config.verifier.clone();
+        let verifier = verifier.map(|verifier| Arc::new(verifier.restoring_server_name()));
+        let provider = invalid_server_name::restoring_provider(usual.crypto_provider());
+        let mut config = base_config(&self.settings, provider, verifier, Arc::clone(&usual.cert_resolver))?;
+        config.alpn_protocols.clone_from(&usual.alpn_protocols);
+        Ok(Arc::new(config))
     }
 }
 
@@ -197,23 +219,13 @@ fn build_configs(
     cas: Option<&Reloadable<Arc<TrustedCas>>>,
     revoked: Option<&Reloadable<Arc<RevocationList>>>,
 ) -> Result<AlpnConfigs, TlsError> {
-    let provider = Arc::new(suites::provider(&settings.suites));
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(suites::versions(settings.versions))
-        .map_err(|error| TlsError(error.to_string()))?;
-    let builder = match (&settings.callers, cas) {
-        (Some(client_auth), Some(cas)) => {
-            let revoked = revoked.map(|reloadable| Arc::clone(reloadable.value()));
-            let cas = Arc::clone(cas.value());
-            let verifier = Verifier::new(&provider, cas, revoked, client_auth.allowed.clone())?;
-            builder.with_client_cert_verifier(Arc::new(verifier))
-        }
-        _ => builder.with_no_client_auth(),
-    };
-    let certificate = SingleCertAndKey::from(Arc::clone(certified.value()));
-    let mut config = builder.with_cert_resolver(Arc::new(certificate));
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
+    let provider = suites::provider(&settings.suites);
+    let verifier = settings.callers.as_ref().zip(cas).map(|(client_auth, cas)| {
+        let revoked = revoked.map(|reloadable| Arc::clone(reloadable.value()));
+        Arc::new(Verifier::new(&provider, Arc::clone(cas.value()), revoked, client_auth.allowed.clone()))
+    });
+    let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(certified.value())));
+    let mut config = base_config(settings, provider, verifier.clone(), certificate)?;
     if settings.callers.is_none() {
         config.ticketer = Ticketer::new().map_err(|error| TlsError(error.to_string()))?;
         config.send_tls13_tickets = 1;
@@ -221,5 +233,25 @@ fn build_configs(
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let http = Arc::new(config.clone());
     config.alpn_protocols.insert(0, b"h2".to_vec());
-    Ok(AlpnConfigs { all: Arc::new(config), http })
+    Ok(AlpnConfigs { all: Arc::new(config), http, verifier })
+}
+
+/// A configuration without ALPN protocols and session resumption.
+fn base_config(
+    settings: &Settings,
+    provider: CryptoProvider,
+    verifier: Option<Arc<Verifier>>,
+    certificate: Arc<dyn ResolvesServerCert>,
+) -> Result<ServerConfig, TlsError> {
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(suites::versions(settings.versions))
+        .map_err(|error| TlsError(error.to_string()))?;
+    let builder = match verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certificate);
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
 }

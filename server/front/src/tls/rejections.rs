@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use rustls::{CertificateError, Error};
+use rustls::Error;
 
 use super::Endpoint;
 use crate::log_limit::LogRateLimiter;
@@ -46,7 +46,6 @@ pub(super) fn reason(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
         None => error.to_string(),
-        Some(Error::InvalidCertificate(CertificateError::Other(own))) => own.0.to_string(),
         Some(error) => ::tls::error_text(error),
     }
 }

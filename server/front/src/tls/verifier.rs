@@ -1,105 +1,91 @@
 //! Verifies client certificates: signed by a trusted CA, valid for client authentication, not revoked, and with an
 //! allowed name.
 
+use std::cell::Cell;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ::tls::{Certificate, Side, verify_directly_trusted};
-use rustls::client::verify_server_name;
+use ::tls::{ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, verify_handshake_signature};
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion, SignatureScheme,
+};
 
 use super::crl::RevocationList;
-use super::{AllowedNames, TlsError};
+use super::{AllowedNames, TlsError, invalid_server_name};
 use crate::net::NetStream;
+
+tokio::task_local! {
+    /// Why the verifier has rejected the client of this handshake. rustls derives the alert from the verifier's error,
+    /// and its errors for the alerts that Go sends have no room for a text.
+    static REASON: Cell<Option<String>>;
+}
+
+/// Runs a handshake. If the verifier rejects the client, the error is the verifier's reason.
+pub(super) async fn with_reason<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let explained =
+        async { handshake.await.map_err(|error| REASON.with(Cell::take).map_or(error, io::Error::other)) };
+    REASON.scope(Cell::new(None), explained).await
+}
 
 /// The CAs that may sign client certificates.
 #[derive(Debug)]
 pub(super) struct TrustedCas {
-    certificates: Vec<CertificateDer<'static>>,
-    store: Arc<RootCertStore>,
+    anchors: TrustAnchors,
 }
 
 impl TrustedCas {
     /// Reads the CA file, or the system's roots without one. As in etcd, an empty list trusts no client.
     pub(super) fn read(files: &[PathBuf]) -> Result<Arc<TrustedCas>, TlsError> {
-        let mut store = RootCertStore::empty();
-        let certificates = match files.first() {
-            Some(path) => ::tls::certificates(&::tls::read(path)?)?,
-            None => ::tls::system_roots(),
+        let anchors = match files.first() {
+            Some(path) => TrustAnchors::new(::tls::certificates(&::tls::read(path)?)?)
+                .map_err(|error| TlsError(format!("{}: {error}", path.display())))?,
+            None => TrustAnchors::skipping_malformed(::tls::system_roots()),
         };
-        for certificate in &certificates {
-            // Skip system roots that rustls cannot parse, but reject a configured file with one.
-            if let (Err(error), Some(path)) = (store.add(certificate.clone()), files.first()) {
-                return Err(TlsError(format!("{}: {error}", path.display())));
-            }
-        }
-        Ok(Arc::new(TrustedCas { certificates, store: Arc::new(store) }))
+        Ok(Arc::new(TrustedCas { anchors }))
     }
 }
 
 /// Verifies client certificates during the handshake.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Verifier {
     cas: Arc<TrustedCas>,
-    /// `None` if no CA is trusted.
-    chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
     revoked: Option<Arc<RevocationList>>,
     allowed: AllowedNames,
     algorithms: WebPkiSupportedAlgorithms,
+    restores_server_name: bool,
 }
 
 impl Verifier {
     pub(super) fn new(
-        provider: &Arc<CryptoProvider>,
+        provider: &CryptoProvider,
         cas: Arc<TrustedCas>,
         revoked: Option<Arc<RevocationList>>,
         allowed: AllowedNames,
-    ) -> Result<Verifier, TlsError> {
-        let store = Arc::clone(&cas.store);
-        let chain_verifier = match store.is_empty() {
-            true => None,
-            false => Some(
-                WebPkiClientVerifier::builder_with_provider(store, Arc::clone(provider))
-                    .build()
-                    .map_err(|error| TlsError(error.to_string()))?,
-            ),
-        };
+    ) -> Verifier {
         let algorithms = provider.signature_verification_algorithms;
-        Ok(Verifier { cas, chain_verifier, revoked, allowed, algorithms })
+        Verifier { cas, revoked, allowed, algorithms, restores_server_name: false }
     }
 
-    fn verify_chain(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let unknown = Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let Some(chain_verifier) = &self.chain_verifier else { return Err(unknown) };
-        match chain_verifier.verify_client_cert(certificate, intermediates, now) {
-            Ok(_) => Ok(()),
-            // As in Go, a certificate that is itself in the trusted list needs no issuer.
-            Err(_) if self.cas.certificates.contains(certificate) => {
-                verify_directly_trusted(certificate, Side::Client, now)
-            }
-            Err(error) => Err(error),
-        }
+    /// The same verifier for the handshakes of `invalid_server_name`.
+    pub(super) fn restoring_server_name(&self) -> Verifier {
+        Verifier { restores_server_name: true, ..self.clone() }
     }
 }
 
 impl AllowedNames {
     /// Checks the names of a client or server certificate. The error text is etcd's.
-    pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
+    pub(super) fn check(&self, certificate: &ParsedCertificate<'_>) -> Result<(), TlsError> {
         let is_allowed = match self {
             AllowedNames::Anyone => true,
-            AllowedNames::CommonNames(names) => {
-                parse(certificate).is_ok_and(|parsed| names.contains(&parsed.common_name))
+            AllowedNames::CommonNames(names) => names.iter().any(|name| name == certificate.common_name()),
+            AllowedNames::Hostnames(names) => {
+                names.iter().any(|name| certificate.verify_hostname(name).is_ok())
             }
-            AllowedNames::Hostnames(names) => names.iter().any(|name| is_valid_for(certificate, name)),
         };
         if is_allowed { Ok(()) } else { Err(TlsError("client certificate authentication failed".to_owned())) }
     }
@@ -107,7 +93,7 @@ impl AllowedNames {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chain_verifier.as_ref().map_or(&[], |chain_verifier| chain_verifier.root_hint_subjects())
+        self.cas.anchors.subjects()
     }
 
     fn verify_client_cert(
@@ -116,20 +102,58 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_chain(end_entity, intermediates, now)?;
-        parse(end_entity)?;
-        self.allowed.check(end_entity).map_err(|error| rejection(error.0))?;
-        if let Some(revoked) = &self.revoked {
-            for certificate in std::iter::once(end_entity).chain(intermediates) {
-                if let Some(reason) = revoked.rejection(&parse(certificate)?) {
-                    return Err(rejection(reason));
-                }
-            }
+        let untrusted =
+            |why: Rejection| reject(why.alert(), format!("tls: failed to verify certificate: {why}"));
+        let bad_certificate = |reason| reject(CertificateError::BadEncoding.into(), reason);
+        let chain = PresentedChain::parse(end_entity, intermediates).map_err(untrusted)?;
+        self.cas.anchors.verify(&chain, Side::Client, now).map_err(untrusted)?;
+        self.allowed.check(chain.leaf()).map_err(|error| bad_certificate(error.0))?;
+        if let Some(revoked) = &self.revoked
+            && let Some(reason) =
+                chain.certificates().iter().find_map(|certificate| revoked.rejection(certificate))
+        {
+            return Err(bad_certificate(reason));
         }
         Ok(ClientCertVerified::assertion())
     }
 
-    ::tls::impl_signature_verification!();
+    fn verify_tls12_signature(
+        &self,
+        transcript: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let transcript = match self.restores_server_name {
+            true => invalid_server_name::restore(transcript),
+            false => transcript.into(),
+        };
+        verify_handshake_signature(
+            ProtocolVersion::TLSv1_2,
+            &transcript,
+            certificate,
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Returns `alert`, and keeps `reason` for [`with_reason`].
+fn reject(alert: Error, reason: String) -> Error {
+    let _ = REASON.try_with(|kept| kept.set(Some(reason)));
+    alert
 }
 
 /// The certificate that the other side presented in the handshake.
@@ -145,21 +169,6 @@ impl PeerCertificate {
 
     /// Whether the certificate is valid for a host name or an IP address.
     pub fn is_valid_for(&self, host: &str) -> bool {
-        is_valid_for(&self.0, host)
+        ParsedCertificate::parse(&self.0).is_ok_and(|certificate| certificate.verify_hostname(host).is_ok())
     }
-}
-
-fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let parsed = ParsedCertificate::try_from(certificate);
-    let name = ServerName::try_from(host.trim_end_matches('.'));
-    matches!((parsed, name), (Ok(parsed), Ok(name)) if verify_server_name(&parsed, &name).is_ok())
-}
-
-pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Error> {
-    Certificate::parse(certificate).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))
-}
-
-/// A rejection by Graven's own checks. The log shows `reason` unchanged.
-fn rejection(reason: String) -> Error {
-    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(TlsError(reason)))))
 }

@@ -1,17 +1,19 @@
 //! TLS: client authentication, protocol negotiation, and reloading of changed files.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use front::loops::{Protocols, Security};
 use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};
-use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
 use test_support::http::Connection;
 use tls::testing::{Identity, TestCa, client_config};
 use tokio::net::TcpStream;
@@ -53,7 +55,10 @@ async fn connect(
 
 /// The client's common name, as the server reports it at `GET /name`.
 fn common_name(address: SocketAddr, ca: &TestCa, identity: Option<&Identity>) -> io::Result<String> {
-    let mut config = client_config(&[ca], identity, DEFAULT_VERSIONS);
+    get_name(address, client_config(&[ca], identity, DEFAULT_VERSIONS))
+}
+
+fn get_name(address: SocketAddr, mut config: rustls::ClientConfig) -> io::Result<String> {
     config.alpn_protocols = vec!["http/1.1".into()];
     let session = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let socket = std::net::TcpStream::connect(address)?;
@@ -99,7 +104,8 @@ async fn alpn_offers_only_the_served_protocols() {
 fn authenticates_clients_by_certificate() {
     let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
-    fs::write(dir.path().join("ca"), ca.pem()).unwrap();
+    let pinned = TestCa::new_with(|params| params.is_ca = IsCa::ExplicitNoCa);
+    fs::write(dir.path().join("ca"), ca.pem() + &pinned.pem()).unwrap();
     fs::write(dir.path().join("crl"), ca.crl(&[REVOKED])).unwrap();
     let client_auth = |allowed| ClientAuth {
         authorities: Some(dir.path().join("ca")),
@@ -123,6 +129,9 @@ fn authenticates_clients_by_certificate() {
             false,
         ),
         ("the CA itself", Some(ca.own_identity()), true),
+        ("version 1", Some(ca.version_1_identity("alice")), true),
+        ("pinned", Some(pinned.own_identity()), true),
+        ("signed by the pinned client", Some(pinned.identity("root")), false),
     ];
     let server = start(settings(dir.path(), Some(client_auth(AllowedNames::Anyone))));
     for (what, identity, passes) in &cases {
@@ -140,6 +149,45 @@ fn authenticates_clients_by_certificate() {
         let response = common_name(server.address, &ca, Some(&good));
         assert_eq!(response.is_ok(), passes, "{allowed:?}: {response:?}");
     }
+}
+
+#[test]
+fn a_client_must_have_the_key_of_its_certificate() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    fs::write(dir.path().join("ca"), ca.pem()).unwrap();
+    let client_auth = ClientAuth { authorities: Some(dir.path().join("ca")), ..ClientAuth::default() };
+    let server = start(settings(dir.path(), Some(client_auth)));
+    let [alice, other] = [ca.version_1_identity("alice"), ca.identity("other")].map(|identity| {
+        tls::parse_key_pair(identity.certificate.as_bytes(), identity.key.as_bytes()).unwrap()
+    });
+    for versions in [&[&TLS12], &[&TLS13]] {
+        for (key, passes) in [(&alice.key, true), (&other.key, false)] {
+            let mut config = client_config(&[&ca], None, versions);
+            let pair = CertifiedKey::new(alice.cert.clone(), Arc::clone(key));
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+            assert_eq!(get_name(server.address, config).is_ok(), passes, "{versions:?}");
+        }
+    }
+}
+
+#[test]
+fn responds_to_a_server_name_with_a_port() {
+    const HANDSHAKE_RECORD: u8 = 22;
+    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    let server = start(settings(dir.path(), None));
+    let (config, name) = (Arc::new(client_config(&[&ca], None, DEFAULT_VERSIONS)), "localhost-2379");
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(config, name.try_into().unwrap()).unwrap().write_tls(&mut hello).unwrap();
+    let at = hello.windows(name.len()).position(|window| window == name.as_bytes()).unwrap();
+    hello[at + "localhost".len()] = b':';
+    let mut socket = std::net::TcpStream::connect(server.address).unwrap();
+    socket.set_read_timeout(Some(test_support::TIMEOUT)).unwrap();
+    socket.write_all(&hello).unwrap();
+    let mut record_type = [0];
+    socket.read_exact(&mut record_type).unwrap();
+    assert_eq!(record_type, [HANDSHAKE_RECORD]);
 }
 
 #[tokio::test]

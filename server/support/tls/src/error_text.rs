@@ -1,8 +1,12 @@
 //! The error texts of Go's `crypto/tls` and `crypto/x509`, which etcd's users search for.
 
+use std::sync::Arc;
+
 use rustls::pki_types::{ServerName, UnixTime};
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, OtherError};
 use time::OffsetDateTime;
+
+use crate::rejection::Rejection;
 
 /// Formats a handshake error with Go's text, or with rustls's if Go has no equivalent.
 pub fn error_text(error: &Error) -> String {
@@ -10,10 +14,29 @@ pub fn error_text(error: &Error) -> String {
         Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_text(*alert)),
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),
         Error::InvalidMessage(_) => "tls: first record does not look like a TLS handshake".to_owned(),
+        Error::InvalidCertificate(CertificateError::Other(why)) if why.0.is::<Rejection>() => {
+            format!("tls: failed to verify certificate: {}", why.0)
+        }
         Error::InvalidCertificate(why) => {
             format!("tls: failed to verify certificate: x509: {}", certificate_error_text(why))
         }
         other => format!("tls: {other}"),
+    }
+}
+
+impl From<CertificateError> for Rejection {
+    fn from(cause: CertificateError) -> Rejection {
+        Rejection { text: format!("x509: {}", certificate_error_text(&cause)), cause: Some(cause) }
+    }
+}
+
+/// Returns an error of rustls if that loses nothing of the text. [`error_text`] formats either kind.
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Error {
+        Error::InvalidCertificate(match &rejection.cause {
+            Some(cause) if Rejection::from(cause.clone()).text == rejection.text => cause.clone(),
+            _ => CertificateError::Other(OtherError(Arc::new(rejection))),
+        })
     }
 }
 

@@ -2,13 +2,21 @@
 //!
 //! For etcd's users it adds these things to rustls:
 //!
-//! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly. A
-//!   certificate that is itself in the trusted list needs no issuer (`verify`).
+//! - Certificates are parsed (`certificate`) and chains are verified (`chain`) by Go's rules instead of webpki's.
+//! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
 //! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
 
+mod certificate;
+mod chain;
+mod der;
+mod distinguished_name;
 mod files;
+mod general_name;
 mod p521;
 mod pem;
+mod rejection;
+mod server_name;
+mod signature;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod trust;
@@ -23,14 +31,18 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, IpAddr, Ipv4Addr, ServerName};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 
+pub use certificate::ParsedCertificate;
+pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use deprecated::*;
 pub use error_text::error_text;
 pub use files::FileError;
 pub use pem::{KeyPairError, certificates, parse_key_pair, read};
-pub use verify::{Side, verify_directly_trusted};
+pub use rejection::Rejection;
+pub use server_name::server_name;
+pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 
 /// The TLS settings of a client, named like etcdctl's flags.
@@ -71,9 +83,9 @@ impl Settings {
     ) -> Result<Option<ClientConfig>, FileError> {
         let provider = Arc::new(provider);
         let identity = self.identity()?;
-        let verifier = match (self.cas()?, self.skip_verify) {
+        let verifier = match (self.anchors()?, self.skip_verify) {
             (_, true) => trust::accept_any(&provider),
-            (cas, false) => trust::signed_by(cas, &provider),
+            (anchors, false) => trust::signed_by(anchors, &provider),
         };
         let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
         else {
@@ -86,6 +98,15 @@ impl Settings {
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Some(config))
+    }
+
+    fn anchors(&self) -> Result<TrustAnchors, FileError> {
+        let Some(path) = &self.cacert else { return self.cas().map(TrustAnchors::skipping_malformed) };
+        TrustAnchors::new(self.cas()?).map_err(|why| FileError {
+            flag: "--cacert",
+            path: path.clone(),
+            why: why.to_string(),
+        })
     }
 }
 
@@ -106,13 +127,6 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// The name to verify in a server's certificate. An invalid name becomes 0.0.0.0, which passes only with `skip_verify`.
-pub fn server_name(host: &str) -> ServerName<'static> {
-    let host = host.trim_end_matches('.');
-    ServerName::try_from(host.to_owned())
-        .unwrap_or(ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0, 0, 0, 0]))))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,12 +141,5 @@ mod tests {
             of_13,
             ["TLS13_AES_128_GCM_SHA256", "TLS13_AES_256_GCM_SHA384", "TLS13_CHACHA20_POLY1305_SHA256"]
         );
-    }
-
-    #[test]
-    fn accepts_names_as_resolvers_return_them() {
-        assert_eq!(server_name("infra0.example.com."), ServerName::try_from("infra0.example.com").unwrap());
-        assert_eq!(server_name("::1"), ServerName::try_from("::1").unwrap());
-        assert_eq!(server_name("a socket"), ServerName::try_from("0.0.0.0").unwrap());
     }
 }

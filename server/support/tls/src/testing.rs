@@ -4,18 +4,23 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, SigningKey, date_time_ymd,
 };
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use x509_cert::der::asn1::AnyRef;
+use x509_cert::der::{Encode, Tag};
+
+use crate::der::{Der, SEQUENCE};
 
 pub use crate::deprecated::test_names::*;
 
-/// A self-signed CA that issues certificates.
+/// A CA that issues certificates.
 pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key in PEM form.
@@ -41,13 +46,14 @@ impl TestCa {
 
     /// Like `new`, with parameters changed by `adjust`.
     pub fn new_with(adjust: impl FnOnce(&mut CertificateParams)) -> TestCa {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "authority");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        adjust(&mut params);
         let key = KeyPair::generate().expect("a key");
-        TestCa(CertifiedIssuer::self_signed(params, key).expect("a CA certificate"))
+        TestCa(CertifiedIssuer::self_signed(ca_params("authority", adjust), key).expect("a CA certificate"))
+    }
+
+    /// Issues a CA with this common name, and with parameters changed by `adjust`.
+    pub fn intermediate_with(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> TestCa {
+        let key = KeyPair::generate().expect("a key");
+        TestCa(CertifiedIssuer::signed_by(ca_params(name, adjust), key, &self.0).expect("a CA certificate"))
     }
 
     /// The CA certificate in DER format.
@@ -88,6 +94,25 @@ impl TestCa {
         Identity { certificate, key: key.serialize_pem() }
     }
 
+    /// Issues a version 1 certificate with this common name.
+    pub fn version_1_identity(&self, name: &str) -> Identity {
+        let Identity { certificate, key } = self.identity(name);
+        let der = crate::certificates(certificate.as_bytes()).expect("a certificate").remove(0);
+        let fields = Der(&der).enter(SEQUENCE).and_then(|mut outer| outer.enter(SEQUENCE)?.list(Der::any));
+        let fields: Vec<&[u8]> = fields.expect("fields").iter().map(|field| field.encoding).collect();
+        let [_version, kept @ .., _extensions] = &fields[..] else { unreachable!("version 3 has both") };
+        let encode = |tag, parts: &[&[u8]]| {
+            AnyRef::new(tag, &parts.concat()).and_then(|any| any.to_der()).expect("DER")
+        };
+        let signed = encode(Tag::Sequence, kept);
+        let signature = encode(Tag::BitString, &[&[0], &self.0.key().sign(&signed).expect("a signature")]);
+        let base64 = BASE64_STANDARD.encode(encode(Tag::Sequence, &[&signed, kept[1], &signature]));
+        Identity {
+            certificate: format!("-----BEGIN CERTIFICATE-----\n{base64}\n-----END CERTIFICATE-----\n"),
+            key,
+        }
+    }
+
     /// Issues a revocation list for these serial numbers, in DER format.
     pub fn crl(&self, serials: &[u64]) -> Vec<u8> {
         let revoked = |serial: &u64| RevokedCertParams {
@@ -106,6 +131,15 @@ impl TestCa {
         };
         list.signed_by(&self.0).expect("a list").der().to_vec()
     }
+}
+
+fn ca_params(name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    adjust(&mut params);
+    params
 }
 
 impl Identity {

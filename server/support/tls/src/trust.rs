@@ -2,44 +2,31 @@
 
 use std::sync::Arc;
 
+use rustls::Error;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, Error, RootCertStore};
 
-use crate::verify::{Side, verify_directly_trusted};
+use crate::chain::{PresentedChain, Side, TrustAnchors};
+use crate::server_name::host;
 
-/// Accepts any certificate, but the server must still prove that it has the private key.
+/// Accepts any well-formed certificate, but the server must still prove that it has the private key.
 pub(super) fn accept_any(provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
-    let algorithms = provider.signature_verification_algorithms;
-    Arc::new(Verifier { trust: Trust::Any, algorithms })
+    Arc::new(Verifier { anchors: None, algorithms: provider.signature_verification_algorithms })
 }
 
-/// Accepts certificates that these CAs have signed, or that are themselves in the list.
+/// Accepts certificates that these anchors have signed, or that are themselves anchors.
 pub(super) fn signed_by(
-    cas: Vec<CertificateDer<'static>>,
+    anchors: TrustAnchors,
     provider: &Arc<CryptoProvider>,
 ) -> Arc<dyn ServerCertVerifier> {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(cas.iter().cloned());
-    // Building fails for an empty list. No server is trusted then.
-    let chain_verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider.clone()).build().ok();
-    let algorithms = provider.signature_verification_algorithms;
-    Arc::new(Verifier { trust: Trust::Roots { cas, chain_verifier }, algorithms })
-}
-
-#[derive(Debug)]
-enum Trust {
-    Any,
-    Roots { cas: Vec<CertificateDer<'static>>, chain_verifier: Option<Arc<WebPkiServerVerifier>> },
+    Arc::new(Verifier { anchors: Some(anchors), algorithms: provider.signature_verification_algorithms })
 }
 
 #[derive(Debug)]
 struct Verifier {
-    trust: Trust,
+    /// `None` skips the verification.
+    anchors: Option<TrustAnchors>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -49,23 +36,14 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        stapled: &[u8],
+        _stapled: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trust::Roots { cas, chain_verifier } = &self.trust else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let verdict = match chain_verifier {
-            Some(chain_verifier) => {
-                chain_verifier.verify_server_cert(certificate, intermediates, name, stapled, now)
-            }
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        if verdict.is_ok() || !cas.contains(certificate) {
-            return verdict;
+        let chain = PresentedChain::parse(certificate, intermediates)?;
+        if let Some(anchors) = &self.anchors {
+            anchors.verify(&chain, Side::Server, now)?;
+            chain.leaf().verify_hostname(&host(name))?;
         }
-        verify_directly_trusted(certificate, Side::Server, now)?;
-        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -81,7 +59,7 @@ mod tests {
     /// The result of verifying `presented` with `ca` as the only CA.
     fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {
         let provider = Arc::new(crate::provider());
-        let verifier = signed_by(vec![ca.clone()], &provider);
+        let verifier = signed_by(TrustAnchors::new(vec![ca.clone()]).unwrap(), &provider);
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
         match verifier.verify_server_cert(presented, &[], &crate::server_name(host), &[], now) {
             Ok(_) => "fine".to_owned(),
@@ -109,6 +87,10 @@ mod tests {
             crate::certificates(identity.certificate.as_bytes()).unwrap().remove(0)
         };
         let good = signed(|_| {});
+        let wildcard = signed(|params| {
+            let any_address = SanType::IpAddress([0, 0, 0, 0].into());
+            params.subject_alt_names = vec![SanType::DnsName("*.db".try_into().unwrap()), any_address];
+        });
         let ours = ours.der();
         let expired = signed(|params| params.not_after = date_time_ymd(2020, 1, 2));
         let for_clients = signed(|params| {
@@ -119,7 +101,14 @@ mod tests {
             (ours, &good, "10.0.0.1", "fine"),
             (ours, &good, "c.example", "x509: certificate is valid for localhost, b.example, not c.example"),
             (ours, &good, "10.0.0.2", "x509: certificate is valid for 10.0.0.1, not 10.0.0.2"),
-            (others.der(), &good, "localhost", "x509: certificate signed by unknown authority"),
+            (&expired, &good, "localhost", "x509: certificate signed by unknown authority"),
+            (
+                others.der(),
+                &good,
+                "localhost",
+                "x509: certificate signed by unknown authority (possibly because of \"x509: signature verification \
+                 failure\" while trying to verify candidate authority certificate \"authority\")",
+            ),
             (
                 ours,
                 &expired,
@@ -128,6 +117,8 @@ mod tests {
                  2020-01-02T00:00:00Z",
             ),
             (ours, &for_clients, "localhost", "x509: certificate specifies an incompatible key usage"),
+            (ours, &wildcard, "m1.db", "fine"),
+            (ours, &wildcard, "a socket", "x509: certificate is valid for *.db, not a socket"),
             // --auto-tls generates a CA certificate, which is trusted directly.
             (ours, ours, "localhost", "fine"),
             (ours, ours, "b.example", "x509: certificate is valid for localhost, not b.example"),

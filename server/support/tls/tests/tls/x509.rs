@@ -34,12 +34,12 @@ fn parses_a_certificate_and_never_panics_on_corruption() {
     }
 }
 
-fn element(tag: u8, contents: &[u8]) -> Vec<u8> {
+pub(crate) fn element(tag: u8, contents: &[u8]) -> Vec<u8> {
     let length = u8::try_from(contents.len()).unwrap();
     [&[tag][..], if length < 0x80 { &[] } else { &[0x81] }, &[length], contents].concat()
 }
 
-fn sequence(fields: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn sequence(fields: &[Vec<u8>]) -> Vec<u8> {
     element(SEQUENCE, &fields.concat())
 }
 
@@ -94,7 +94,7 @@ fn accepts_old_and_far_dates() {
 fn accepts_all_string_types_and_takes_the_last_common_name() {
     for (subject, expected) in [
         (vec![attribute(3, 0x13, b"a_b@*")], "a_b@*"), // PrintableString with invalid characters
-        (vec![attribute(3, 0x14, "\u{e9}".as_bytes())], "\u{e9}"), // TeletexString
+        (vec![attribute(3, 0x14, b"\xe9")], "\u{e9}"), // TeletexString, which Go reads as Latin-1
         (vec![attribute(3, 0x16, b"ia5")], "ia5"),
         (vec![attribute(3, 0x1e, b"\0a\0\xe9")], "a\u{e9}"), // BMPString
         (vec![attribute(10, 0x1c, b"\0\0\0o"), attribute(3, 0x0c, b"n")], "n"), // UniversalString
@@ -125,7 +125,7 @@ fn skips_unknown_extensions_and_alternative_names() {
 
 #[test]
 fn rejects_a_malformed_alternative_name() {
-    let names = sequence(&[element(0, b"?"), element(0x82, b"host")]);
+    let names = sequence(&[element(0x87, b"?"), element(0x82, b"host")]);
     let names = sequence(&[element(6, &[0x55, 0x1d, 0x11]), element(4, &names)]);
     assert!(Certificate::parse(&certificate(&[1], EPOCH, &[], &[names])).is_none());
 }
