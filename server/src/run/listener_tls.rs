@@ -68,7 +68,7 @@ fn is_needed(listeners: &[Listener]) -> bool {
 
 fn open(kind: &str, tls: &config::Tls) -> Result<Arc<Tls>> {
     let settings = &tls.settings;
-    let opened = Tls::open(settings.clone())?;
+    let opened = Tls::open(settings.clone())?.with_reverse_lookup(discovery::reverse_lookup);
     let path =
         |path: Option<&std::path::PathBuf>| path.map(|path| path.display().to_string()).unwrap_or_default();
     let callers = settings.callers.as_ref();

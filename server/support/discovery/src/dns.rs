@@ -77,10 +77,20 @@ impl Resolver {
 
     /// Returns the SRV records of a name, or none if the name does not exist. The error text is Go's.
     pub(crate) fn query_srv(&self, name: &str) -> Result<Vec<Record>, String> {
+        self.query(name, TYPE::SRV, records)
+    }
+
+    /// Like `query_srv`, for any type of record.
+    pub(crate) fn query<T>(
+        &self,
+        name: &str,
+        kind: TYPE,
+        records: fn(&Packet<'_>) -> Result<Vec<T>, String>,
+    ) -> Result<Vec<T>, String> {
         let mut query = Packet::new_query(rand::random());
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         let Ok(question) = Name::new(name) else { return Ok(Vec::new()) };
-        query.questions.push(Question::new(question, TYPE::SRV.into(), CLASS::IN.into(), false));
+        query.questions.push(Question::new(question, kind.into(), CLASS::IN.into(), false));
         let Ok(bytes) = query.build_bytes_vec() else { return Ok(Vec::new()) };
         let mut last_error = "i/o timeout".to_owned();
         for server in (0..self.attempts).flat_map(|_| &self.servers) {

@@ -9,6 +9,7 @@ mod dns;
 mod error;
 mod hosts;
 mod registry;
+mod reverse;
 mod service;
 mod srv;
 #[cfg(any(test, feature = "testing"))]
@@ -21,6 +22,7 @@ pub use dns::Resolver;
 pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
 pub use registry::register;
+pub use reverse::reverse_lookup;
 pub use service::{Credentials, Service};
 pub use srv::{client_endpoints, members_in_dns};
 pub use url::{Location, Url, redact_passwords};

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
-use simple_dns::rdata::{RData, SRV};
+use simple_dns::rdata::{PTR, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -13,7 +13,10 @@ fn response(request: &[u8], records: &[(String, u16, u16, String)], over_tcp: bo
     let name = response.questions[0].qname.to_string();
     for (owner, priority, port, target) in records.iter().filter(|record| record.0 == name) {
         let target = Name::new(target).unwrap();
-        let server = RData::SRV(SRV { priority: *priority, weight: 0, port: *port, target });
+        let server = match name.ends_with(".arpa") {
+            true => RData::PTR(PTR(target)),
+            false => RData::SRV(SRV { priority: *priority, weight: 0, port: *port, target }),
+        };
         response.answers.push(ResourceRecord::new(Name::new(owner).unwrap(), CLASS::IN, 60, server));
     }
     if name.ends_with("long.example") && !over_tcp {
