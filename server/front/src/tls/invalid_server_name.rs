@@ -1,7 +1,7 @@
 //! Handshakes with clients whose server name (SNI) is not a host name, such as `localhost:2379` from some gRPC clients.
 //!
-//! A listener has one certificate and does not use the name. Go accepts such names, but rustls 0.23 rejects them and has
-//! no option for it. So rustls gets the `ClientHello` with another type number on that extension, and skips the
+//! A listener has one certificate and does not use the name. Go accepts such names, but rustls 0.23 rejects them
+//! unconditionally. So rustls gets the `ClientHello` with another type number on that extension, and skips the
 //! extension as unknown. Both sides must hash and sign the same transcript, so the number is restored on the way into
 //! the transcript's hash and into the check of a TLS 1.2 client's signature. The handshake thus authenticates the bytes
 //! that the client has sent; any mistake here makes it fail.

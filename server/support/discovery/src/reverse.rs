@@ -1,5 +1,5 @@
-//! Finds all host names of an IP address, as Go's resolver does. `getnameinfo` returns only one, but a pod has a name for
-//! each of its services.
+//! Finds all host names of an IP address, as Go's resolver does. `getnameinfo` returns only one, but a pod has a name
+//! for each of its services.
 
 use std::io;
 use std::net::IpAddr;

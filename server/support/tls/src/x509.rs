@@ -1,4 +1,4 @@
-//! Reads some fields of certificates and revocation lists, and tolerates faults in the others. Nothing is verified here.
+//! Reads some fields of certificates and revocation lists, and tolerates faults in the others. It verifies nothing.
 //!
 //! This is for the files that a program presents itself. The other side's certificates are `ParsedCertificate`s.
 

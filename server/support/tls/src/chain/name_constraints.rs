@@ -1,4 +1,4 @@
-//! Name constraints: a CA limits the alternative names of all certificates below it. As in Go, subjects are not limited.
+//! Name constraints: a CA limits the alternative names of all certificates below it. As in Go, not their subjects.
 //!
 //! Constraints are sorted and searched, so the work grows with the sum of names and constraints and not their product.
 
