@@ -119,15 +119,13 @@ impl<'a> PublicKey<'a> {
         let (oid, parameters) = fields.algorithm().ok_or("malformed public key algorithm identifier")?;
         let bits = fields.bit_string().ok_or("malformed subjectPublicKey")?;
         let key = bits.as_bytes().unwrap_or_default();
-        let has_25519_form = parameters.is_empty() && bits.raw_bytes().len() == 32;
+        let has_ed25519_form = parameters.is_empty() && bits.raw_bytes().len() == 32;
         match ObjectIdentifier::from_bytes(oid) {
             Ok(rfc5912::RSA_ENCRYPTION) if parameters != NULL => Err("RSA key missing NULL parameters"),
             Ok(rfc5912::RSA_ENCRYPTION) => rsa_key(Der(key)).ok_or("invalid RSA public key"),
             Ok(rfc5912::ID_EC_PUBLIC_KEY) => ecdsa_key(Der(parameters), key),
-            Ok(rfc8410::ID_ED_25519 | rfc8410::ID_X_25519) if !has_25519_form => {
-                Err("invalid Curve25519 public key")
-            }
-            Ok(rfc8410::ID_ED_25519) => Ok(PublicKey::Ed25519(key)),
+            Ok(rfc8410::ID_ED_25519) if has_ed25519_form => Ok(PublicKey::Ed25519(key)),
+            Ok(rfc8410::ID_ED_25519) => Err("invalid Ed25519 public key"),
             Ok(rfc5912::ID_DSA) => dsa_key(Der(parameters), Der(key)).ok_or("invalid DSA public key"),
             _ => Ok(PublicKey::Other),
         }
