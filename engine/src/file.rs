@@ -2,9 +2,9 @@
 //!
 //! # Direct writes and the memory map
 //!
-//! Checkpoints use O_DIRECT if the file system supports it. A buffered checkpoint makes the device write tens of
+//! Checkpoints use O_DIRECT on local file systems. A buffered checkpoint makes the device write tens of
 //! megabytes at its sync, and every WAL sync waits for that (18 ms, while small direct writes have no visible cost).
-//! Readers access the same file through a shared map. On Linux the two are coherent, because
+//! Readers access the same file through a shared map. On those file systems the two are coherent, because
 //!
 //! - a direct write first writes back and invalidates its range in the page cache. If that fails, the kernel falls back
 //!   to a buffered write, which uses the same memory as the map;
@@ -13,6 +13,10 @@
 //!   the kernel invalidates and unmaps the range again;
 //! - if *that* fails, the kernel records an I/O error for the file, so the sync before the meta page fails and the tree
 //!   is poisoned. This needs a dirty page in the range, and the engine never writes through the map.
+//!
+//! NFS, SMB, CephFS, FUSE and others manage the page cache in their own ways, and can keep a mapped page after a direct
+//! write. So writes are buffered on every file system that is not known to be coherent. Reads that must see the device
+//! are direct there too.
 //!
 //! If a page were stale anyway, its checksum would differ from the one in its parent, which is compared on every visit
 //! (`btree::shared`). The result is a fatal error, never a wrong response.
@@ -64,6 +68,8 @@ pub trait File: Send + Sync {
 pub struct OsFile {
     file: std::fs::File,
     direct: Option<Direct>,
+    /// Whether the map shows direct writes.
+    is_coherent: bool,
     name: String,
     /// Whether the map is locked in memory (mlock).
     locked: bool,
@@ -79,19 +85,20 @@ struct Direct {
 impl OsFile {
     /// Uses an open file (read and write). Writes go through the page cache.
     pub fn new(file: std::fs::File) -> Self {
-        OsFile { file, direct: None, name: "the database".into(), locked: false }
+        OsFile { file, direct: None, is_coherent: false, name: "the database".into(), locked: false }
     }
 
     /// Opens the file at `path`, creating it when it does not exist.
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut options = std::fs::File::options();
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        if file.metadata()?.len() == 0 {
+        let file_system = file_system(&file);
+        if file.metadata()?.len() == 0 && file_system == Some(BTRFS) {
             // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
             let _ = disable_copy_on_write(&file);
         }
         let direct = Direct::open(path, options.create(false), alignment(&file));
-        Ok(OsFile { file, direct, name: path.display().to_string(), locked: false })
+        Ok(OsFile { direct, is_coherent: is_coherent(file_system), ..OsFile::new(file).named(path) })
     }
 
     /// Sets the path that errors show, for a file that will be renamed.
@@ -103,7 +110,7 @@ impl OsFile {
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;
         let direct = Direct::open(path, std::fs::File::options().read(true), alignment(&file));
-        Ok(OsFile { file, direct, name: path.display().to_string(), locked: false })
+        Ok(OsFile { direct, is_coherent: is_coherent(file_system(&file)), ..OsFile::new(file).named(path) })
     }
 
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
@@ -114,7 +121,8 @@ impl OsFile {
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
     /// first write.
     pub fn is_direct(&self) -> bool {
-        self.direct.as_ref().is_some_and(|direct| !direct.rejected.load(Ordering::Relaxed))
+        self.is_coherent
+            && self.direct.as_ref().is_some_and(|direct| !direct.rejected.load(Ordering::Relaxed))
     }
 
     /// The direct descriptor, if it is usable and the address, length and offset are aligned.
@@ -124,15 +132,27 @@ impl OsFile {
     }
 }
 
+const BTRFS: u32 = 0x9123_683e;
+
+/// The file systems whose maps show direct writes: ext2 to ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs, and overlays,
+/// which pass both to a local file system.
+const COHERENT: [u32; 8] =
+    [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010, 0xca45_1a4e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
+
+/// The magic number of the file's file system.
+fn file_system(file: &std::fs::File) -> Option<u32> {
+    // The kernel's type is signed on some machines, and 32 bits wide on others.
+    rustix::fs::fstatfs(file).ok().map(|found| found.f_type as u32)
+}
+
+fn is_coherent(file_system: Option<u32>) -> bool {
+    file_system.is_some_and(|magic| COHERENT.contains(&magic))
+}
+
 /// Disables copy-on-write for an empty file on btrfs. With copy-on-write, even an overwrite fails on a full disk.
 fn disable_copy_on_write(file: &std::fs::File) -> io::Result<()> {
-    const BTRFS: u64 = 0x9123_683e;
-    // The kernel's type is signed on some machines, and 32 bits wide on others.
-    if rustix::fs::fstatfs(file)?.f_type as u64 & 0xffff_ffff == BTRFS {
-        let flags = rustix::fs::ioctl_getflags(file)?;
-        rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?;
-    }
-    Ok(())
+    let flags = rustix::fs::ioctl_getflags(file)?;
+    Ok(rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?)
 }
 
 /// The alignment that direct I/O needs, in bytes; 0 if the file does not support direct I/O.
@@ -179,7 +199,7 @@ impl Direct {
 
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let direct = self.direct_for(bytes, offset);
+        let direct = self.direct_for(bytes, offset).filter(|_| self.is_coherent);
         let written = direct.and_then(|direct| direct.accepts(direct.file.write_all_at(bytes, offset)));
         written.unwrap_or_else(|| self.file.write_all_at(bytes, offset))
     }
@@ -272,6 +292,23 @@ mod tests {
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
         assert_eq!(found.filled(), page(7).filled());
+    }
+
+    #[test]
+    fn writes_are_buffered_where_the_map_could_miss_direct_ones() {
+        let (nfs, smb, ceph, fuse, ext4) = (0x6969, 0xfe53_4d42, 0x00c3_6400, 0x6573_5546, 0xef53);
+        assert!(is_coherent(Some(ext4)));
+        for file_system in [Some(nfs), Some(smb), Some(ceph), Some(fuse), None] {
+            let dir = tempfile::tempdir().unwrap();
+            let opened = OsFile::open(&dir.path().join("db")).unwrap();
+            // A write to this direct descriptor would fail.
+            let read_only = std::fs::File::open(dir.path().join("db")).unwrap();
+            let direct = Some(Direct { file: read_only, rejected: AtomicBool::new(false) });
+            let file = OsFile { direct, is_coherent: is_coherent(file_system), ..opened };
+            file.write_at(0, page(7).filled()).unwrap();
+            assert_eq!(file.map(1 << 20).unwrap().page(0), page(7).filled());
+            assert!(!file.writes_directly(), "{file_system:x?}");
+        }
     }
 
     /// Simulates a kernel that reports no alignment, and a device that rejects direct I/O.
