@@ -50,3 +50,22 @@ impl ExtentWrite {
 impl Maintainer {
     #[deprecated(note = "use `step`")] #[doc(hidden)] pub fn turn(&mut self, store: &mut Store, input: MaintenanceInput, clock: &mut dyn FnMut() -> Instant) -> Result<MaintenanceOutput, Error> { self.step(store, input, clock) }
 }
+
+#[deprecated(note = "use `ExportedRecords`")] #[doc(hidden)] pub struct EtcdRecords<'v> { exported: ExportedRecords<'v>, contents: Contents<'v> }
+
+#[expect(deprecated, reason = "the deprecated type's constructor")]
+impl View {
+    #[deprecated(note = "use `export_records`")] #[doc(hidden)] pub fn etcd_records(&self) -> Result<EtcdRecords<'_>, Error> { Ok(EtcdRecords { exported: self.export_records()?, contents: self.contents() }) }
+}
+
+#[expect(deprecated, reason = "the deprecated type's method")]
+impl<'v> EtcdRecords<'v> {
+    #[doc(hidden)]
+    pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'v>>, Error> {
+        match self.exported.try_next()? {
+            Some(EtcdRecord { revision, tombstone, stored: [] }) => Ok(Some(EtcdRecord { revision, tombstone, stored: &[] })),
+            Some(EtcdRecord { revision, .. }) => mvcc::to_etcd(&self.contents.record(revision)?).map(Some),
+            None => Ok(None),
+        }
+    }
+}

@@ -23,12 +23,12 @@ pub use file::{File, OsFile};
 pub use maintenance::{
     AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, DefragmentFinished,
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
-    READ_AHEAD_BYTES, SliceKind, TimedSlice, WriterEvent,
+    READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
 pub use mmap::Map;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, Changes, Checkpoint,
-    CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, EtcdRecords,
+    CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, ExportedRecords,
     ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head, HeldView, History,
     Inspection, Item, KeyRange, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Options, Range, ReadAhead,
     Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent, StoredChange, SystemBucket, View,

@@ -146,12 +146,12 @@ impl Tree {
             let (above, own) = (self.arena_page(parent), self.arena_page(slot));
             let child = above.child(neighbor);
             let (bucket, level) = (own.bucket(), own.level());
-            let other = self.shared.page(ExpectedPage {
-                page: child.page,
-                checksum: child.checksum,
-                bucket,
-                level,
-            })?;
+            let mut copy = [0; PAGE_BYTES];
+            self.shared.copy_page(
+                ExpectedPage { page: child.page, checksum: child.checksum, bucket, level },
+                &mut copy,
+            )?;
+            let other = Page::new(&copy);
             let (left, right) = if neighbor > index { (own, other) } else { (other, own) };
             let mut all = Vec::with_capacity(left.len() + right.len());
             entries(left, &mut all);

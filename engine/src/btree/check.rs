@@ -16,6 +16,7 @@ use super::page::{Page, RUN_HEADER_BYTES, Value};
 use super::read::BucketView;
 use super::shared::Shared;
 use super::space::{Space, read_map};
+use super::verified::Trust;
 
 /// The result of checking a whole database.
 #[derive(Debug)]
@@ -102,7 +103,7 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
         if root.page.is_none() && !known {
             continue;
         }
-        let view = BucketView { shared: &shared, bucket, root: *root };
+        let view = BucketView { shared: &shared, bucket, root: *root, trust: Trust::Unexpired };
         let report = walk.bucket(&view);
         if report.live != root.count && walk.findings.is_empty() {
             let reason = format!(
@@ -256,7 +257,7 @@ impl<'a> Walk<'a> {
             report.entries += 1;
             report.live += u64::from(page.weight(index) == Weight::Live);
             let value = page.value(index);
-            let bytes = match self.shared.value(value) {
+            let bytes = match self.shared.value(value, Trust::Unexpired) {
                 Ok(bytes) => bytes,
                 Err(e) => {
                     self.error(e);

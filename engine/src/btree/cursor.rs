@@ -95,7 +95,7 @@ impl<'t> Cursor<'t> {
     /// The current value, which lives as long as the transaction; empty if unpositioned.
     pub(crate) fn value(&self) -> Result<&'t [u8], Error> {
         match self.frames.last() {
-            Some(leaf) => self.bucket.shared.value(leaf.page.value(leaf.index)),
+            Some(leaf) => self.bucket.value(leaf.page.value(leaf.index)),
             None => Ok(&[]),
         }
     }

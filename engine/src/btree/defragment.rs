@@ -23,14 +23,13 @@
 //! *plan* phase detects that and starts with the truncation.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::error::Error;
 use crate::schema::Bucket;
 
 use super::Tree;
 use super::edit::{entry, set_run};
-use super::page::{Page, Ref, RunRef, Value};
+use super::page::{Page, Ref, RunRef};
 use super::read::BucketView;
 use super::read_ahead::{DefragmentReadAhead, ReadAheadWindow};
 use super::space::{Search, Space};
@@ -370,10 +369,8 @@ impl Tree {
 
     /// Finds the next page or run to move.
     fn walk(&self, job: &mut Defragmenter, budget: &mut usize) -> Result<WalkResult, Error> {
-        let root = self.roots[job.bucket];
-        let bucket = Bucket(u8::try_from(job.bucket).expect("bucket numbers fit a byte"));
-        let view = BucketView { shared: &self.shared, bucket, root };
-        match job.hole_for(root.page, 1) {
+        let view = self.bucket(Bucket(u8::try_from(job.bucket).expect("bucket numbers fit a byte")));
+        match job.hole_for(view.root.page, 1) {
             Hole::At(_) => return Ok(WalkResult::Beyond(job.position.clone())),
             Hole::OutOfBudget => return Ok(WalkResult::Stopped(job.position.clone())),
             Hole::None => {}
@@ -397,7 +394,6 @@ impl Tree {
         for page in reserved.drain(self.pages.dirty() - before..) {
             job.holes.free(page, 1);
         }
-        let shared = Arc::clone(&self.shared);
         if job.read_ahead.is_none() {
             // Start reading all runs that are about to be copied.
             let page = self.arena_page(leaf);
@@ -408,7 +404,7 @@ impl Tree {
                 if ahead > *budget {
                     break;
                 }
-                shared.prefetch(found);
+                self.shared.prefetch(found);
                 ahead += found.pages() as usize;
             }
         }
@@ -427,7 +423,7 @@ impl Tree {
                 break;
             };
             job.holes.take(hole, found.pages());
-            let moved = self.write_run(shared.value(Value::Run(found))?)?;
+            let moved = self.copy_run(found)?;
             self.retire_run(found)?;
             set_run(self.pages.page_mut(leaf), index, moved);
             self.queue_early_write(bucket, here, moved);

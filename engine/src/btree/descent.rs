@@ -70,7 +70,7 @@ impl Tree {
             found = page.search(key);
             value = found.ok().map(|index| page.value(index));
         }
-        let value = value.map(|value: Value<'t>| view.shared.value(value)).transpose()?;
+        let value = value.map(|value: Value<'t>| view.value(value)).transpose()?;
         let changes = self.changes[usize::from(bucket.0)];
         Ok((value, Descent { bucket, key, path: Some(RecordedPath { changes, children, found }) }))
     }

@@ -13,6 +13,7 @@ use crate::mmap::prefetch;
 use super::page::{HEADER_BYTES, Page, SLOT_BYTES, u64_at};
 use super::read::{BucketView, Floor};
 use super::shared::{ExpectedPage, Shared};
+use super::verified::Trust;
 
 /// Maximum linear steps from the interpolated position.
 const NEAR: usize = 8;
@@ -33,15 +34,16 @@ impl<'t> BucketView<'t> {
     /// Descends to a leaf and prefetches its header. `root_page` comes from [`BucketView::root_page`].
     #[inline]
     pub(crate) fn begin_search(&self, root_page: Page<'t>, key: u128) -> Option<InterleavedSearch<'t>> {
+        if self.trust != Trust::Unexpired {
+            return None;
+        }
         let mut page = root_page;
         // The loop ends, because `verified_page` checks that each step lowers the level.
         while !page.is_leaf() {
             let hint = page.hint_of(key)?;
             let index = page.near(hint, 1, page.interpolate(hint))?;
-            let child = page.child(index);
-            let (bucket, level) = (self.bucket.0, page.level() - 1);
-            let leaf = ExpectedPage { page: child.page, checksum: child.checksum, bucket, level };
-            if level == 0 {
+            let leaf = self.expected_child(page, index);
+            if leaf.level == 0 {
                 self.shared.cpu_prefetch(leaf.page, 1);
                 let fraction = page.fraction(hint, index);
                 return Some(InterleavedSearch { key, leaf, fraction, page: None, hint: 0, index: 0 });
@@ -60,7 +62,7 @@ impl<'t> InterleavedSearch<'t> {
         let Some(hint) = page.hint_of(self.key) else { return false };
         let index = (self.fraction as usize * page.len()) >> 16;
         (self.page, self.hint, self.index) = (Some(page), hint, index);
-        prefetch(&page.bytes()[page.slot_at(index)..][..1]);
+        prefetch(page.slice(page.slot_at(index), 1));
         true
     }
 
@@ -70,7 +72,7 @@ impl<'t> InterleavedSearch<'t> {
         let Some(page) = self.page else { return false };
         let Some(index) = page.near(self.hint, 0, self.index) else { return false };
         self.index = index;
-        prefetch(&page.bytes()[page.cell_at(index)..][..1]);
+        prefetch(page.slice(page.cell_at(index), 1));
         true
     }
 

@@ -8,7 +8,8 @@
 //!   never block each other.
 //! - The file always holds a complete state: the last completed checkpoint, or the one that was in progress at a power
 //!   cut. `check` verifies this.
-//! - No byte of the file is used before its checksum is verified. Corruption is an error that names the page.
+//! - No byte of the file is used before its checksum is verified. Corruption is an error that names the page. A page
+//!   that becomes corrupt later is never copied or written again: see "Corruption of an open file" below.
 //! - The first failed or short write, or failed sync, stops all writing ([`crate::Error::Poisoned`]). Data that no
 //!   checkpoint contains may then be lost, and a read of it returns an error. A full disk only aborts the checkpoint
 //!   ([`crate::Error::NoSpace`]).
@@ -144,10 +145,22 @@
 //! A page number is checked against the file length before the page is read. Offsets and lengths are validated on the
 //! first visit, after the checksum (`page::validate`). Kind, bucket and level are checked on every visit, and each step
 //! must lower the level by one. So a cycle is an immediate error, and no read leaves its page.
+//!
+//! # Corruption of an open file
+//!
+//! | access | what is verified |
+//! |---|---|
+//! | copy on write, merges, moves, [`CopyingCursor`] | the copy, after it is made |
+//! | lookups of the writer, and others with [`Trust::Since`] | each mapped page, once during the operation |
+//! | reads of a view ([`Trust::Unexpired`]) | each mapped page, if its last verification has expired (`verified`) |
+//!
+//! So only a read can use a corrupt page, until the next expiry. It may then return wrong bytes or an error, but it does
+//! not panic. The first corrupt page that any thread finds is recorded for the writer. Arena pages have no checksums.
 
 mod balance;
 mod check;
 mod checkpoint;
+mod copying_cursor;
 mod cursor;
 mod defragment;
 mod descent;
@@ -168,6 +181,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod verified;
 
 use rustix::io::Errno;
 
@@ -181,6 +195,7 @@ pub(crate) use check::check;
 pub(crate) use check::check_with;
 pub use check::{BucketReport, Finding, Holes, Report};
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
+pub(crate) use copying_cursor::CopyingCursor;
 pub(crate) use cursor::{Cursor, Skip};
 pub(crate) use defragment::Defragment;
 pub(crate) use descent::Descent;
@@ -194,11 +209,12 @@ pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use shared::Shared;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
+pub(crate) use verified::Trust;
 
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];
 
-/// Whether an entry counts in [`ReadTxn::count`].
+/// Whether an entry counts in [`BucketView::count`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Weight {
     /// Counts 1.

@@ -11,6 +11,8 @@ use super::Weight;
 pub(crate) const HEADER_BYTES: usize = 24;
 /// Bytes of a slot: cell offset u16, hint u32.
 pub(crate) const SLOT_BYTES: usize = 6;
+/// Bytes of a leaf cell before its key: key length u16, value word u16.
+const LEAF_KEY_OFFSET: usize = 4;
 /// Bytes of a branch cell after its key length: child u32, checksum u32, live count u64.
 pub(crate) const CHILD_BYTES: usize = 16;
 /// Bytes of a run reference in a leaf cell: first page u32, length u32, checksum u32.
@@ -49,6 +51,13 @@ impl Ref {
 
     pub(crate) fn slot(self) -> Option<u32> {
         (self.0 & IN_ARENA != 0).then_some(self.0 & !IN_ARENA)
+    }
+
+    /// The slot, for a reference that was read with this checksum. A reference to the arena has none. So a corrupt
+    /// reference to the file stays one, to a page beyond the file's end.
+    #[inline]
+    pub(crate) fn slot_with(self, checksum: u32) -> Option<u32> {
+        self.slot().filter(|_| checksum == 0)
     }
 
     pub(crate) fn is_none(self) -> bool {
@@ -110,11 +119,6 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("eight bytes"))
 }
 
-/// Big endian, unlike the others.
-fn u128_at(bytes: &[u8], at: usize) -> u128 {
-    u128::from_be_bytes(*bytes[at..].first_chunk().expect("sixteen bytes"))
-}
-
 /// The first four bytes of a suffix as a number. Different hints order like their suffixes; equal hints do not decide.
 pub(crate) fn hint(suffix: &[u8]) -> u32 {
     match suffix.first_chunk::<4>() {
@@ -135,6 +139,9 @@ pub(crate) fn checksum(bytes: &[u8], page: u32) -> u32 {
 }
 
 /// A leaf or branch with a valid structure: built in memory, or validated after its checksum.
+///
+/// A mapped page can become corrupt after that. So no method panics: a field beyond the end of the page reads as zeros,
+/// and a key or value that reaches beyond it is empty.
 #[derive(Clone, Copy)]
 pub(crate) struct Page<'a> {
     bytes: &'a PageBytes,
@@ -147,6 +154,32 @@ impl<'a> Page<'a> {
 
     pub(crate) fn bytes(self) -> &'a PageBytes {
         self.bytes
+    }
+
+    #[inline(always)]
+    pub(super) fn slice(self, at: usize, len: usize) -> &'a [u8] {
+        self.bytes.get(at..at.wrapping_add(len)).unwrap_or_default()
+    }
+
+    #[inline(always)]
+    fn field<const N: usize>(self, at: usize) -> [u8; N] {
+        self.slice(at, N).first_chunk().copied().unwrap_or([0; N])
+    }
+
+    #[inline(always)]
+    fn u16(self, at: usize) -> u16 {
+        u16::from_le_bytes(self.field(at))
+    }
+
+    #[inline(always)]
+    fn u32(self, at: usize) -> u32 {
+        u32::from_le_bytes(self.field(at))
+    }
+
+    /// Big endian, unlike the other numbers.
+    #[inline(always)]
+    fn u128(self, at: usize) -> u128 {
+        u128::from_be_bytes(self.field(at))
     }
 
     pub(crate) fn checksum(self) -> u32 {
@@ -193,7 +226,7 @@ impl<'a> Page<'a> {
     }
 
     pub(crate) fn prefix(self) -> &'a [u8] {
-        &self.bytes[HEADER_BYTES..HEADER_BYTES + self.prefix_len()]
+        self.slice(HEADER_BYTES, self.prefix_len())
     }
 
     pub(crate) fn slots_end(self) -> usize {
@@ -207,19 +240,17 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     pub(crate) fn cell_at(self, index: usize) -> usize {
-        usize::from(u16_at(self.bytes, HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES))
+        usize::from(self.u16(HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES))
     }
 
     pub(super) fn hint_at(self, slots: usize, index: usize) -> u32 {
-        u32_at(self.bytes, slots + index * SLOT_BYTES + 2)
+        self.u32(slots + index * SLOT_BYTES + 2)
     }
 
     #[inline(always)]
     pub(crate) fn suffix(self, index: usize) -> &'a [u8] {
         let at = self.cell_at(index);
-        let len = usize::from(u16_at(self.bytes, at));
-        let key = at + self.key_offset();
-        &self.bytes[key..key + len]
+        self.slice(at + self.key_offset(), usize::from(self.u16(at)))
     }
 
     /// Replaces the contents of `into` with the full key of an entry.
@@ -232,16 +263,16 @@ impl<'a> Page<'a> {
     /// Bytes of a cell before its key.
     #[inline(always)]
     fn key_offset(self) -> usize {
-        if self.is_leaf() { 4 } else { 2 + CHILD_BYTES }
+        if self.is_leaf() { LEAF_KEY_OFFSET } else { 2 + CHILD_BYTES }
     }
 
     /// The fixed part and the value bytes of a cell.
     #[inline(always)]
     pub(crate) fn body(self, index: usize) -> (&'a [u8], &'a [u8]) {
         let at = self.cell_at(index);
-        let key_end = at + self.key_offset() + usize::from(u16_at(self.bytes, at));
-        let value = if self.is_leaf() { value_bytes(u16_at(self.bytes, at + 2)) } else { 0 };
-        (&self.bytes[at + 2..at + self.key_offset()], &self.bytes[key_end..key_end + value])
+        let key_end = at + self.key_offset() + usize::from(self.u16(at));
+        let value = if self.is_leaf() { value_bytes(self.u16(at + 2)) } else { 0 };
+        (self.slice(at + 2, self.key_offset() - 2), self.slice(key_end, value))
     }
 
     pub(crate) fn cell_len(self, index: usize) -> usize {
@@ -251,11 +282,12 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     pub(crate) fn value(self, index: usize) -> Value<'a> {
-        let (fixed, value) = self.body(index);
-        if u16_at(fixed, 0) & VALUE_IN_RUN == 0 {
-            return Value::Inline(value);
+        let at = self.cell_at(index);
+        let (word, value) = (self.u16(at + 2), at + LEAF_KEY_OFFSET + usize::from(self.u16(at)));
+        if word & VALUE_IN_RUN == 0 {
+            return Value::Inline(self.slice(value, value_bytes(word)));
         }
-        let (page, len, checksum) = (Ref(u32_at(value, 0)), u32_at(value, 4), u32_at(value, 8));
+        let (page, len, checksum) = (Ref(self.u32(value)), self.u32(value + 4), self.u32(value + 8));
         Value::Run(RunRef { page, len, checksum })
     }
 
@@ -269,14 +301,14 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     pub(crate) fn weight(self, index: usize) -> Weight {
-        let word = u16_at(self.bytes, self.cell_at(index) + 2);
+        let word = self.u16(self.cell_at(index) + 2);
         if word & VALUE_DEAD == 0 { Weight::Live } else { Weight::Dead }
     }
 
     pub(crate) fn child(self, index: usize) -> Child {
         let at = self.cell_at(index) + 2;
-        let (page, checksum) = (Ref(u32_at(self.bytes, at)), u32_at(self.bytes, at + 4));
-        Child { page, checksum, count: u64_at(self.bytes, at + 8) }
+        let (page, checksum) = (Ref(self.u32(at)), self.u32(at + 4));
+        Child { page, checksum, count: u64::from_le_bytes(self.field(at + 8)) }
     }
 
     /// The number of live entries in the entries or children before `end`.
@@ -304,7 +336,7 @@ impl<'a> Page<'a> {
         match self.strip(key) {
             Ok(suffix) => self.upper_bound(suffix, 1) - 1,
             Err(Ordering::Less) => 0,
-            Err(_) => self.len() - 1,
+            Err(_) => self.len().saturating_sub(1),
         }
     }
 
@@ -318,7 +350,7 @@ impl<'a> Page<'a> {
         }
         let suffix_bits = 8 * (NUMBER_BYTES - prefix_len) as u32;
         let top = |number: u128| number.checked_shr(suffix_bits).unwrap_or(0);
-        match top(u128_at(self.bytes, HEADER_BYTES)).cmp(&top(key)) {
+        match top(self.u128(HEADER_BYTES)).cmp(&top(key)) {
             Ordering::Equal => {}
             Ordering::Less => return len.checked_sub(1).filter(|last| *last >= from),
             Ordering::Greater => return None,
@@ -377,15 +409,15 @@ impl<'a> Page<'a> {
     #[inline]
     pub(crate) fn number(self, index: usize) -> Option<u128> {
         let at = self.cell_at(index);
-        let len = usize::from(u16_at(self.bytes, at));
+        let len = usize::from(self.u16(at));
         if self.prefix_len() + len != NUMBER_BYTES {
             return None;
         }
         // Load the 16 bytes that end with the suffix. They are inside the page, because header and slots come first.
         let end = at + self.key_offset() + len;
         let suffix = 8 * len as u32;
-        let prefix = u128_at(self.bytes, HEADER_BYTES).checked_shr(suffix).unwrap_or(0);
-        let low = u128_at(self.bytes, end - NUMBER_BYTES) & !u128::MAX.checked_shl(suffix).unwrap_or(0);
+        let prefix = self.u128(HEADER_BYTES).checked_shr(suffix).unwrap_or(0);
+        let low = self.u128(end.wrapping_sub(NUMBER_BYTES)) & !u128::MAX.checked_shl(suffix).unwrap_or(0);
         Some(prefix.checked_shl(suffix).unwrap_or(0) | low)
     }
 

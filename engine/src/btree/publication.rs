@@ -64,6 +64,16 @@ impl Tree {
         self.shared.poison();
     }
 
+    /// Makes reads verify each page again before they use it.
+    pub(crate) fn expire_verifications(&self) {
+        self.shared.expire_verifications();
+    }
+
+    /// Fails if the writer or any reader has found a corrupt page.
+    pub(crate) fn check_corruption(&self) -> Result<(), Error> {
+        self.shared.check_corruption()
+    }
+
     /// Whether a checkpoint could start if there were published changes.
     pub(crate) fn may_checkpoint(&mut self) -> bool {
         self.take_back_borrowed();

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use crate::error::Error;
 use crate::schema::Bucket;
 
-use super::cursor::Cursor;
 use super::meta::{Root, Roots};
-use super::page::{Page, RunRef, Value};
+use super::page::{Child, Page, RunRef, Value};
 use super::shared::{ExpectedPage, Shared};
 use super::tail::{OpenBytes, OpenView};
+use super::verified::Trust;
 use super::{UserMeta, Weight};
 
 /// A published state.
@@ -31,17 +31,14 @@ pub(crate) struct ReadTxn {
 
 impl ReadTxn {
     /// The value of `key`, borrowed from this transaction without a copy.
+    #[cfg(test)]
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         self.bucket(bucket).get(key)
     }
 
-    pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {
-        Cursor::new(self.bucket(bucket))
-    }
-
-    /// Entries of weight [`Weight::Live`] in a key range, in O(log n).
-    pub(crate) fn count(&self, bucket: Bucket, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
-        self.bucket(bucket).count(from, to)
+    #[cfg(test)]
+    pub(crate) fn cursor(&self, bucket: Bucket) -> super::Cursor<'_> {
+        super::Cursor::new(self.bucket(bucket))
     }
 
     #[allow(dead_code, reason = "only tests use it so far")]
@@ -59,9 +56,16 @@ impl ReadTxn {
         Arc::ptr_eq(&self.view.shared, &other.view.shared)
     }
 
+    /// A bucket for reads, which accept any verification that has not expired.
+    #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
         let view = &*self.view;
-        BucketView { shared: &view.shared, bucket, root: view.roots[usize::from(bucket.0)] }
+        BucketView {
+            shared: &view.shared,
+            bucket,
+            root: view.roots[usize::from(bucket.0)],
+            trust: Trust::Unexpired,
+        }
     }
 }
 
@@ -101,6 +105,7 @@ pub(crate) struct BucketView<'t> {
     pub(crate) shared: &'t Shared,
     pub(crate) bucket: Bucket,
     pub(crate) root: Root,
+    pub(crate) trust: Trust,
 }
 
 impl<'t> BucketView<'t> {
@@ -109,7 +114,12 @@ impl<'t> BucketView<'t> {
         if page.is_none() {
             return Ok(None);
         }
-        self.shared.page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }).map(Some)
+        self.shared.page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }, self.trust).map(Some)
+    }
+
+    #[inline]
+    pub(crate) fn value(&self, value: Value<'t>) -> Result<&'t [u8], Error> {
+        self.shared.value(value, self.trust)
     }
 
     /// The child at `index`. Each step lowers the level by one, so every descent ends.
@@ -131,13 +141,13 @@ impl<'t> BucketView<'t> {
     /// The child at `index`, for a caller that reads little of it or has already prefetched it.
     #[inline]
     fn child_without_prefetch(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
-        let child = branch.child(index);
-        self.shared.page(ExpectedPage {
-            page: child.page,
-            checksum: child.checksum,
-            bucket: self.bucket.0,
-            level: branch.level() - 1,
-        })
+        self.shared.page(self.expected_child(branch, index), self.trust)
+    }
+
+    #[inline]
+    pub(super) fn expected_child(&self, branch: Page<'_>, index: usize) -> ExpectedPage {
+        let Child { page, checksum, .. } = branch.child(index);
+        ExpectedPage { page, checksum, bucket: self.bucket.0, level: branch.level().wrapping_sub(1) }
     }
 
     fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
@@ -151,7 +161,7 @@ impl<'t> BucketView<'t> {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<&'t [u8]>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
         match leaf.search(key) {
-            Ok(index) => self.shared.value(leaf.value(index)).map(Some),
+            Ok(index) => self.value(leaf.value(index)).map(Some),
             Err(_) => Ok(None),
         }
     }
@@ -244,6 +254,7 @@ impl<'t> BucketView<'t> {
         Ok(leaf.search(key).ok().map(|index| leaf.weight(index)))
     }
 
+    /// Entries of weight [`Weight::Live`] in a key range, in O(log n).
     pub(crate) fn count(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
         let below_end = match to {
             Bound::Unbounded => self.root.count,

@@ -1,6 +1,6 @@
 //! Read-ahead for defragmentation.
 //!
-//! A slice runs between requests. Reading a page from the device, or verifying it for the first time, would dominate
+//! A slice runs between requests. Reading a page from the device, or validating it for the first time, would dominate
 //! its duration. So a background thread walks the same keys through a view, a few megabytes at a time, and slices never
 //! pass it. A page that changes in the meantime is copied to the arena, so slices find it in memory too. Unneeded
 //! read-ahead is harmless.

@@ -1,6 +1,6 @@
 //! Scrubbing: verifying all pages again, from the device.
 //!
-//! A page is verified on its first visit and trusted afterwards, and it may stay in the page cache for months. The
+//! Other readers verify only the pages that they visit, and see the page cache, in which a page may stay for months. The
 //! scrub reads through [`crate::File::read_device_at`]: with O_DIRECT if available, otherwise through the page cache,
 //! and through the map as a last resort. It verifies the meta pages and every file page and run that a view can reach.
 //!
@@ -19,6 +19,7 @@ use super::meta;
 use super::page::{self, Page, RunRef, u32_at};
 use super::read::ReadTxn;
 use super::shared::{ExpectedPage, Shared};
+use super::verified::Trust;
 
 /// The position of a scrub. A new cursor is at the start, and it returns there after each round.
 #[derive(Clone, Debug, Default)]
@@ -131,7 +132,7 @@ impl Scrub<'_> {
         let copy: PageBytes;
         let page = if expect.page.slot().is_some() {
             // An arena page can have children in the file.
-            shared.page(expect)?
+            shared.page(expect, Trust::Unexpired)?
         } else {
             let number = expect.page.0;
             let bytes = self.read(number, 1)?;

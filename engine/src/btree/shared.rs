@@ -12,6 +12,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
+use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.
 const FIRST_BYTES: usize = 64;
@@ -34,6 +35,8 @@ pub(crate) struct Shared {
     file_pages: AtomicU64,
     verified: Verified,
     poisoned: AtomicBool,
+    /// The first page that any thread found corrupt in the map, and the reason.
+    corruption: OnceLock<(u32, String)>,
     name: String,
     /// For reads that bypass the map; `None` in a check, which reads each page once.
     device: Option<Device>,
@@ -54,7 +57,8 @@ impl Shared {
         let verified = Verified::new(map.reserved() / PAGE_BYTES as u64);
         let file_pages = AtomicU64::new(file_pages);
         let (poisoned, metas) = (AtomicBool::new(false), Default::default());
-        Shared { map, arena, file_pages, verified, poisoned, name, device: None, metas }
+        let corruption = OnceLock::new();
+        Shared { map, arena, file_pages, verified, poisoned, corruption, name, device: None, metas }
     }
 
     /// Enables reads that bypass the map.
@@ -118,17 +122,35 @@ impl Shared {
         if self.poisoned.load(Ordering::Acquire) { Err(Error::Poisoned) } else { Ok(()) }
     }
 
+    /// Fails if any thread has found a corrupt page in the map.
+    pub(crate) fn check_corruption(&self) -> Result<(), Error> {
+        self.corruption.get().map_or(Ok(()), |(page, reason)| Err(self.corrupt((*page).into(), reason)))
+    }
+
+    /// The trust of an operation that starts now and verifies every page that it uses.
+    #[inline]
+    pub(crate) fn fresh_trust(&self) -> Trust {
+        fault!(EngineFault::UsesOldVerification, return Trust::Unexpired);
+        self.verified.fresh()
+    }
+
+    /// Makes reads verify each page again before they use it.
+    pub(crate) fn expire_verifications(&self) {
+        fault!(EngineFault::VerificationNeverExpires, return);
+        self.verified.expire();
+    }
+
     /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
     /// have dropped unsynced writes, including extents that views refer to.
     #[inline]
-    fn is_verified(&self, page: u32) -> bool {
-        fault!(EngineFault::TrustsAfterFailure, return self.verified.is_set(page));
-        self.verified.is_set(page) && !self.poisoned.load(Ordering::Relaxed)
+    fn is_verified(&self, page: u32, trust: Trust) -> bool {
+        fault!(EngineFault::TrustsAfterFailure, return self.verified.accepts(page, trust));
+        self.verified.accepts(page, trust) && !self.poisoned.load(Ordering::Relaxed)
     }
 
     /// Called before a page is overwritten, so that its next reader verifies it again.
     pub(crate) fn mark_unverified(&self, page: u32) {
-        self.verified.clear(page);
+        self.verified.forget(page);
     }
 
     /// Loads file pages into memory, in one call if the OS supports it.
@@ -149,8 +171,9 @@ impl Shared {
             let reason = format!("read back with checksum {found:08x}, written with {checksum:08x}");
             return Err(self.corrupt(number.into(), reason));
         }
+        let verification = self.verified.begin();
         self.verify(number, bytes)?;
-        self.verified.set(number);
+        self.verified.passed(number, verification);
         Ok(())
     }
 
@@ -166,49 +189,128 @@ impl Shared {
     }
 
     /// Returns a leaf or branch after checking it against its reference.
-    pub(crate) fn page(&self, expect: ExpectedPage) -> Result<Page<'_>, Error> {
+    pub(crate) fn page(&self, expect: ExpectedPage, trust: Trust) -> Result<Page<'_>, Error> {
         #[cfg(test)]
         crate::tests::on_page_visit();
-        if let Some(slot) = expect.page.slot() {
+        if let Some(slot) = expect.page.slot_with(expect.checksum) {
             let page = Page::new(self.arena.page(slot));
             debug_assert_eq!((page.bucket(), page.level()), (expect.bucket, expect.level), "slot {slot}");
             return Ok(page);
         }
-        let number = expect.page.0;
-        let bytes = self.in_file(number, 1)?;
+        let bytes = self.in_file(expect.page.0, 1)?;
         let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
         fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: page.checksum(), ..expect });
-        // The parent's checksum is compared on every visit. The page's bytes are verified only on the first.
-        if page.checksum() != expect.checksum {
-            return Err(self.stale(number, expect.checksum, page.checksum()));
+        // The parent's checksum and the header are compared on every visit.
+        if !matches_reference(page, expect) || !self.is_verified(expect.page.0, trust) {
+            self.verify_mapped_page(page, expect)?;
         }
-        if !self.is_verified(number) {
-            self.verify(number, bytes)?;
-            page::validate(page.bytes()).map_err(|reason| self.corrupt(number.into(), reason))?;
-            self.verified.set(number);
-        }
-        self.check_header(page, expect)?;
         Ok(page)
     }
 
-    /// Fast path of [`Shared::page`] for a page that is already verified. After `None`, call [`Shared::page`].
+    /// Fast path of [`Shared::page`] with [`Trust::Unexpired`]. After `None`, call [`Shared::page`].
     #[inline]
     pub(super) fn verified_page(&self, expect: ExpectedPage) -> Option<Page<'_>> {
         if expect.page.slot().is_some() {
-            return self.page(expect).ok();
+            return self.page(expect, Trust::Unexpired).ok();
         }
         let number = expect.page.0;
-        if !self.is_verified_in_file(number, 1) {
+        if !self.is_verified_in_file(number, 1, Trust::Unexpired) {
             return None;
         }
         let page = Page::new(self.map.page(number));
-        (page.checksum() == expect.checksum && has_expected_header(page, expect)).then_some(page)
+        matches_reference(page, expect).then_some(page)
     }
 
     /// Whether the page or run lies within the file and is already verified.
     #[inline]
-    fn is_verified_in_file(&self, number: u32, pages: u32) -> bool {
-        number >= 2 && u64::from(number) + u64::from(pages) <= self.file_pages() && self.is_verified(number)
+    fn is_verified_in_file(&self, number: u32, pages: u32, trust: Trust) -> bool {
+        number >= 2
+            && u64::from(number) + u64::from(pages) <= self.file_pages()
+            && self.is_verified(number, trust)
+    }
+
+    /// Copies a leaf or branch. The copy of a file page is verified, because the file could change after a check.
+    pub(crate) fn copy_page(&self, expect: ExpectedPage, into: &mut PageBytes) -> Result<(), Error> {
+        #[cfg(test)]
+        crate::tests::on_page_visit();
+        if let Some(slot) = expect.page.slot_with(expect.checksum) {
+            into.copy_from_slice(self.arena.page(slot));
+            return Ok(());
+        }
+        into.copy_from_slice(self.in_file(expect.page.0, 1)?);
+        fault!(EngineFault::CopyUnverified, return self.page(expect, Trust::Unexpired).map(drop));
+        fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: u32_at(into, 0), ..expect });
+        self.verify_mapped_page(Page::new(into), expect)
+    }
+
+    /// Like [`Shared::copy_page`], for all pages of a run.
+    pub(crate) fn copy_run(&self, run: RunRef, into: &mut [u8]) -> Result<(), Error> {
+        if let Some(slot) = run.page.slot_with(run.checksum) {
+            into.copy_from_slice(self.arena.run(slot, run.pages()));
+            return Ok(());
+        }
+        into.copy_from_slice(self.in_file(run.page.0, run.pages())?);
+        fault!(EngineFault::CopyUnverified, return self.run(run, Trust::Unexpired).map(drop));
+        self.verify_mapped_run(into, run)
+    }
+
+    /// Verifies a page in the map or a copy of it, and records the result.
+    #[inline(never)]
+    fn verify_mapped_page(&self, page: Page<'_>, expect: ExpectedPage) -> Result<(), Error> {
+        let number = expect.page.0;
+        self.record_verification(number, || {
+            // The same checksum over the same bytes: the structure was validated before.
+            if matches_reference(page, expect) && self.verified.was_verified(number) {
+                return self.verify(number, page.bytes());
+            }
+            self.verify_page(page.bytes(), expect).map(drop)
+        })
+    }
+
+    /// Verifies a run in the map or a copy of it, and records the result.
+    #[inline(never)]
+    fn verify_mapped_run(&self, bytes: &[u8], run: RunRef) -> Result<(), Error> {
+        let number = run.page.0;
+        self.record_verification(number, || {
+            if u32_at(bytes, 0) != run.checksum {
+                return Err(self.stale(number, run.checksum, u32_at(bytes, 0)));
+            }
+            // The checksum covers the whole run, so the corrupt page is unknown.
+            self.verify(number, bytes).map_err(|e| match e {
+                Error::Damaged { page, reason, .. } => {
+                    self.corrupt(page, format!("value in {} pages from here on: {reason}", run.pages()))
+                }
+                other => other,
+            })?;
+            if u32_at(bytes, 4) != run.len {
+                let reason = format!("run of {} bytes where {} were expected", u32_at(bytes, 4), run.len);
+                return Err(self.corrupt(number.into(), reason));
+            }
+            Ok(())
+        })
+    }
+
+    fn record_verification(
+        &self,
+        number: u32,
+        verify: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        #[cfg(test)]
+        if !self.verified.was_verified(number) {
+            crate::tests::on_first_verification();
+        }
+        let verification = self.verified.begin();
+        let result = verify();
+        match &result {
+            Ok(()) => self.verified.passed(number, verification),
+            Err(error) => {
+                self.verified.forget(number);
+                if let Error::Damaged { reason, .. } = error {
+                    self.corruption.get_or_init(|| (number, reason.clone()));
+                }
+            }
+        }
+        result
     }
 
     /// Fully verifies a copy of a file page.
@@ -229,7 +331,7 @@ impl Shared {
 
     fn check_header(&self, page: Page<'_>, expect: ExpectedPage) -> Result<(), Error> {
         let number = expect.page.0;
-        // Needed for verified pages too: a forged reference may point into another bucket or level.
+        // A forged reference may point into another bucket or level.
         if !has_expected_header(page, expect) {
             return Err(self.corrupt(
                 number.into(),
@@ -257,90 +359,80 @@ impl Shared {
         Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    pub(crate) fn value<'a>(&'a self, value: Value<'a>) -> Result<&'a [u8], Error> {
+    pub(crate) fn value<'a>(&'a self, value: Value<'a>, trust: Trust) -> Result<&'a [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Run(run) => self.run(run),
+            Value::Run(run) => self.run(run, trust),
         }
     }
 
-    /// Part of a value; `None` if the value is too short. The first access verifies the whole value, and later accesses
-    /// touch only the part. That is safe, because a page is overwritten only when nothing refers to it, and must then
-    /// be verified again.
+    /// Part of a value; `None` if the value is too short. If the value is already verified, this touches only the part.
+    /// That is safe, because a page is overwritten only when nothing refers to it, and must then be verified again.
     #[inline]
     pub(crate) fn part<'a>(
         &'a self,
         value: Value<'a>,
         part: Range<usize>,
+        trust: Trust,
     ) -> Result<Option<&'a [u8]>, Error> {
         if let Value::Run(run) = value
-            && let Some(bytes) = self.verified_part(run, part.clone())
+            && let Some(bytes) = self.verified_part(run, part.clone(), trust)
         {
             return Ok(Some(bytes));
         }
-        Ok(self.value(value)?.get(part))
+        Ok(self.value(value, trust)?.get(part))
     }
 
     /// Fast path of [`Shared::part`] for a run that is already verified. After `None`, call [`Shared::part`].
     #[inline]
-    pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>) -> Option<&[u8]> {
+    pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
         let len = run.len as usize;
         if part.start > part.end || part.end > len || len > crate::limits::MAX_VALUE_BYTES {
             return None;
         }
         let (start, end) = (RUN_HEADER_BYTES + part.start, RUN_HEADER_BYTES + part.end);
-        if let Some(slot) = run.page.slot() {
+        if let Some(slot) = run.page.slot_with(run.checksum) {
             return Some(self.arena.part(slot, start..end));
         }
         let offset = u64::from(run.page.0) * PAGE_BYTES as u64 + start as u64;
-        self.is_verified_in_file(run.page.0, run.pages()).then(|| self.map.bytes(offset, end - start))
+        self.is_verified_in_file(run.page.0, run.pages(), trust).then(|| self.map.bytes(offset, end - start))
     }
 
     /// The first bytes of a value, unverified. Use them only for prefetching.
     pub(crate) fn first_bytes<'a>(&'a self, value: Value<'a>) -> &'a [u8] {
         match value {
             Value::Inline(bytes) => bytes.get(..FIRST_BYTES).unwrap_or(bytes),
-            Value::Run(run) => match run.page.slot() {
-                Some(slot) => self.arena.part(slot, 0..FIRST_BYTES),
-                None => self.in_file(run.page.0, 1).map_or(&[], |bytes| &bytes[..FIRST_BYTES]),
-            },
+            Value::Run(run) => self.unverified_start(run.page, FIRST_BYTES),
         }
     }
 
     /// Prefetches the first `bytes` bytes of a page into the CPU cache.
     #[inline]
     pub(crate) fn cpu_prefetch(&self, page: Ref, bytes: usize) {
-        let page = match page.slot() {
-            Some(slot) => self.arena.part(slot, 0..bytes),
-            None => self.in_file(page.0, 1).map_or(&[][..], |page| &page[..bytes]),
-        };
-        prefetch(page);
+        prefetch(self.unverified_start(page, bytes));
     }
 
-    fn run(&self, run: RunRef) -> Result<&[u8], Error> {
+    /// The first bytes of a page; none if the reference is invalid.
+    #[inline]
+    fn unverified_start(&self, page: Ref, bytes: usize) -> &[u8] {
+        match page.slot() {
+            Some(slot) if slot < self.arena.slots() => self.arena.part(slot, 0..bytes),
+            None if u64::from(page.0) < self.file_pages() => &self.map.page(page.0)[..bytes],
+            _ => &[],
+        }
+    }
+
+    fn run(&self, run: RunRef, trust: Trust) -> Result<&[u8], Error> {
         let value = RUN_HEADER_BYTES..RUN_HEADER_BYTES + run.len as usize;
-        if let Some(slot) = run.page.slot() {
+        self.check_len(run)?;
+        if let Some(slot) = run.page.slot_with(run.checksum) {
             return Ok(&self.arena.run(slot, run.pages())[value]);
         }
-        let number = run.page.0;
-        self.check_len(run)?;
-        let bytes = self.in_file(number, run.pages())?;
-        if u32_at(bytes, 0) != run.checksum {
-            return Err(self.stale(number, run.checksum, u32_at(bytes, 0)));
-        }
-        if !self.is_verified(number) {
-            // The checksum covers the whole run, so the corrupt page is unknown.
-            self.verify(number, bytes).map_err(|e| match e {
-                Error::Damaged { page, reason, .. } => {
-                    self.corrupt(page, format!("value in {} pages from here on: {reason}", run.pages()))
-                }
-                other => other,
-            })?;
-            self.verified.set(number);
-        }
-        if u32_at(bytes, 4) != run.len {
-            let reason = format!("run of {} bytes where {} were expected", u32_at(bytes, 4), run.len);
-            return Err(self.corrupt(number.into(), reason));
+        let bytes = self.in_file(run.page.0, run.pages())?;
+        if (u32_at(bytes, 0), u32_at(bytes, 4)) != (run.checksum, run.len)
+            || !self.is_verified(run.page.0, trust)
+        {
+            self.verify_mapped_run(bytes, run)?;
         }
         Ok(&bytes[value])
     }
@@ -368,7 +460,7 @@ impl Shared {
         }
     }
 
-    /// Reads and verifies a value, so that the next access waits for neither the device nor the checksum.
+    /// Reads a value, so that the next access does not wait for the device.
     pub(crate) fn read_ahead(&self, value: Value<'_>) -> Result<(), Error> {
         if let Value::Run(run) = value
             && run.page.slot().is_none()
@@ -376,7 +468,7 @@ impl Shared {
         {
             self.populate(run.page.0, run.pages());
         }
-        self.value(value).map(drop)
+        self.value(value, Trust::Unexpired).map(drop)
     }
 
     /// The generation in which a file run was written. This does not verify the run.
@@ -394,8 +486,6 @@ impl Shared {
     }
 
     fn verify(&self, number: u32, bytes: &[u8]) -> Result<(), Error> {
-        #[cfg(test)]
-        crate::tests::on_page_verify();
         let (computed, stored) = (page::checksum(bytes, number), u32_at(bytes, 0));
         fault!(EngineFault::ChecksumUnchecked, return Ok(()));
         if computed == stored {
@@ -411,49 +501,14 @@ impl Shared {
     }
 }
 
+/// Whether the header agrees with the reference. This reads none of the page's other bytes.
+#[inline]
+fn matches_reference(page: Page<'_>, expect: ExpectedPage) -> bool {
+    page.checksum() == expect.checksum && has_expected_header(page, expect) && page.len() > 0
+}
+
 #[inline]
 fn has_expected_header(page: Page<'_>, expect: ExpectedPage) -> bool {
     let kind = if expect.level == 0 { Kind::Leaf } else { Kind::Branch };
     (page.kind(), page.bucket(), page.level()) == (kind as u8, expect.bucket, expect.level)
-}
-
-/// One bit per page, allocated in chunks on first use.
-#[derive(Debug)]
-struct Verified {
-    chunks: Box<[OnceLock<Box<[AtomicU64]>>]>,
-}
-
-const WORDS_PER_CHUNK: usize = 512;
-const PAGES_PER_CHUNK: usize = WORDS_PER_CHUNK * 64;
-
-impl Verified {
-    fn new(pages: u64) -> Self {
-        let chunks = usize::try_from(pages).expect("pages have 31 bits").div_ceil(PAGES_PER_CHUNK);
-        Verified { chunks: (0..chunks).map(|_| OnceLock::new()).collect() }
-    }
-
-    fn is_set(&self, page: u32) -> bool {
-        let (chunk, word, bit) = bit_of(page);
-        let words = self.chunks.get(chunk).and_then(OnceLock::get);
-        words.is_some_and(|words| words[word].load(Ordering::Acquire) & bit != 0)
-    }
-
-    fn set(&self, page: u32) {
-        let (chunk, word, bit) = bit_of(page);
-        let words =
-            self.chunks[chunk].get_or_init(|| (0..WORDS_PER_CHUNK).map(|_| AtomicU64::new(0)).collect());
-        words[word].fetch_or(bit, Ordering::Release);
-    }
-
-    fn clear(&self, page: u32) {
-        let (chunk, word, bit) = bit_of(page);
-        if let Some(words) = self.chunks.get(chunk).and_then(OnceLock::get) {
-            words[word].fetch_and(!bit, Ordering::Release);
-        }
-    }
-}
-
-fn bit_of(page: u32) -> (usize, usize, u64) {
-    let page = page as usize;
-    (page / PAGES_PER_CHUNK, page % PAGES_PER_CHUNK / 64, 1 << (page % 64))
 }

@@ -1,6 +1,5 @@
 //! The writer: opening a tree, puts and deletes.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +12,6 @@ use crate::mmap::{Arena, PageBuffer};
 use crate::schema::{BUCKETS, Bucket};
 
 use super::checkpoint::ReturnSlot;
-use super::cursor::Cursor;
 use super::defragment::Defragmenter;
 use super::descent::Descent;
 use super::early_values::EarlyValues;
@@ -146,13 +144,8 @@ impl Tree {
         self.bucket(bucket).get(key)
     }
 
-    pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'_> {
-        Cursor::new(self.bucket(bucket))
-    }
-
-    /// Entries of weight [`Weight::Live`] in a key range of the working state.
-    pub(crate) fn count(&self, bucket: Bucket, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
-        self.bucket(bucket).count(from, to)
+    pub(crate) fn cursor(&self, bucket: Bucket) -> super::Cursor<'_> {
+        super::Cursor::new(self.bucket(bucket))
     }
 
     /// Sets `key`. Readers see the change after [`Tree::publish`].
@@ -256,8 +249,11 @@ impl Tree {
         Ok(true)
     }
 
+    /// A bucket of the working state. The writer verifies every file page that it visits, because its decisions last.
+    #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
-        BucketView { shared: &self.shared, bucket, root: self.roots[usize::from(bucket.0)] }
+        let (root, trust) = (self.roots[usize::from(bucket.0)], self.shared.fresh_trust());
+        BucketView { shared: &self.shared, bucket, root, trust }
     }
 
     /// An arena page. It borrows the whole tree, which prevents writes while it is in use.
@@ -278,10 +274,11 @@ impl Tree {
             return Ok(copy);
         }
         self.shared.cpu_prefetch(expect.page, PAGE_BYTES);
-        let page = self.shared.page(expect)?;
         let copy = self.pages.alloc(1)?;
-        self.pages.page_mut(copy).copy_from_slice(page.bytes());
-        self.pages.retire_file(expect.page.0, 1, page.generation());
+        let copied = self.shared.copy_page(expect, self.pages.page_mut(copy));
+        copied.inspect_err(|_| self.pages.retire_slots(copy, 1))?;
+        let generation = self.arena_page(copy).generation();
+        self.pages.retire_file(expect.page.0, 1, generation);
         Ok(copy)
     }
 
@@ -340,7 +337,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn write_run(&mut self, value: &[u8]) -> Result<RunRef, Error> {
+    fn write_run(&mut self, value: &[u8]) -> Result<RunRef, Error> {
         let pages = run_pages(value.len());
         let slot = self.pages.alloc(pages)?;
         let (head, rest) = self.pages.run_mut(slot, pages).split_at_mut(RUN_HEADER_BYTES);
@@ -350,6 +347,15 @@ impl Tree {
         rest[..value.len()].copy_from_slice(value);
         rest[value.len()..].fill(0);
         Ok(RunRef { page: Ref::arena(slot), len, checksum: 0 })
+    }
+
+    /// Copies a run from the file to the arena.
+    pub(super) fn copy_run(&mut self, run: RunRef) -> Result<RunRef, Error> {
+        self.shared.check_len(run)?;
+        let slot = self.pages.alloc(run.pages())?;
+        let copied = self.shared.copy_run(run, self.pages.run_mut(slot, run.pages()));
+        copied.inspect_err(|_| self.pages.retire_slots(slot, run.pages()))?;
+        Ok(RunRef { page: Ref::arena(slot), len: run.len, checksum: 0 })
     }
 
     pub(super) fn retire_run(&mut self, run: RunRef) -> Result<(), Error> {

@@ -5,6 +5,9 @@
 //! checkpoints are at least [`CheckpointPolicy::spacing`] apart, and further apart if they take long. Only memory
 //! pressure or a long replay overrides the spacing.
 //!
+//! A checkpoint also follows soon after the last entry. An operator whose cluster has lost its quorum may copy the file
+//! without the WAL, and a cluster without a quorum applies nothing.
+//!
 //! Closed extents never change, so delaying them gains nothing. They are written early, a few at a time.
 
 use std::time::{Duration, Instant};
@@ -151,10 +154,15 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
+/// After this long without a new entry, the applied entries are checkpointed as soon as the policy's spacing allows.
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+
 #[derive(Debug)]
 pub(super) struct Schedule {
     policy: CheckpointPolicy,
     last: Instant,
+    /// The applied index, and when it last changed.
+    applied: (u64, Instant),
     /// The current minimum time between two starts.
     spacing: Duration,
     /// After a checkpoint ran out of space: the time of the retry and the current backoff.
@@ -169,6 +177,7 @@ impl Schedule {
         Schedule {
             policy,
             last: now,
+            applied: (0, now),
             spacing: policy.spacing,
             retry: None,
             is_running: false,
@@ -180,6 +189,12 @@ impl Schedule {
         &self.policy
     }
 
+    pub(super) fn observe_applied(&mut self, index: u64, now: Instant) {
+        if index != self.applied.0 {
+            self.applied = (index, now);
+        }
+    }
+
     pub(super) fn is_due(&self, now: Instant, backlog: CheckpointBacklog, urgency: Urgency) -> bool {
         if let Some((not_before, _)) = self.retry {
             return now >= not_before;
@@ -188,12 +203,13 @@ impl Schedule {
         let many = backlog.dirty_bytes >= self.policy.dirty_bytes
             || backlog.replaced_bytes >= self.policy.dirty_bytes as u64
             || backlog.entries >= self.policy.entries;
+        let is_idle = backlog.entries > 0 && now.saturating_duration_since(self.applied.1) >= IDLE_AFTER;
         urgency == Urgency::Now
             || self.extents_out_of_space
             || self.policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
             || backlog.record_bytes >= self.policy.max_record_bytes()
             || (many && since >= self.spacing)
-            || (urgency == Urgency::Soon && since >= self.policy.spacing)
+            || ((urgency == Urgency::Soon || is_idle) && since >= self.policy.spacing)
             // Compaction changes pages without any entry.
             || (backlog.entries.max(backlog.dirty_bytes as u64) > 0 && since >= self.policy.interval)
     }
@@ -277,8 +293,9 @@ mod tests {
         let mut now = Instant::now();
         let mut schedule = Schedule::new(policy, now);
         let (mut dirty, mut entries, mut begun) = (0, 0, 0);
-        for _ in 0..6000 {
+        for step in 1..=6000 {
             now += STEP;
+            schedule.observe_applied(step * entries_a_second / 100, now);
             dirty += bytes_a_second / 100;
             entries += entries_a_second / 100;
             if schedule.is_due(now, backlog(dirty, entries), Urgency::No) {
@@ -317,11 +334,30 @@ mod tests {
             let mut schedule = Schedule::new(policy, begun);
             schedule.begun(begun);
             schedule.completed(begun + Duration::from_millis(took));
-            let due = |second| {
+            let mut due = |second| {
                 let now = begun + Duration::from_secs(second);
+                schedule.observe_applied(second, now);
                 schedule.is_due(now, backlog(1, policy.entries), Urgency::No)
             };
             assert!(!due(next - 1) && due(next), "one took {took} ms");
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_follows_soon_after_the_last_entry() {
+        // The second of the last entry, the duration of the previous checkpoint, and the second of the next one.
+        for (last_entry, took, expected) in [(1, 0, 5), (20, 0, 23), (20, 10, 23), (59, 0, 60)] {
+            let begun = Instant::now();
+            let at = |second| begun + Duration::from_secs(second);
+            let mut schedule = Schedule::new(CheckpointPolicy::default(), begun);
+            schedule.begun(begun);
+            schedule.completed(at(took));
+            let due = (1..).find(|second| {
+                schedule.observe_applied(last_entry.min(*second), at(*second));
+                schedule.is_due(at(*second), backlog(1, 1), Urgency::No)
+            });
+            assert_eq!(due, Some(expected), "last entry at {last_entry} s");
+            assert!(!schedule.is_due(at(999), backlog(0, 0), Urgency::No), "nothing has changed");
         }
     }
 
@@ -402,11 +438,12 @@ mod tests {
     #[test]
     fn replaced_bytes_trigger_a_checkpoint() {
         let now = Instant::now();
-        let schedule = Schedule::new(CheckpointPolicy::default(), now);
+        let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let bytes = schedule.policy().dirty_bytes as u64;
         let with = |replaced_bytes| CheckpointBacklog { replaced_bytes, ..backlog(1, 1) };
         let later = now + schedule.policy().spacing;
         assert!(!schedule.is_due(now, with(bytes), Urgency::No), "not more often than others");
+        schedule.observe_applied(1, later);
         assert!(
             schedule.is_due(later, with(bytes), Urgency::No)
                 && !schedule.is_due(later, with(bytes - 1), Urgency::No)

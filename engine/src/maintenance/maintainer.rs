@@ -24,12 +24,18 @@ use super::slices::{SliceKind, SliceScheduler};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
 
+/// The time between two calls of [`Store::expire_verifications`]: the longest that a read relies on an earlier
+/// verification of a page. Reads that touch 1 GiB in this time spend about 2 % of one core on checksums.
+pub const VERIFICATION_LIFETIME: Duration = Duration::from_secs(5);
+
 /// The maintenance state of one store.
 pub struct Maintainer {
     schedule: Schedule,
     slices: SliceScheduler,
     defragmenter: Defragmenter,
     rate: Arc<AtomicU64>,
+    /// When the verifications of pages last expired.
+    expired: Instant,
     writing: bool,
     reading: bool,
     /// The swap after a checkpoint is in progress.
@@ -117,6 +123,7 @@ impl Maintainer {
             slices: SliceScheduler::new(now),
             defragmenter: Defragmenter::new(auto),
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
+            expired: now,
             writing: false,
             reading: false,
             swapping: false,
@@ -149,7 +156,8 @@ impl Maintainer {
         self.defragmenter.stop(now)
     }
 
-    /// Runs one maintenance step, which takes at most about a millisecond.
+    /// Runs one maintenance step, which takes at most about a millisecond. Fails if any thread has found a corrupt page,
+    /// so that the owner of the store learns of it even if that thread only reports the error to a client.
     pub fn step(
         &mut self,
         store: &mut Store,
@@ -158,16 +166,22 @@ impl Maintainer {
     ) -> Result<MaintenanceOutput, Error> {
         let MaintenanceInput { written, read, holds_compaction, wants_checkpoint } = input;
         let mut output = MaintenanceOutput::default();
+        store.check_corruption()?;
         store.require_read_ahead();
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
         }
         let now = clock();
+        if now.saturating_duration_since(self.expired) >= VERIFICATION_LIFETIME {
+            self.expired = now;
+            store.expire_verifications();
+        }
         if let Some(written) = written {
             output.taken = Some(self.complete_write(store, written, now)?);
         }
         self.slices.observe_applied(store.applied().index, now);
+        self.schedule.observe_applied(store.applied().index, now);
         output.defragmenting = self.defragmenter.poll(store, now);
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         // Pages pinned by views use memory too, although a checkpoint cannot free them.

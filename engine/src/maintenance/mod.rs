@@ -20,7 +20,10 @@ pub use checkpoints::{CheckpointPolicy, MemoryPressure};
 pub(crate) use defragmentation::Defragmentation;
 pub use defragmentation::READ_AHEAD_BYTES;
 pub use defragmenter::{DefragmentFinished, DefragmentStarted};
-pub use maintainer::{BackgroundWriteOutcome, Maintainer, MaintenanceInput, MaintenanceOutput, TimedSlice};
+pub use maintainer::{
+    BackgroundWriteOutcome, Maintainer, MaintenanceInput, MaintenanceOutput, TimedSlice,
+    VERIFICATION_LIFETIME,
+};
 pub use pacer::Pacer;
 pub use slices::SliceKind;
 pub use writer::{BackgroundWriter, WriterEvent};

@@ -5,6 +5,7 @@ use mutants::fault;
 use super::contents::inconsistent;
 use super::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Location};
 use super::{Revision, Store, records};
+use crate::btree::CopyingCursor;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::schema;
@@ -50,6 +51,8 @@ impl Store {
         tail.bytes += bytes.len();
         tail.last = revision;
         self.appended += bytes.len() as u64;
+        self.state.history_bytes =
+            self.state.history_bytes.saturating_add((bytes.len() + DIR_ENTRY_BYTES) as u64);
         self.tail = Some(tail);
         Ok(Location { offset, len })
     }
@@ -80,8 +83,11 @@ impl Store {
         if found.value().len() >= EXTENT_MIN_BYTES {
             return Ok(None);
         }
-        let (extent, weight) = (records::extent(bucket, found)?, found.weight());
-        let first = extent.first;
+        let (first, weight) = (records::first_of(found)?, found.weight());
+        let mut copy = CopyingCursor::new(bucket);
+        copy.seek(&first.to_key())?;
+        copy.load()?;
+        let extent = records::parse_extent(first, copy.value())?;
         let malformed = || inconsistent(format_args!("the extent of {first:?} is malformed"));
         let last = extent.last().ok_or_else(malformed)?;
         if last >= revision {

@@ -15,9 +15,11 @@
 use mutants::fault;
 
 use super::contents::{decode_head, inconsistent};
-use super::{Revision, Store, StoreEvent};
+use super::extent::HEAD_BYTES;
+use super::{Revision, Store, StoreEvent, records};
 use crate::btree::Weight;
 use crate::error::Error;
+use crate::limits::EXTENT_MAX_BYTES;
 use crate::schema;
 
 /// Why a compaction is rejected.
@@ -46,6 +48,8 @@ pub(super) const DEAD_PERCENT: u8 = 50;
 const RECORD_BYTES: usize = 256;
 /// The bytes copied per slice, plus at most one extent: about 100 us.
 const MAX_SLICE_BYTES: usize = 256 << 10;
+/// The bytes of records scanned per slice, plus at most one record. Verifying them takes about 100 us.
+const MAX_SCAN_BYTES: usize = 1 << 20;
 
 /// The result of scanning one slice, which is applied to the tree afterwards.
 #[derive(Default)]
@@ -116,9 +120,9 @@ impl Store {
         let contents = self.contents();
         let mut records = contents.records(self.state.scan);
         let mut scan = self.state.scan;
-        let to = self.read_ahead.scan.end();
+        let (to, mut bytes) = (self.read_ahead.scan.end(), 0);
         for _ in 0..max_records {
-            if scan >= to {
+            if scan >= to || bytes >= MAX_SCAN_BYTES {
                 break;
             }
             let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
@@ -136,6 +140,7 @@ impl Store {
                 found.obsolete.push(revision);
             }
             found.visited += 1;
+            bytes += record.event().len();
             scan = Revision::new(revision.main, revision.sub + 1);
         }
         Ok(scan)
@@ -169,10 +174,21 @@ impl Store {
     }
 
     /// Drops the revisions in `obsolete` that share an extent with `next`, the first of them. Returns the number of
-    /// records dropped and the number of revisions consumed.
+    /// records dropped and the number of revisions consumed. None of them is in the open extent.
     fn drop_in_extent(&mut self, next: Revision, obsolete: &[Revision]) -> Result<(usize, usize), Error> {
         let contents = self.contents();
-        let Some(extent) = contents.extent_of(next)? else { return Ok((0, 1)) };
+        let bucket = contents.bucket(schema::REVISIONS);
+        let Some(found) = bucket.floor(next.to_number())? else { return Ok((0, 1)) };
+        if found.value().len() > EXTENT_MAX_BYTES {
+            // The extent is one record, so it need not be read and verified.
+            let (first, bytes) = (records::first_of(found)?, found.value().len() - HEAD_BYTES);
+            if first == next {
+                self.state.history_bytes = self.state.history_bytes.saturating_sub(bytes as u64);
+                self.tree.delete(schema::REVISIONS, &first.to_key())?;
+            }
+            return Ok((usize::from(first == next), 1));
+        }
+        let extent = records::extent(bucket, found)?;
         let first = extent.first;
         let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?;
         let here = obsolete.partition_point(|revision| *revision <= last).max(1);
@@ -187,9 +203,10 @@ impl Store {
         if removed == 0 {
             return Ok((0, here));
         }
+        self.state.history_bytes =
+            self.state.history_bytes.saturating_sub((dropped.bytes - before.bytes).into());
         if all {
             self.state.update_dropped_bytes(first, before.bytes, 0)?;
-            // The run is freed without reading its records.
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;
         } else {

@@ -11,7 +11,7 @@ use super::record::{KeyValue, KeyedEvent, Record};
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use super::state::State;
 use super::{Head, Revision, SystemBucket};
-use crate::btree::{BucketView, Cursor, OpenBytes, ReadTxn, Tree, Value};
+use crate::btree::{BucketView, CopyingCursor, Cursor, OpenBytes, ReadTxn, Tree, Trust, Value};
 use crate::error::Error;
 use crate::schema::{self, Bucket};
 
@@ -42,6 +42,7 @@ pub enum RevisionError {
 #[derive(Clone, Copy)]
 pub struct Contents<'v> {
     source: Source<'v>,
+    trust: Trust,
     revision: i64,
     compact: i64,
     dropped_bytes: u64,
@@ -61,11 +62,12 @@ impl<'v> Contents<'v> {
 
     /// `revision` is that of the running write, or the state's.
     pub(crate) fn of_writer(tree: &'v Tree, revision: i64, state: &State) -> Self {
-        Contents::of(Source::Writer(tree), revision, state)
+        Contents::of(Source::Writer(tree), revision, state).verifying()
     }
 
     fn of(source: Source<'v>, revision: i64, state: &State) -> Self {
-        Contents { source, revision, compact: state.compact, dropped_bytes: state.dropped_bytes }
+        let State { compact, dropped_bytes, .. } = *state;
+        Contents { source, trust: Trust::Unexpired, revision, compact, dropped_bytes }
     }
 
     /// The current revision.
@@ -115,21 +117,44 @@ impl<'v> Contents<'v> {
         Ok(keys)
     }
 
-    /// The value of a key in a system bucket.
-    pub fn system_get(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
-        self.lookup(bucket.bucket(), key)
+    /// The same contents, for results that are stored, sent to another member or compared. Reads through it verify
+    /// every page, unless that was done after this call. Use it for one short operation.
+    ///
+    /// The contents of a [`Store`](super::Store) or a [`Write`](super::Write) already do that. Those of a
+    /// [`View`](super::View) accept any verification since [`Store::expire_verifications`](super::Store::expire_verifications).
+    pub fn verifying(self) -> Self {
+        Contents { trust: self.bucket(schema::KEYS).shared.fresh_trust(), ..self }
     }
 
-    /// Every entry of a system bucket in key order.
+    /// The value of a key in a system bucket. It is always verified, as by [`Contents::verifying`].
+    pub fn system_get(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
+        self.verifying().lookup(bucket.bucket(), key)
+    }
+
+    /// Verified copies of every entry of a system bucket, in key order.
     pub fn system_range(&self, bucket: SystemBucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let mut cursor = self.cursor(bucket.bucket());
         let mut entries = Vec::new();
-        let mut found = cursor.first()?;
+        self.system_entries::<Error>(bucket, |key, value| {
+            entries.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            Ok(())
+        })?;
+        Ok(entries)
+    }
+
+    /// Calls `each` with a verified copy of every entry of a system bucket, in key order.
+    pub(super) fn system_entries<E: From<Error>>(
+        &self,
+        bucket: SystemBucket,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut cursor = self.copying_cursor(bucket.bucket());
+        let mut found = cursor.seek(&[])?;
         while found {
-            entries.push((Bytes::copy_from_slice(cursor.key()), Bytes::copy_from_slice(cursor.value()?)));
+            cursor.load()?;
+            each(cursor.key(), cursor.value())?;
             found = cursor.next()?;
         }
-        Ok(entries)
+        Ok(())
     }
 
     /// Bytes of dropped records that still occupy their extents.
@@ -137,25 +162,30 @@ impl<'v> Contents<'v> {
         self.dropped_bytes
     }
 
+    /// Whether reads accept any verification that has not expired.
+    pub(crate) fn is_trusting(&self) -> bool {
+        self.trust == Trust::Unexpired
+    }
+
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
-        match self.source {
-            Source::Published(txn) => txn.get(bucket, key),
-            Source::Writer(tree) => tree.get(bucket, key),
-        }
+        self.bucket(bucket).get(key)
     }
 
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'v> {
-        match self.source {
-            Source::Published(txn) => txn.cursor(bucket),
-            Source::Writer(tree) => tree.cursor(bucket),
-        }
+        Cursor::new(self.bucket(bucket))
     }
 
+    pub(crate) fn copying_cursor(&self, bucket: Bucket) -> CopyingCursor<'v> {
+        CopyingCursor::new(self.bucket(bucket))
+    }
+
+    #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'v> {
-        match self.source {
+        let view = match self.source {
             Source::Published(txn) => txn.bucket(bucket),
             Source::Writer(tree) => tree.bucket(bucket),
-        }
+        };
+        BucketView { trust: self.trust, ..view }
     }
 
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'v>> {
@@ -169,15 +199,12 @@ impl<'v> Contents<'v> {
     pub(crate) fn value(&self, value: Value<'v>) -> Result<&'v [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Run(_) => self.bucket(schema::KEYS).shared.value(value),
+            Value::Run(_) => self.bucket(schema::KEYS).value(value),
         }
     }
 
     pub(crate) fn live(&self, bucket: Bucket, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
-        match self.source {
-            Source::Published(txn) => txn.count(bucket, from, to),
-            Source::Writer(tree) => tree.count(bucket, from, to),
-        }
+        self.bucket(bucket).count(from, to)
     }
 
     /// Whether `at` means the current revision, at which dead entries can be skipped.
@@ -270,7 +297,7 @@ impl<'v> Contents<'v> {
             Located::Record(bytes) => return Ok(Record::event_of(bytes, head.modified)),
             Located::Open(open) => record_of(&open, revision)?,
             Located::Extent(first, value) => {
-                let extent = parse_extent(first, finder.shared().value(value)?)?;
+                let extent = parse_extent(first, finder.value(value)?)?;
                 record_of(&extent, revision)?
             }
         };
@@ -354,6 +381,19 @@ impl<'k, 'v> Item<'k, 'v> {
         let revision = self.head.modified;
         kv.map(|kv| kv.value)
             .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
+    }
+
+    /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with
+    /// it.
+    pub fn copy_value(&self) -> Result<Vec<u8>, Error> {
+        let copy = self.value()?.to_vec();
+        let revision = self.head.modified;
+        match self.contents.verifying().get(self.key, revision)? {
+            Some(stored) if stored.value()? == copy => Ok(copy),
+            _ => Err(inconsistent(format_args!(
+                "the record of revision {revision} changed while it was copied"
+            ))),
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 use mutants::fault;
 
 use super::contents::inconsistent;
-use super::record::{KeyValue, key_of};
-use super::records::Records;
+use super::copied_records::CopiedRecords;
+use super::record::{KeyValue, Record, key_of};
 use super::write::existing;
 use super::{Head, Revision, Store, SystemBucket, View, Write};
 use crate::error::Error;
@@ -20,58 +20,53 @@ pub struct EtcdRecord<'v> {
     pub stored: &'v [u8],
 }
 
-/// All records of a view, ascending.
-pub struct EtcdRecords<'v> {
-    records: Records<'v>,
+/// Verified copies of all records of a view, ascending. They are correct however long the caller takes between two.
+pub struct ExportedRecords<'v> {
+    records: CopiedRecords<'v>,
     /// The bump record's revision until it is returned; see `bump.rs`.
     bump: Option<Revision>,
-    /// The record to return after the bump record.
-    after_bump: Option<EtcdRecord<'v>>,
+    /// The current record of `records` is not returned yet, because the bump record came before it.
+    is_pending: bool,
 }
 
 impl View {
-    /// All stored records. Obsolete records appear until compaction has dropped them.
-    pub fn etcd_records(&self) -> Result<EtcdRecords<'_>, Error> {
-        let records = self.contents().records(Revision::default());
-        Ok(EtcdRecords { records, bump: self.contents().bump()?, after_bump: None })
+    /// All stored records, for a snapshot or a backup. Obsolete records appear until compaction has dropped them.
+    pub fn export_records(&self) -> Result<ExportedRecords<'_>, Error> {
+        let records = self.contents().copied_records(Revision::default());
+        Ok(ExportedRecords { records, bump: self.contents().bump()?, is_pending: false })
     }
 
-    /// Calls `each` with every entry of a system bucket, in the order of their keys.
+    /// Calls `each` with a verified copy of every entry of a system bucket, in the order of their keys.
     pub fn system_entries<E: From<Error>>(
         &self,
         bucket: SystemBucket,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut cursor = self.contents().cursor(bucket.bucket());
-        let mut found = cursor.first()?;
-        while found {
-            each(cursor.key(), cursor.value()?)?;
-            found = cursor.next()?;
-        }
-        Ok(())
+        self.contents().system_entries(bucket, each)
     }
 }
 
-impl<'v> EtcdRecords<'v> {
+impl ExportedRecords<'_> {
     /// The next record.
-    pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'v>>, Error> {
-        if self.after_bump.is_some() {
-            return Ok(self.after_bump.take());
+    pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'_>>, Error> {
+        if !std::mem::take(&mut self.is_pending) {
+            self.records.advance()?;
         }
-        let next = self.next_stored()?;
-        let Some(revision) = self.bump.take_if(|bump| next.is_none_or(|next| *bump < next.revision)) else {
-            return Ok(next);
-        };
-        self.after_bump = next;
-        Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }))
+        let next = self.records.current()?;
+        if let Some(revision) =
+            self.bump.take_if(|bump| next.as_ref().is_none_or(|next| *bump < next.revision))
+        {
+            self.is_pending = true;
+            return Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }));
+        }
+        next.as_ref().map(to_etcd).transpose()
     }
+}
 
-    fn next_stored(&mut self) -> Result<Option<EtcdRecord<'v>>, Error> {
-        let Some(record) = self.records.try_next()? else { return Ok(None) };
-        let (revision, tombstone) = (record.revision, record.is_tombstone());
-        let stored = record.stored().ok_or_else(|| malformed(revision))?;
-        Ok(Some(EtcdRecord { revision, tombstone, stored }))
-    }
+pub(crate) fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
+    let (revision, tombstone) = (record.revision, record.is_tombstone());
+    let stored = record.stored().ok_or_else(|| malformed(revision))?;
+    Ok(EtcdRecord { revision, tombstone, stored })
 }
 
 impl Store {

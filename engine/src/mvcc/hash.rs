@@ -5,11 +5,16 @@
 //! below C only if it is a put and its key's newest record at R. etcd has two special cases. If no key exists at R, it
 //! skips that test and hashes whatever the compaction kept. And it leaves out a tombstone exactly at C, which releases
 //! before 3.4.34 dropped.
+//!
+//! Members compare their hashes, so a hash covers only verified copies of the records.
 
 use super::contents::{Contents, decode_head};
 use super::record::Record;
 use super::{KeyRange, Revision, SystemBucket};
 use crate::error::Error;
+
+/// The lookups of heads for this many records, a few milliseconds, share their verifications.
+const LOOKUPS_PER_VERIFICATION: usize = 4096;
 
 /// The result of `HashKV`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +57,7 @@ impl Contents<'_> {
     /// Starts an incremental [`Contents::hash_kv`].
     pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
         let revision = if at <= 0 { self.revision() } else { at };
-        let any_kept = self.count(&KeyRange::all(), revision)? > 0;
+        let any_kept = self.verifying().count(&KeyRange::all(), revision)? > 0;
         self.walk(revision, any_kept)
     }
 
@@ -60,7 +65,8 @@ impl Contents<'_> {
     /// include this and further compactions, but no compaction slice may run until the walk is done.
     pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
         // In this case etcd's set of kept revisions includes a tombstone exactly at `at`.
-        let any_kept = self.count(&KeyRange::all(), at)? > 0 || self.has_tombstone_at(at)?;
+        let contents = self.verifying();
+        let any_kept = contents.count(&KeyRange::all(), at)? > 0 || contents.has_tombstone_at(at)?;
         Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
     }
 
@@ -77,9 +83,13 @@ impl Contents<'_> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
         }
-        let mut records = self.records(walk.next);
-        for _ in 0..max_records.max(1) {
-            let next = records.try_next()?;
+        let (mut contents, mut records) = (*self, self.copied_records(walk.next));
+        for count in 0..max_records.max(1) {
+            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
+                contents = self.verifying();
+            }
+            records.advance()?;
+            let next = records.current()?;
             if let Some(bump) =
                 walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
             {
@@ -87,7 +97,9 @@ impl Contents<'_> {
                 walk.hash = crc32c::crc32c_append(walk.hash, &key[..length]);
             }
             match next {
-                Some(record) if record.revision.main <= walk.revision => self.add_to_hash(walk, &record)?,
+                Some(record) if record.revision.main <= walk.revision => {
+                    contents.add_to_hash(walk, &record)?
+                }
                 _ => {
                     let HashWalk { hash, revision, compact: compact_revision, .. } = *walk;
                     return Ok(HashProgress::Done(HashKv { hash, revision, compact_revision }));
@@ -126,13 +138,10 @@ impl Contents<'_> {
         let mut hash = self.hash_kv(0)?.hash;
         for bucket in SystemBucket::ALL {
             hash = crc32c::crc32c_append(hash, bucket.bucket().name().as_bytes());
-            let mut cursor = self.cursor(bucket.bucket());
-            let mut found = cursor.first()?;
-            while found {
-                hash = crc32c::crc32c_append(hash, cursor.key());
-                hash = crc32c::crc32c_append(hash, cursor.value()?);
-                found = cursor.next()?;
-            }
+            self.system_entries::<Error>(bucket, |key, value| {
+                hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
+                Ok(())
+            })?;
         }
         Ok(hash)
     }

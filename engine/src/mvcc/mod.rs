@@ -45,7 +45,7 @@
 //! A compaction at C first only sets the compact revision, so reads below C are rejected. The obsolete records are then
 //! dropped in slices between batches. Each slice scans a few of the records since the previous compaction
 //! (`compaction.rs`). Dropping a record sets a bit for its extent in the bucket `dropped`. An extent without remaining
-//! records is freed without being read, and one that is more than half empty is repacked (`repack.rs`). Scans of the
+//! records is freed, and one that is more than half empty is repacked (`repack.rs`). Scans of the
 //! history skip dropped records. Reads at C or above do not depend on this progress: a walk back stops at the first
 //! record at or below its revision. That record is kept unless it is a tombstone, and a missing tombstone gives the
 //! same result.
@@ -73,6 +73,8 @@ mod changes;
 mod check;
 mod compaction;
 mod contents;
+mod copied_records;
+mod data_bytes;
 mod defragment;
 mod etcd_records;
 mod extent;
@@ -103,7 +105,8 @@ pub use check::{History, check};
 pub use compaction::{CompactError, Slice};
 pub use contents::{Contents, Item, RevisionError};
 pub use defragment::Defragment;
-pub use etcd_records::{EtcdRecord, EtcdRecords};
+pub(crate) use etcd_records::to_etcd;
+pub use etcd_records::{EtcdRecord, ExportedRecords};
 pub use hash::{HashKv, HashProgress, HashWalk};
 pub use head::Head;
 pub use inspect::{Inspection, MetaPage, applied, audit, inspect};

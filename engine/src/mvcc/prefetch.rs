@@ -136,7 +136,7 @@ impl<'v> Prefetch<'v> {
             return;
         }
         for Search { batch_key, wanted, first, value } in searches.drain(..) {
-            if let Ok(bytes) = finder.shared().value(value)
+            if let Ok(bytes) = finder.value(value)
                 && let Some(extent) = Extent::parse(first, bytes)
             {
                 self.to_prefetch.push(extent.first_probe(wanted));

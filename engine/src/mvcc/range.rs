@@ -21,7 +21,7 @@ pub struct Range<'v> {
     next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
     batch: usize,
-    /// Whether the caller will read the records.
+    /// Whether to prefetch the records.
     records: bool,
     key: Vec<u8>,
     failed: Option<Error>,
@@ -51,7 +51,8 @@ impl<'v> Contents<'v> {
             next_leaf_prefetched: false,
             ahead: Prefetch::default(),
             batch: FIRST_BATCH,
-            records: true,
+            // Prefetching would verify extents that the caller may never read.
+            records: self.is_trusting(),
             key: Vec::new(),
             failed: None,
         }

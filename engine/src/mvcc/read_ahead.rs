@@ -1,6 +1,6 @@
 //! Read-ahead for the slices of compaction, repacking and defragmentation.
 //!
-//! These slices run between requests and visit old history, whose pages must be read from the device and verified.
+//! These slices run between requests and visit old history, whose pages must be read from the device.
 //! After [`Store::require_read_ahead`], a slice only visits what a background thread has already read:
 //!
 //! ```text
@@ -11,7 +11,8 @@
 //! ```
 //!
 //! The read-ahead follows the same rules as the slices, on a view of nearly the same state. A page that it misses only
-//! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices.
+//! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
+//! verifies the checksums of what it uses, in memory.
 
 use super::compaction::DEAD_PERCENT;
 use super::{Revision, Store, View};

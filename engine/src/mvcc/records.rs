@@ -83,6 +83,11 @@ impl<'v> RecordFinder<'v> {
         self.bucket.shared
     }
 
+    #[inline]
+    pub(crate) fn value(&self, value: Value<'v>) -> Result<&'v [u8], Error> {
+        self.bucket.value(value)
+    }
+
     /// Starts an interleaved search for the extent of `revision`, unless that is the open extent.
     #[inline]
     pub(crate) fn begin_search(&self, revision: Revision) -> Option<InterleavedSearch<'v>> {
@@ -97,7 +102,7 @@ impl<'v> RecordFinder<'v> {
     pub(crate) fn appended(&self, found: Floor<'v>, location: Location) -> Option<&'v [u8]> {
         match found.value() {
             Value::Run(run) if found.weight() == AS_APPENDED => {
-                self.bucket.shared.verified_part(run, location.in_extent())
+                self.bucket.shared.verified_part(run, location.in_extent(), self.bucket.trust)
             }
             _ => None,
         }
@@ -121,7 +126,7 @@ impl<'v> RecordFinder<'v> {
         };
         let found = found.ok_or_else(|| missing(revision))?;
         if found.weight() == AS_APPENDED {
-            let bytes = self.bucket.shared.part(found.value(), location.in_extent())?;
+            let bytes = self.bucket.shared.part(found.value(), location.in_extent(), self.bucket.trust)?;
             return bytes.map(Located::Record).ok_or_else(outside);
         }
         Ok(Located::Extent(first_of(found)?, found.value()))
@@ -138,10 +143,10 @@ pub(crate) fn missing(revision: Revision) -> Error {
 }
 
 pub(crate) fn extent<'v>(bucket: BucketView<'v>, found: Floor<'v>) -> Result<Extent<'v>, Error> {
-    parse_extent(first_of(found)?, bucket.shared.value(found.value())?)
+    parse_extent(first_of(found)?, bucket.value(found.value())?)
 }
 
-fn first_of(found: Floor<'_>) -> Result<Revision, Error> {
+pub(crate) fn first_of(found: Floor<'_>) -> Result<Revision, Error> {
     let first = found.number().and_then(Revision::from_number);
     first.ok_or_else(|| inconsistent(format_args!("an extent's key is not a revision")))
 }

@@ -172,7 +172,7 @@ impl Contents<'_> {
     pub(super) fn gather(&self, first: Revision) -> Result<Group, Error> {
         let open = self.open_extent();
         let mut group = Group::default();
-        let mut cursor = self.cursor(schema::REVISIONS);
+        let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
         while found && group.old.len() < MAX_GROUP_EXTENTS {
             let at = records::revision_of(cursor.key())?;
@@ -188,7 +188,8 @@ impl Contents<'_> {
                 if at != first && !sparse && bytes >= EXTENT_MIN_BYTES {
                     break;
                 }
-                records::parse_extent(at, cursor.value()?)?
+                cursor.load()?;
+                records::parse_extent(at, cursor.value())?
             };
             if !group.take(&extent, dropped)? {
                 break;

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! version u32 | revision i64 | compact i64 | scan main i64 | scan sub i64 | applied index u64 | term u64
-//!             | sweep main i64 | sweep sub i64 | dropped bytes u64
+//!             | sweep main i64 | sweep sub i64 | dropped bytes u64 | history bytes u64
 //! ```
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero. The version is 3 at
 //! first. It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys. It is 5
-//! after the first user or role, because older releases would not enforce authentication.
+//! after the first user or role, because older releases would not enforce authentication. Older releases
+//! write zero for the history bytes, which are then counted when the store is opened.
 
 use super::Revision;
 use super::contents::inconsistent;
@@ -46,6 +47,8 @@ pub(crate) struct State {
     pub(crate) sweep: Revision,
     /// Bytes of dropped records that still occupy their extents.
     pub(crate) dropped_bytes: u64,
+    /// Bytes of the records that are not dropped, with their directory entries.
+    pub(crate) history_bytes: u64,
     /// Whether a long key was ever put.
     pub(crate) long_keys: bool,
     /// Whether a user or a role was ever stored.
@@ -60,6 +63,7 @@ impl State {
         applied: Applied { index: 0, term: 0 },
         sweep: Revision::END,
         dropped_bytes: 0,
+        history_bytes: 0,
         long_keys: false,
         users: false,
     };
@@ -108,6 +112,7 @@ impl State {
             self.sweep.main as u64,
             self.sweep.sub as u64,
             self.dropped_bytes,
+            self.history_bytes,
         ];
         for (chunk, word) in meta[4..].chunks_exact_mut(8).zip(words) {
             chunk.copy_from_slice(&word.to_le_bytes());
@@ -137,6 +142,7 @@ impl State {
             applied: Applied { index: word(), term: word() },
             sweep: Revision::new(word() as i64, word() as i64),
             dropped_bytes: word(),
+            history_bytes: word(),
             long_keys: version >= VERSION_WITH_LONG_KEYS,
             users: version == VERSION_WITH_USERS,
         };
@@ -176,6 +182,7 @@ mod tests {
             applied: Applied { index: 5000, term: 7 },
             sweep: Revision::new(99, 1),
             dropped_bytes: 123_456,
+            history_bytes: 654_321,
             long_keys: false,
             users: false,
         };

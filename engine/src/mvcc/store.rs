@@ -7,6 +7,7 @@ use mutants::fault;
 
 use super::append::Tail;
 use super::contents::{Contents, inconsistent};
+use super::data_bytes::count_history_bytes;
 use super::read_ahead::ReadAheadWindows;
 use super::state::State;
 use super::view::{Reader, View};
@@ -139,7 +140,10 @@ impl Store {
         let options = TreeOptions { reserve_bytes, grow_bytes, ..TreeOptions::default() };
 
         let mut tree = Tree::open(file, options)?;
-        let state = State::decode(tree.meta())?;
+        let mut state = State::decode(tree.meta())?;
+        if state.history_bytes == 0 {
+            state.history_bytes = count_history_bytes(&tree, &state)?;
+        }
         let newest = newest_revision(&tree)?;
         if newest > state.revision {
             return Err(inconsistent(format_args!(
@@ -345,6 +349,17 @@ impl Store {
     /// Bytes of memory and file that are pinned only by older views.
     pub fn held_bytes(&self) -> u64 {
         self.tree.held_bytes()
+    }
+
+    /// Makes the reads of all views verify each page again before they use it. [`Maintainer`](crate::Maintainer) calls
+    /// this periodically.
+    pub fn expire_verifications(&self) {
+        self.tree.expire_verifications();
+    }
+
+    /// Fails if any thread has found a corrupt page in this store or one of its views.
+    pub fn check_corruption(&self) -> Result<(), Error> {
+        self.tree.check_corruption()
     }
 
     /// The result of opening the file.

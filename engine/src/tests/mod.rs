@@ -15,7 +15,7 @@ use fake_disk::DiskFile;
 use crate::{File, Map};
 
 pub(crate) use campaign::memory_file;
-pub(crate) use read_ahead::on_page_verify;
+pub(crate) use read_ahead::on_first_verification;
 pub(crate) use schedules::on_page_visit;
 
 /// The fake disk implements the library's `File`, but unit tests compile their own copy of the trait.

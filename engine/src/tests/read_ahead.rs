@@ -1,4 +1,4 @@
-//! With read-ahead, maintenance slices only visit verified pages, so the writer verifies almost none itself.
+//! With read-ahead, maintenance slices only visit pages that were read before, so they do not wait for the device.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ thread_local! {
     static VERIFIED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Called whenever this thread verifies a page or a run.
-pub(crate) fn on_page_verify() {
+/// Called when this thread is the first to verify a page or a run since the file was opened.
+pub(crate) fn on_first_verification() {
     VERIFIED.set(VERIFIED.get() + 1);
 }
 
-/// The number of pages and runs that this thread verifies during `action`.
+/// The number of pages and runs that this thread is the first to verify during `action`.
 pub(crate) fn verifying(action: impl FnOnce()) -> u64 {
     let before = VERIFIED.get();
     action();
@@ -60,7 +60,7 @@ struct Run {
     file: Arc<dyn File>,
     store: Store,
     read_ahead: bool,
-    /// Pages that the slices verified themselves.
+    /// Pages that the slices were the first to verify.
     verified: u64,
     slices: u64,
 }
@@ -163,7 +163,7 @@ fn run(read_ahead: bool) -> (u64, u64, (u32, u64)) {
 }
 
 #[test]
-fn slices_do_not_verify_pages_that_were_read_ahead() {
+fn slices_visit_only_pages_that_were_read_ahead() {
     let (cold, _, same) = run(false);
     let (read_ahead, slices, found) = run(true);
     assert_eq!(found.0, same.0, "the store's contents do not depend on it");

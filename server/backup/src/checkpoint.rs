@@ -24,7 +24,7 @@ pub(crate) fn write(buffer: &ChangeBuffer, mut put: impl FnMut(Name, &[u8]) -> R
         effect.encode(&mut part);
         Ok::<(), Error>(())
     };
-    let mut records = view.etcd_records()?;
+    let mut records = view.export_records()?;
     while let Some(record) = records.try_next()? {
         add(Effect::Record(record))?;
     }
@@ -59,7 +59,7 @@ pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) 
     leases
         .filter(|effect| matches!(effect, Effect::System(SystemBucket::Lease, ..)))
         .for_each(|lease| lease.encode(&mut effects));
-    for change in view.changes(view.compact_revision().max(from.revision + 1)) {
+    for change in view.contents().verifying().changes(view.compact_revision().max(from.revision + 1)) {
         let change = change?;
         if change.revision.main > recent.base.revision {
             break;

@@ -37,6 +37,23 @@ fn an_idle_member_checkpoints_once() {
     }
 }
 
+#[test]
+fn a_stop_checkpoints_everything_unless_the_disk_is_full() {
+    for (max_bytes, is_complete) in [(u64::MAX, true), (0, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let mut rig = Rig::over(file.clone(), dir, CheckpointPolicy::default());
+        file.max_bytes.store(max_bytes, Ordering::Relaxed);
+        rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
+        // Another checkpoint is in progress.
+        rig.pass(CheckpointPolicy::default().interval);
+        rig.machine.run_maintenance();
+        rig.done::<PutResponse>(Operation::Put, &put("b", "2"));
+        rig.machine.checkpoint_before_stop().unwrap();
+        assert_eq!(rig.reopen().view().revision(), if is_complete { 3 } else { 1 });
+    }
+}
+
 /// The log is notified, so that it releases its reserved space.
 #[test]
 fn a_checkpoint_reports_a_full_disk() {

@@ -177,6 +177,11 @@ impl Applier {
         &self.store
     }
 
+    /// Writes a last checkpoint. Call it after the driver has stopped without an error.
+    pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), crate::maintenance::Error> {
+        if self.failed { Ok(()) } else { self.maintainer.checkpoint_before_stop(&mut self.store) }
+    }
+
     /// `raw_entry` is the entry with its header, if authentication is enabled.
     fn execute(
         &mut self,
@@ -609,7 +614,7 @@ impl Maintain for Applier {
             return Maintenance::default();
         }
         self.sizes.set(&self.store);
-        let maintenance = match self.maintainer.turn(&mut self.store, &self.sizes) {
+        let maintenance = match self.maintainer.turn(&mut self.store, &self.quota) {
             Ok(maintenance) => maintenance,
             Err(error) => {
                 self.fail(&error);

@@ -55,7 +55,7 @@ pub(super) fn execute(
         match write.view_current().get(&request.key, 0)? {
             Some(prev) => {
                 if request.ignore_value {
-                    kept = Some(prev.value()?.to_vec());
+                    kept = Some(prev.copy_value()?);
                 }
                 if request.ignore_lease {
                     lease = prev.head.lease;

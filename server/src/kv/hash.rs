@@ -1,6 +1,5 @@
-//! `Hash` and `HashKV`, which compare members with each other and with etcd; and the store's size.
+//! `Hash` and `HashKV`, which compare members with each other and with etcd.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::{HashKvResponse, HashResponse};
@@ -126,41 +125,5 @@ fn to_status(error: RevisionError) -> Status {
     match error {
         RevisionError::Compacted { .. } => grpc::COMPACTED,
         RevisionError::Future { .. } => grpc::FUTURE_REV,
-    }
-}
-
-/// The size of the store as the driver last saw it. It includes dirty data in memory, so it follows the writes and not
-/// the checkpoints.
-#[derive(Debug, Default)]
-pub struct StoreSizes {
-    file: CachePadded,
-    in_use: AtomicU64,
-}
-
-/// Every put reads this value, so it must not share a cache line with one that changes in every batch.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct CachePadded(AtomicU64);
-
-impl StoreSizes {
-    pub(crate) fn set(&self, store: &engine::Store) {
-        let (sizes, next) = (store.sizes(), store.checkpoint_backlog());
-        let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
-        // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
-        let file = sizes.file_bytes.max(in_use + next.replaced_bytes);
-        if self.file_bytes() != file {
-            self.file.0.store(file, Ordering::Relaxed);
-        }
-        self.in_use.store(in_use, Ordering::Relaxed);
-    }
-
-    /// The file's length in bytes after the next checkpoint.
-    pub fn file_bytes(&self) -> u64 {
-        self.file.0.load(Ordering::Relaxed)
-    }
-
-    /// The bytes of the file that are in use.
-    pub fn in_use_bytes(&self) -> u64 {
-        self.in_use.load(Ordering::Relaxed)
     }
 }

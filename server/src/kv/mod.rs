@@ -16,6 +16,7 @@ mod proposal;
 mod quota;
 mod range;
 mod record;
+mod sizes;
 mod txn;
 mod v2;
 mod validate;
@@ -29,7 +30,7 @@ pub(crate) use describe::{Describe, describe};
 pub(crate) use failure::Failure;
 pub(crate) use flat_txn::Op;
 pub use flat_txn::Txn;
-pub use hash::{CompactionHashes, StoreSizes};
+pub use hash::CompactionHashes;
 pub(crate) use hash::{hash_all, hash_kv};
 pub use proposal::{Header, Operation, Proposal, ProposalDecodeError, RequestIds};
 pub use quota::Quota;
@@ -38,6 +39,7 @@ pub(crate) use range::{
     MAX_MESSAGE_BYTES, SortedKeys, append_one, append_response as append_range, effective_revision,
 };
 pub(crate) use record::{append_key, append_record};
+pub use sizes::StoreSizes;
 #[cfg(test)]
 pub(crate) use tests::{check_message, delimited, nest};
 pub(crate) use txn::{

@@ -1,9 +1,14 @@
 //! The backend quota, and the cost of a request by etcd's formula.
+//!
+//! etcd compares its quota with the length of its file. Graven's file also holds the index of the keys, and keeps replaced
+//! pages until the next checkpoint. So the quota is compared with the size of the data, which is less than etcd's file
+//! for the same data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use engine::CheckpointBacklog;
 
 use super::{Op, StoreSizes, Txn};
 
@@ -11,6 +16,10 @@ use super::{Op, StoreSizes, Txn};
 const KEY_BYTES: u64 = 256;
 
 const LEASE_BYTES: u64 = 64;
+
+/// A checkpoint for the sake of the quota must free this fraction of it, and [`MIN_FREED_BYTES`].
+const FREED_DIVISOR: u64 = 16;
+const MIN_FREED_BYTES: u64 = 1 << 20;
 
 /// The size at which this member rejects requests that add data. It applies only before a request is proposed: a
 /// committed entry is applied on every member.
@@ -24,8 +33,7 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// `bytes` is the quota that `Status` reports; negative means no limit. It is compared with the size that `Status`
-    /// reports.
+    /// `bytes` is the quota that `Status` reports; negative means no limit.
     pub fn new(bytes: i64, sizes: Arc<StoreSizes>) -> Quota {
         Quota { bytes, is_enforced: bytes >= 0, sizes, is_exceeded: AtomicBool::new(false) }
     }
@@ -40,7 +48,18 @@ impl Quota {
     }
 
     pub(crate) fn has_capacity(&self, cost: u64) -> bool {
-        cost == 0 || !self.is_enforced || self.sizes.file_bytes() + cost < self.bytes.unsigned_abs()
+        cost == 0 || !self.is_enforced || self.sizes.data_bytes() + cost < self.bytes.unsigned_abs()
+    }
+
+    pub(crate) fn sizes(&self) -> &StoreSizes {
+        &self.sizes
+    }
+
+    /// Whether a checkpoint should start now, because it frees pages and the file would otherwise outgrow the quota.
+    pub(crate) fn wants_checkpoint(&self, backlog: CheckpointBacklog) -> bool {
+        let (quota, replaced) = (self.bytes.unsigned_abs(), backlog.replaced_bytes);
+        let step = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES);
+        self.is_enforced && replaced >= step && self.sizes.in_use_bytes() + replaced + 2 * step >= quota
     }
 
     /// Records that data was applied, possibly proposed by a member that is under its quota.
@@ -96,6 +115,7 @@ impl QuotaCost for Txn {
 mod tests {
     use api::etcdserverpb::request_op::Request;
     use api::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+    use engine::{Options, OsFile, Store};
     use prost::Message;
 
     use super::*;
@@ -130,6 +150,85 @@ mod tests {
         assert!(!full.take_exceeded(), "nothing was added");
         full.note_added();
         assert!(full.take_exceeded() && !full.take_exceeded());
+    }
+
+    /// A store with a quota, and the sizes that the driver would publish.
+    struct Limited {
+        store: Store,
+        quota: Quota,
+    }
+
+    impl Limited {
+        fn new(quota: i64) -> Limited {
+            let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+            let store = Store::open(file, Options { grow_bytes: 64 << 10, ..Options::default() }).unwrap();
+            Limited { store, quota: Quota::new(quota, Arc::default()) }
+        }
+
+        /// Returns whether the quota admits the put.
+        fn put(&mut self, key: &[u8], bytes: usize) -> bool {
+            let put =
+                PutRequest { key: key.to_vec().into(), value: vec![7; bytes].into(), ..Default::default() };
+            let is_admitted = self.quota.has_capacity(put.cost());
+            if is_admitted {
+                let mut write = self.store.begin();
+                write.put(&put.key, &put.value, 0).unwrap();
+                write.finish().unwrap();
+            }
+            self.publish();
+            is_admitted
+        }
+
+        fn compact(&mut self) {
+            self.store.compact(self.store.revision()).unwrap();
+            while !self.store.compact_slice(100).unwrap().done {}
+            self.publish();
+        }
+
+        fn publish(&mut self) {
+            self.store.publish();
+            self.quota.sizes.set(&self.store);
+        }
+    }
+
+    #[test]
+    fn rewriting_never_reaches_the_quota_and_keeps_the_file_near_it() {
+        const QUOTA: u64 = 32 << 20;
+        for holds_view in [false, true] {
+            let mut limited = Limited::new(QUOTA.cast_signed());
+            assert!((0..200).all(|key| limited.put(&[key], 100 << 10)));
+            limited.store.checkpoint_now().unwrap();
+            let _slow_backup = holds_view.then(|| limited.store.reader().view());
+            let mut checkpoints = 0;
+            for key in (0..200).cycle().take(400) {
+                assert!(limited.put(&[key], 100 << 10), "with a view: {holds_view}");
+                limited.compact();
+                if limited.quota.wants_checkpoint(limited.store.checkpoint_backlog()) {
+                    limited.store.checkpoint_now().unwrap();
+                    checkpoints += 1;
+                }
+            }
+            assert!((2..=10).contains(&checkpoints), "{checkpoints} checkpoints");
+            assert!(holds_view || limited.quota.sizes.file_bytes() <= QUOTA, "{:?}", limited.quota);
+        }
+    }
+
+    #[test]
+    fn a_quota_of_a_few_pages_has_room_again_after_a_compaction() {
+        let mut limited = Limited::new(13 * 4096);
+        let puts = (0..).take_while(|_| limited.put(b"key", 4096)).count();
+        assert_eq!(puts, 12);
+        limited.compact();
+        assert!(limited.put(b"key", 4096) && limited.put(b"other", 4096));
+    }
+
+    /// etcd's file has a header of 16 bytes and a key of 17 for each record, and no index.
+    #[test]
+    fn the_index_of_the_keys_does_not_count() {
+        let mut limited = Limited::new(1 << 20);
+        let key = |number: u32| number.wrapping_mul(0x9e37_79b9).to_be_bytes().repeat(50);
+        let puts = (0..).take_while(|number| limited.put(&key(*number), 0)).count();
+        assert!(((1 << 20) / (200 + 33)..(1 << 20) / 200).contains(&puts), "{puts}");
     }
 
     #[test]

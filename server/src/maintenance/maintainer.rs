@@ -18,7 +18,7 @@ use super::long_views::LongViews;
 use super::memory_pressure::MemoryPressure;
 use super::priority;
 use super::scrub::{Corruption, ScrubParts, Scrubber};
-use crate::kv::{CompactionHashes, StoreSizes};
+use crate::kv::{CompactionHashes, Quota, StoreSizes};
 use crate::lease::Clock;
 use crate::metrics::Metrics;
 
@@ -130,7 +130,8 @@ impl Maintainer {
     pub(crate) fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         #[cfg(test)]
         if self.inline.is_on() {
-            return hashes.compute(reader.view(), &reader, revision).expect("an intact store");
+            // The next iteration reports corruption.
+            return drop(hashes.compute(reader.view(), &reader, revision));
         }
         self.background.hash(reader.view(), reader, revision, hashes);
     }
@@ -145,7 +146,7 @@ impl Maintainer {
     }
 
     /// One iteration, of about a millisecond at most.
-    pub(crate) fn turn(&mut self, store: &mut Store, sizes: &StoreSizes) -> Result<Maintenance, Error> {
+    pub(crate) fn turn(&mut self, store: &mut Store, quota: &Quota) -> Result<Maintenance, Error> {
         if let Some(scrubber) = self.scrubber.take() {
             self.background.scrub(scrubber);
         }
@@ -162,7 +163,8 @@ impl Maintainer {
             written: self.writer.finished(),
             read,
             holds_compaction: self.background.is_hashing(),
-            wants_checkpoint: self.log_corruption.is_some(),
+            wants_checkpoint: self.log_corruption.is_some()
+                || quota.wants_checkpoint(store.checkpoint_backlog()),
         };
         #[cfg(test)]
         let given = self.inline.give(given, store)?;
@@ -175,7 +177,30 @@ impl Maintainer {
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
         }
-        Ok(self.handle_outcome(turn, store, sizes))
+        Ok(self.handle_outcome(turn, store, quota.sizes()))
+    }
+
+    /// Writes a last checkpoint, so that the database file is complete without the log. A full disk is no error, because
+    /// the log has every entry.
+    pub(crate) fn checkpoint_before_stop(&mut self, store: &mut Store) -> Result<(), Error> {
+        store.check_corruption()?;
+        if store.applied().index == 0 {
+            return Ok(());
+        }
+        let mut outcome = self.keeper.finish(store, self.writer.wait(), (self.clock)())?;
+        store.publish();
+        if let Some(checkpoint) = self.keeper.begin_checkpoint(store, (self.clock)()) {
+            let written = checkpoint.run(&mut |_| ());
+            outcome = self.keeper.finish(store, Some(written), (self.clock)())?;
+        }
+        match outcome {
+            Some(BackgroundWriteOutcome::NoSpace { error, .. }) => {
+                tracing::warn!(%error, "no space for a last checkpoint; the newest changes are only in the log");
+            }
+            Some(outcome) => self.log_write_outcome(&outcome, store),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Records the outcome of an iteration, and passes its background work to the threads.

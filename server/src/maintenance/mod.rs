@@ -12,7 +12,7 @@
 //! (`maintainer`), responds to callers (`defragment`), paces scrubbing (`scrub_rate`), and detects disk stalls
 //! (`disk_watchdog`) and long-lived views (`long_views`).
 //!
-//! A compaction or defragmentation slice touches only pages that the background thread has already read and verified
+//! A compaction or defragmentation slice touches only pages that the background thread has already read
 //! (`engine::ReadAhead`), because a read from the device would delay the next request.
 //!
 //! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,

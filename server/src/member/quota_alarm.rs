@@ -34,6 +34,7 @@ impl Member {
             "quota-size-bytes" = self.quota.bytes(),
             "quota-size" = text::byte_size(self.quota.bytes().unsigned_abs()),
             "current-db-size-bytes" = self.sizes.file_bytes(),
+            "quota-used-bytes" = self.sizes.data_bytes(),
             "message exceeded backend quota; raising alarm"
         );
         let AlarmMember { member_id, alarm } = alarm;

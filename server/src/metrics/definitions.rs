@@ -106,6 +106,7 @@ families! {
     database_stall_seconds: Gauge "graven_database_stall_seconds" "Elapsed time of the database write in flight; 0 if there is none." [] ;
     disk_stalls_total: IntCounter "graven_disk_stalls_total" "Times that a durable log write was observed to exceed --disk-stall-warning." [] ;
     disk_stall_seconds: Gauge "graven_disk_stall_seconds" "Elapsed time of the durable log write in flight; 0 if there is none." [] ;
+    quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     held_by_views_bytes: IntGauge "graven_held_by_views_bytes" "Memory and file space retained only for readers of an older state, such as a snapshot transfer." [] ;
     last_repair_seconds: IntGauge "graven_last_repair_seconds" "Unix time at which the member last replaced corrupt files with the state of its peers; 0 if never." [] ;
     log_renewals_total: IntCounter "graven_log_renewals_total" "Times that a corrupt log was replaced after a checkpoint had stored all its entries." [] ;

@@ -62,7 +62,7 @@ impl Assembled {
     pub(super) fn stop(self) -> Result<()> {
         drop(self.tasks);
         drop(self.links);
-        self.driver.stop()?;
+        self.driver.stop()?.checkpoint_before_stop()?;
         Ok(())
     }
 }

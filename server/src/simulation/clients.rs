@@ -97,6 +97,9 @@ impl World {
     fn watch(&mut self, member: u64) {
         let (revision, compacted) = (self.oracle.model.revision(), self.oracle.model.compacted);
         let choice = self.rng.random_range(0..12);
+        if self.host(member).may_read_wrongly() {
+            return;
+        }
         let watcher = &mut self.process(member).shared.watcher;
         match choice {
             0..2 => watcher.watch_from(compacted),
@@ -150,9 +153,12 @@ impl World {
 
     fn respond(&mut self, member: u64, read_index: &ReadIndexCall) {
         match *read_index {
+            ReadIndexCall::Read { .. } if self.host(member).may_read_wrongly() => {}
             ReadIndexCall::Read { key, floor } => {
                 let view = self.process(member).stepper.state().view();
-                self.oracle.read(key, floor, &view);
+                if let Err(error) = self.oracle.read(key, floor, &view) {
+                    assert!(self.host(member).has_flipped_bit(), "member {member} cannot read: {error}");
+                }
             }
             ReadIndexCall::Renew { lease, started_at } => {
                 if let Renewal::Renewed(ttl) = self.process(member).shared.lessor.renew(lease) {
@@ -199,8 +205,11 @@ impl World {
                 Err(_) => self.process(member).read_calls.push((read_index, result)),
             }
         }
-        let process = self.hosts.get_mut(&member).and_then(|host| host.process.as_mut()).unwrap();
-        process.shared.watcher.run(&self.oracle.model);
+        let host = self.hosts.get_mut(&member).unwrap();
+        let (may_be_wrong, process) = (host.may_read_wrongly(), host.process.as_mut().unwrap());
+        if !may_be_wrong && let Err(status) = process.shared.watcher.run(&self.oracle.model) {
+            assert!(host.has_flipped_bit(), "a watch stream has ended: {status}");
+        }
     }
 
     fn end_call(&mut self, member: u64, id: u64) {

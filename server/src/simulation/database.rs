@@ -11,24 +11,17 @@ use wal::Io as _;
 
 use super::disk_faults::Disk;
 use crate::apply::Received;
-use crate::transport;
+use crate::transport::{self, FAKE_DISK_OPTIONS, StagingDir};
 
 pub(super) const DATABASE: &str = "db";
 
-fn open_file(disk: &Disk, name: &str) -> Result<Store> {
-    let options = engine::Options { reserve_bytes: 256 << 20, grow_bytes: 64 << 10 };
-    let (file, number) = (disk.fake.file(name), disk.fake.image().names[name]);
-    disk.faults().database_files.insert(number);
-    Ok(Store::open(Arc::new(file), options)?)
-}
-
-pub(super) fn open(disk: &Disk) -> Result<Store> {
-    disk.fake.remove_files(|name| name.starts_with("received"));
-    let store = open_file(disk, DATABASE)?;
+pub(super) fn open(disk: &Disk) -> Result<(Store, StagingDir)> {
+    let staging = StagingDir::clear_on(Arc::new(disk.fake.clone()), Path::new("/").join(DATABASE));
+    let store = Store::open(Arc::new(disk.fake.file(DATABASE)), FAKE_DISK_OPTIONS)?;
     disk.fake.sync_dir(Path::new("/"))?;
     let findings = engine::check(&disk.fake.file(DATABASE))?.findings;
     ensure!(findings.is_empty(), "the database is corrupt: {findings:?}");
-    Ok(store)
+    Ok((store, staging))
 }
 
 /// A snapshot in transit.
@@ -38,26 +31,12 @@ pub(super) struct Sent {
 }
 
 /// A snapshot from etcd does not state where its history is.
-pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
-    let (head, saving) = transport::prepare(snapshot).unwrap();
+pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Result<Sent> {
+    let (head, saving) = transport::prepare(snapshot)?;
     let head = if as_etcd { SnapshotHeader { history: 0..0, ..head } } else { head };
-    Sent { head, database: saving.write(Vec::new()).unwrap() }
+    Ok(Sent { head, database: saving.write(Vec::new())? })
 }
 
-/// `number` makes the file name unique.
-pub(super) fn receive(disk: &Disk, sent: &Sent, own: &Reader, number: u64) -> Result<Snapshot<Received>> {
-    let name = format!("received-{number}");
-    let mut store = open_file(disk, &name)?;
-    let members = snapshot::restore_stream(
-        &sent.database[..],
-        sent.head.history.clone(),
-        fake_disk::memory_file(),
-        &mut store,
-    )?;
-    let disk = disk.clone();
-    let keep = Box::new(move || {
-        disk.fake.rename(Path::new(&name), Path::new(DATABASE))?;
-        disk.fake.sync_dir(Path::new("/"))
-    });
-    Ok(transport::complete(Received { store, keep }, members, &sent.head, own)?)
+pub(super) fn receive(staging: &StagingDir, sent: &Sent, own: &Reader) -> Result<Snapshot<Received>> {
+    Ok(transport::receive(staging, &sent.head, &mut &sent.database[..], own)?)
 }

@@ -7,6 +7,9 @@ use fake_disk::{Fault, Image, Op};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
+use super::database::DATABASE;
+use super::live_corruption::Flipped;
+
 #[derive(Clone)]
 pub(super) struct Disk {
     pub(super) fake: fake_disk::Disk,
@@ -21,7 +24,10 @@ pub(super) struct DiskFaults {
     pub(super) ios_until_failure: Option<u32>,
     /// The next write to a database file reports success and changes nothing.
     pub(super) loses_write: bool,
-    pub(super) database_files: BTreeSet<usize>,
+    /// The log's files. It creates them through `wal::Io`, where the hook sees that.
+    log_files: BTreeSet<usize>,
+    /// A bit of the database was flipped while the process was running.
+    pub(super) flipped: Option<Flipped>,
     pub(super) has_lied: bool,
     pub(super) has_failed: bool,
     pub(super) is_full: bool,
@@ -36,7 +42,11 @@ impl DiskFaults {
             fails
         };
         match op {
-            Op::Write { file, .. } if self.loses_write && self.database_files.contains(file) => {
+            Op::Create { file, .. } => {
+                self.log_files.insert(*file);
+                None
+            }
+            Op::Write { file, .. } if self.loses_write && !self.log_files.contains(file) => {
                 (self.loses_write, self.has_lied) = (false, true);
                 Some(Fault::Ignored)
             }
@@ -57,7 +67,10 @@ impl DiskFaults {
 impl Disk {
     /// With `overlaps`, writes of the log are asynchronous, as with io_uring.
     pub(super) fn new(image: Image, overlaps: bool) -> Disk {
-        let (fake, faults) = (fake_disk::Disk::new(image), Arc::<Mutex<DiskFaults>>::default());
+        let log_files =
+            image.names.iter().filter(|(name, _)| *name != DATABASE).map(|(_, file)| *file).collect();
+        let faults = Arc::new(Mutex::new(DiskFaults { log_files, ..DiskFaults::default() }));
+        let fake = fake_disk::Disk::new(image);
         fake.configure(|disk| {
             (disk.write_then_sync, disk.blocking_writes, disk.polls_per_write) = (true, !overlaps, Some(4))
         });

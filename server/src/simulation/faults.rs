@@ -68,6 +68,7 @@ impl World {
                 self.host(member).corrupted = Some(ending);
                 self.host(member).durable = DurableState::default();
             }
+            Kind::LiveBitFlip if can_spare => return self.flip_live_bit(member, lasts, &mut rng),
             Kind::LogCorruptionReported if runs => {
                 self.process(member).stepper.state().reports_log_corruption = true
             }

@@ -61,7 +61,11 @@ impl Host {
     }
 
     pub(super) fn has_lost_data(&self) -> bool {
-        self.corrupted.is_some() || self.missing_index.is_some()
+        self.corrupted.is_some() || self.missing_index.is_some() || self.has_flipped_bit()
+    }
+
+    pub(super) fn has_flipped_bit(&self) -> bool {
+        self.disk.faults().flipped.is_some()
     }
 
     pub(super) fn arm_sync_failure(&mut self) {
@@ -174,6 +178,7 @@ impl World {
         let outbox = mem::take(&mut *process.shared.port.outbox());
         outbox.messages.iter().for_each(|message| host.durable.sent(message));
         if more.is_ok() {
+            host.disk.faults().flipped.iter_mut().filter(|_| ticked).for_each(|flipped| flipped.ticked(now));
             host.durable.check(process);
             process.check_limits();
             host.missing_index.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
@@ -199,7 +204,7 @@ impl World {
     /// A member may stop only because of an injected fault. A full disk must not stop a running member.
     pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
         let host = self.host(id);
-        let has_lied = host.disk.faults().has_lied;
+        let has_lied = host.disk.faults().has_lied || host.has_flipped_bit();
         let is_expected =
             has_lied || host.disk.faults().has_failed || (host.process.is_none() && host.has_disk_fault());
         match (&mut host.wiped_rejections, error.downcast_ref()) {
@@ -214,6 +219,9 @@ impl World {
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
         let host = self.hosts.get_mut(&id).unwrap();
         host.disk.crash(&mut self.rng);
+        if host.disk.faults().flipped.take().is_some() {
+            (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());
+        }
         if let Some(process) = host.process.take() {
             host.watched = process.shared.watcher.next;
         }

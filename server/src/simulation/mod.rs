@@ -22,6 +22,7 @@ mod disk_faults;
 mod durability;
 mod faults;
 mod host;
+mod live_corruption;
 mod model;
 mod network;
 mod observed;

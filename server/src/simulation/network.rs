@@ -62,17 +62,22 @@ impl World {
     pub(super) fn send_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: Snapshot<View>) {
         let delay = self.rng.random_range(0..2 * ELECTION);
         self.count("snapshots sent");
-        self.after(
-            delay,
-            Event::Snapshot { from, to, term, snapshot: database::save(snapshot, delay % 4 == 0) },
-        );
+        match database::save(snapshot, delay % 4 == 0) {
+            Ok(snapshot) => self.after(delay, Event::Snapshot { from, to, term, snapshot }),
+            // The member stops in its next step.
+            Err(error) => {
+                assert!(self.host(from).has_flipped_bit(), "member {from} sends no snapshot: {error:#}");
+                self.count("corruption found by a snapshot");
+            }
+        }
     }
 
     pub(super) fn deliver_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: &database::Sent) {
         let (is_cut, mut delivery) = (self.is_cut(from, to), SnapshotDelivery::Failed);
         if let Some(host) = self.hosts.get_mut(&to).filter(|host| host.process.is_some() && !is_cut) {
-            let own = host.process.as_mut().unwrap().stepper.state().machine.store().reader();
-            match database::receive(&host.disk, snapshot, &own, self.rng.random()) {
+            let process = host.process.as_mut().unwrap();
+            let own = process.stepper.state().machine.store().reader();
+            match database::receive(&process.staging, snapshot, &own) {
                 Ok(snapshot) => {
                     host.arm_sync_failure();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);

@@ -18,6 +18,10 @@ use crate::apply::{Applier, Received, Waiter};
 use crate::auth::{self, Access, Authorizer};
 use crate::cluster;
 
+/// A member with a flipped bit is hashed at only one in this many entries. A hash reads everything, so it would always
+/// find the corruption before apply, maintenance or a snapshot could meet it.
+const HASH_EVERY: u64 = 32;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Applied {
     Nothing,
@@ -69,11 +73,24 @@ impl Observed {
     }
 
     fn show(&mut self) {
-        let (view, policy, mut hasher) = (self.view(), self.authorizer.policy(), DefaultHasher::new());
+        let view = self.view();
         let (index, revision) = (view.applied().index, view.revision());
-        (view.hash_kv(0).unwrap().hash, view.compact_revision(), policy.enabled, policy.revision)
-            .hash(&mut hasher);
-        self.stored_conf_state().hash(&mut hasher);
+        let has_flipped_bit = self.disk.faults().flipped.is_some();
+        if index == 0 || (has_flipped_bit && index % HASH_EVERY > 0) {
+            return;
+        }
+        match self.digest(&view) {
+            Ok(digest) => {
+                self.seen.push(Seen::State { index, revision, digest, readable: self.readable(&view) })
+            }
+            Err(error) => assert!(has_flipped_bit, "no hash of the state: {error}"),
+        }
+    }
+
+    fn digest(&self, view: &View) -> Result<u64, engine::Error> {
+        let (policy, mut hasher) = (self.authorizer.policy(), DefaultHasher::new());
+        (view.hash_kv(0)?.hash, view.compact_revision(), policy.enabled, policy.revision).hash(&mut hasher);
+        cluster::conf_state(view.contents())?.hash(&mut hasher);
         for bucket in [
             SystemBucket::Lease,
             SystemBucket::Members,
@@ -82,16 +99,9 @@ impl Observed {
             SystemBucket::AuthRoles,
             SystemBucket::Alarm,
         ] {
-            view.system_range(bucket).unwrap().hash(&mut hasher);
+            view.system_range(bucket)?.hash(&mut hasher);
         }
-        if index > 0 {
-            self.seen.push(Seen::State {
-                index,
-                revision,
-                digest: hasher.finish(),
-                readable: self.readable(&view),
-            });
-        }
+        Ok(hasher.finish())
     }
 
     fn readable(&self, view: &View) -> Vec<Key> {
@@ -110,6 +120,9 @@ impl Observed {
 
     /// Checks that the members listed to clients are raft's voters and learners.
     fn check_members(&self) {
+        if self.disk.faults().flipped.is_some() {
+            return;
+        }
         let listed = cluster::Membership::load(self.machine.store().contents()).unwrap().members;
         let ids = |learns| {
             listed.iter().filter(|member| member.is_learner == learns).map(|member| member.id).collect()
@@ -177,7 +190,7 @@ impl Apply for Observed {
             return;
         }
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
-        if self.leads && self.disk.fake.is_writing() {
+        if self.leads && self.disk.fake.is_writing() && self.disk.faults().flipped.is_none() {
             let voters = Membership::decode(&self.stored_conf_state()).unwrap().voters;
             assert!(voters.len() > 1, "a sole voter responds during its log write");
         }

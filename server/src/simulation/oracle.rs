@@ -209,13 +209,14 @@ impl Oracle {
     }
 
     /// Checks a linearizable read that started after revision `floor` was acknowledged.
-    pub(super) fn read(&mut self, key: Key, floor: i64, view: &View) {
+    pub(super) fn read(&mut self, key: Key, floor: i64, view: &View) -> Result<(), engine::Error> {
         let (revision, name) = (view.revision(), [key]);
         assert!(revision >= floor, "stale read: revision {revision} after {floor} was acknowledged");
-        let value = view.get(&name, revision).unwrap().map(|item| item.value().unwrap());
+        let value = view.get(&name, revision)?.map(|item| item.value()).transpose()?;
         assert_eq!(value, self.model.value_at(key, revision), "key {key} at revision {revision}");
         self.acknowledged = self.acknowledged.max(revision);
         self.responses += 1;
+        Ok(())
     }
 
     pub(super) fn sent(&mut self, message: &Message, is_recovering: bool) {

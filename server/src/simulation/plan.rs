@@ -14,6 +14,8 @@ pub(super) const ELECTION: Millis = 10 * TICK;
 pub(super) const FAULTS_START: Millis = 5_000;
 /// All faults have ended by this time.
 pub(super) const FAULTS_END: Millis = 110_000;
+/// From this seed on, most faults are [`Kind::LiveBitFlip`]. It needs a stable cluster, which other faults make rare.
+pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
@@ -61,6 +63,8 @@ pub(super) enum Kind {
     SlowDisk,
     /// A flipped bit in the log or the database of a member that is down.
     BitFlip,
+    /// A flipped bit in the database of a running member, in a page that it has read. See `live_corruption`.
+    LiveBitFlip,
     /// Scrubbing reports corruption in the log of a running member.
     LogCorruptionReported,
     Pause,
@@ -144,6 +148,8 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
     let mut faults = Vec::new();
     for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];
+        let kind =
+            if case.seed >= FIRST_LIVE_CORRUPTION_SEED && number % 3 > 0 { Kind::LiveBitFlip } else { kind };
         let longest = match kind {
             Kind::FullDisk => 40,
             Kind::BadNetwork => 20,

@@ -25,6 +25,7 @@ use crate::config::ClusterOptions;
 use crate::kv::{Quota, StoreSizes};
 use crate::lease::Lessor;
 use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts};
+use crate::transport::StagingDir;
 
 const CLUSTER: u64 = 0xc1;
 /// The maximum number of pending proposals on a member, and of pending reads.
@@ -69,6 +70,7 @@ impl Transport<View> for Port {
 pub(super) struct Process {
     pub(super) stepper: Stepper<Observed>,
     pub(super) shared: Shared,
+    pub(super) staging: StagingDir,
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
     pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, RejectReason>>)>,
 }
@@ -84,7 +86,7 @@ pub(super) struct Shared {
 
 impl Process {
     pub(super) fn start(host: &Host, settings: &Settings, seed: u64) -> Result<Process> {
-        let store = database::open(&host.disk)?;
+        let (store, staging) = database::open(&host.disk)?;
         let loops = Loops::prepare(1);
         let shared = Shared {
             port: Port::default(),
@@ -97,7 +99,7 @@ impl Process {
         let (config, io) = (config(host, settings, seed), Arc::new(host.disk.fake.clone()));
         let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
         let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
-        Ok(Process { stepper, shared, calls: BTreeMap::new(), read_calls: Vec::new() })
+        Ok(Process { stepper, shared, staging, calls: BTreeMap::new(), read_calls: Vec::new() })
     }
 
     pub(super) fn check_limits(&self) {

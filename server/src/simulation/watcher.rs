@@ -95,17 +95,19 @@ impl Watcher {
         found.unwrap_or(self.next.max(model.revision() + 1))
     }
 
-    /// Runs the event loop's part, and checks what the client reads.
-    pub(super) fn run(&mut self, model: &Model) {
+    /// Runs the event loop's part, and checks what the client reads. Fails if the stream has ended.
+    pub(super) fn run(&mut self, model: &Model) -> Result<(), String> {
         self.hub.drain_posts(LoopId(0));
         let (stream, end) = self.stream.as_mut().expect("opened at the start");
         if !self.is_stalled {
             end.drain();
         }
         end.run((self.clock)(), |out| stream.advance(out));
-        assert_eq!(end.ended(), None, "a watch stream has ended");
+        if let Some(status) = end.ended() {
+            return Err(format!("{status:?}"));
+        }
         if self.is_stalled {
-            return;
+            return Ok(());
         }
         let frames = end.take_sent().into_iter();
         let responses: Vec<_> = frames.map(|frame| WatchResponse::decode(frame.message()).unwrap()).collect();
@@ -117,10 +119,12 @@ impl Watcher {
                     "at {}: {response:?}",
                     self.next
                 );
-                return self.watch_from(compacted);
+                self.watch_from(compacted);
+                break;
             }
             self.check(response, model);
         }
+        Ok(())
     }
 
     fn check(&mut self, response: &WatchResponse, model: &Model) {

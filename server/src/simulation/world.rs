@@ -23,11 +23,18 @@ pub(super) enum Event {
     Tick(u64),
     Turn(u64),
     Message(Message),
-    Snapshot { from: u64, to: u64, term: u64, snapshot: Sent },
+    Snapshot {
+        from: u64,
+        to: u64,
+        term: u64,
+        snapshot: Sent,
+    },
     Clients,
     Operator,
     Fault(Fault),
     RollBack(DiskSnapshot),
+    /// Ends the corruption that began on this member at this time.
+    EndCorruption(u64, Millis),
 }
 
 pub(super) type Counts = BTreeMap<String, u64>;
@@ -112,6 +119,7 @@ impl World {
                 Event::Operator => self.operate(),
                 Event::Fault(fault) => self.inject(fault),
                 Event::RollBack(past) => self.try_roll_back(past),
+                Event::EndCorruption(member, since) => self.end_corruption(member, since),
             }
         }
         self.set_time(end);

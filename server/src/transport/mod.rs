@@ -20,4 +20,8 @@ mod tests;
 pub(crate) use meters::meters;
 pub(crate) use raft_messages::RaftTransport;
 #[cfg(test)]
-pub(crate) use {snapshot_receive::complete, snapshot_send::prepare};
+pub(crate) use {
+    snapshot_receive::receive,
+    snapshot_send::prepare,
+    snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir},
+};

@@ -14,7 +14,7 @@ use crate::apply::Received;
 use crate::cluster;
 
 /// `own` is the state that the snapshot will replace.
-pub(super) fn receive(
+pub(crate) fn receive(
     staging: &StagingDir,
     head: &SnapshotHeader,
     database: &mut dyn Read,
@@ -31,7 +31,7 @@ pub(super) fn receive(
 }
 
 /// Adds the membership and the applied index to a received store, and makes it durable.
-pub(crate) fn complete(
+fn complete(
     mut state: Received,
     stored: Membership,
     head: &SnapshotHeader,

@@ -3,73 +3,172 @@
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{OsFile, Store};
+use mutants::fault;
 
 use crate::apply::Received;
 
+/// The start of the name of every staged file.
+const PREFIX: &str = "received-";
+
+/// The disk of a [`StagingDir`]. Everything that must be durable goes through [`wal::Io`] or [`engine::File`], so tests
+/// can cut the power at each operation.
+pub(crate) trait StagingDisk: Send + Sync {
+    /// Renames files and syncs directories.
+    fn io(&self) -> &dyn wal::Io;
+    /// Creates an empty store. Its errors name `database`.
+    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error>;
+    /// Creates a file that is never synced.
+    fn create_spool(&self, path: &Path) -> io::Result<File>;
+    /// Unlinks a file, which may still be open.
+    fn unlink(&self, path: &Path) -> io::Result<()>;
+    /// Removes all staged files.
+    fn clear(&self, dir: &Path) -> io::Result<()>;
+}
+
 /// A directory beside the database, so that a rename installs a snapshot.
-pub(super) struct StagingDir {
+pub(crate) struct StagingDir {
+    disk: Arc<dyn StagingDisk>,
     database: PathBuf,
     dir: PathBuf,
-    lock_memory: bool,
     /// Numbers the files: one snapshot may wait for the driver while the next arrives.
     files: AtomicU64,
     /// The last transfer broke off while its history was streaming directly into a store.
     pub(super) was_interrupted: AtomicBool,
 }
 
-struct StagedFile(PathBuf);
+struct StagedFile {
+    disk: Arc<dyn StagingDisk>,
+    path: PathBuf,
+}
 
 impl StagingDir {
+    /// Like [`StagingDir::clear_on`], with the files of the operating system.
     pub(super) fn clear(database: PathBuf, lock_memory: bool) -> StagingDir {
+        StagingDir::clear_on(Arc::new(OsDisk { io: wal::OsIo::new(), lock_memory }), database)
+    }
+
+    /// Removes the files of an earlier run.
+    pub(crate) fn clear_on(disk: Arc<dyn StagingDisk>, database: PathBuf) -> StagingDir {
         let dir = database.with_file_name("incoming");
-        if let Err(error) = fs::remove_dir_all(&dir)
+        if let Err(error) = disk.clear(&dir)
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(path = %dir.display(), %error, "cannot remove what is left of a received snapshot");
         }
-        StagingDir {
-            database,
-            dir,
-            lock_memory,
-            files: AtomicU64::new(0),
-            was_interrupted: AtomicBool::new(false),
-        }
+        StagingDir { disk, database, dir, files: AtomicU64::new(0), was_interrupted: AtomicBool::new(false) }
     }
 
     /// Its space is freed when it is closed.
     pub(super) fn unlinked_file(&self) -> io::Result<File> {
-        File::create_new(&self.name()?.0)
+        self.disk.create_spool(&self.next_file().path)
     }
 
     pub(super) fn empty_state(&self) -> Result<Received, snapshot::Error> {
-        let (staged, database) = (self.name()?, self.database.clone());
-        let file = OsFile::open(&staged.0)?.named(&database);
-        let file = if self.lock_memory { file.locked() } else { file };
-        let store = Store::open(Arc::new(file), engine::Options::default())?;
-        Ok(Received { store, keep: Box::new(move || staged.replace(database)) })
+        let (staged, database) = (self.next_file(), self.database.clone());
+        let store = self.disk.create_store(&staged.path, &database)?;
+        Ok(Received { store, keep: Box::new(move || staged.replace(&database)) })
     }
 
-    fn name(&self) -> io::Result<StagedFile> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        let staged = StagedFile(self.dir.join(self.files.fetch_add(1, Ordering::Relaxed).to_string()));
-        if staged.0.try_exists()? { Err(io::ErrorKind::AlreadyExists.into()) } else { Ok(staged) }
+    fn next_file(&self) -> StagedFile {
+        let name = format!("{PREFIX}{}", self.files.fetch_add(1, Ordering::Relaxed));
+        StagedFile { disk: Arc::clone(&self.disk), path: self.dir.join(name) }
     }
 }
 
 impl StagedFile {
-    fn replace(self, database: PathBuf) -> io::Result<()> {
-        files::rename_synced(&self.0, &database)
+    /// The file's contents are already durable. If its old name survives a power cut too, the next start unlinks it.
+    fn replace(self, database: &Path) -> io::Result<()> {
+        let io = self.disk.io();
+        io.rename(&self.path, database)?;
+        fault!(EngineFault::InstallUnsynced, return Ok(()));
+        io.sync_dir(database.parent().expect("the database is in the directory `member`"))
     }
 }
 
 impl Drop for StagedFile {
     fn drop(&mut self) {
         // If this fails, the file was renamed, or the next start removes it.
-        let _ = fs::remove_file(&self.0);
+        let _ = self.disk.unlink(&self.path);
+    }
+}
+
+struct OsDisk {
+    io: wal::OsIo,
+    lock_memory: bool,
+}
+
+impl OsDisk {
+    /// Creates the directory of a new file, and fails if the file exists.
+    fn prepare(path: &Path) -> io::Result<()> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path.parent().expect("the file is in a directory"))?;
+        if path.try_exists()? { Err(io::ErrorKind::AlreadyExists.into()) } else { Ok(()) }
+    }
+}
+
+impl StagingDisk for OsDisk {
+    fn io(&self) -> &dyn wal::Io {
+        &self.io
+    }
+
+    fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error> {
+        OsDisk::prepare(path)?;
+        let file = OsFile::open(path)?.named(database);
+        let file = if self.lock_memory { file.locked() } else { file };
+        Ok(Store::open(Arc::new(file), engine::Options::default())?)
+    }
+
+    fn create_spool(&self, path: &Path) -> io::Result<File> {
+        OsDisk::prepare(path)?;
+        File::create_new(path)
+    }
+
+    /// [`wal::Io::remove`] would truncate the file first, and pause between its steps.
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn clear(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir_all(dir)
+    }
+}
+
+/// Small steps and little address space, because a test opens thousands of stores.
+#[cfg(test)]
+pub(crate) const FAKE_DISK_OPTIONS: engine::Options =
+    engine::Options { reserve_bytes: 256 << 20, grow_bytes: 64 << 10 };
+
+/// The fake disk has one directory, and ignores all of a path but the file name.
+#[cfg(test)]
+impl StagingDisk for fake_disk::Disk {
+    fn io(&self) -> &dyn wal::Io {
+        self
+    }
+
+    fn create_store(&self, path: &Path, _: &Path) -> Result<Store, snapshot::Error> {
+        let file = self.file(&path.file_name().unwrap().to_string_lossy());
+        Ok(Store::open(Arc::new(file), FAKE_DISK_OPTIONS)?)
+    }
+
+    fn create_spool(&self, _: &Path) -> io::Result<File> {
+        Ok(fake_disk::memory_file())
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        wal::Io::remove(self, path)
+    }
+
+    fn clear(&self, dir: &Path) -> io::Result<()> {
+        self.names()
+            .iter()
+            .filter(|name| name.starts_with(PREFIX))
+            .try_for_each(|name| self.unlink(&dir.join(name)))
     }
 }

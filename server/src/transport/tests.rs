@@ -6,13 +6,17 @@ use std::sync::Arc;
 
 use api::graven::MemberRecord;
 use engine::{Applied, OsFile, Store, SystemBucket};
+use fake_disk::{Disk, Image, Note, crash_points};
+use mutants::EngineFault;
 use peers::SnapshotHeader;
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 
 use super::snapshot_receive::receive;
 use super::snapshot_send::prepare;
-use super::snapshot_staging::StagingDir;
+use super::snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
 use crate::cluster::Membership;
 
 fn open(path: &Path) -> Store {
@@ -20,7 +24,10 @@ fn open(path: &Path) -> Store {
 }
 
 fn store(path: &Path, puts: u64) -> Store {
-    let mut store = open(path);
+    filled(open(path), puts)
+}
+
+fn filled(mut store: Store, puts: u64) -> Store {
     for _ in 0..puts {
         let mut write = store.begin();
         write.put(b"key", b"value", 0).unwrap();
@@ -82,6 +89,55 @@ fn a_restart_finds_the_old_state_until_the_rename() {
         (leader.applied(), 10, membership(&leader))
     );
     assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
+}
+
+/// Cuts the power at every sync while a snapshot is received and installed. Returns the number of states checked.
+fn install_with_power_cuts() -> Result<usize, String> {
+    let open = |disk: &Disk| Store::open(Arc::new(disk.file("db")), FAKE_DISK_OPTIONS);
+    let staging = |disk: &Disk| StagingDir::clear_on(Arc::new(disk.clone()), "member/db".into());
+    let state = |store: &Store| (store.applied().index, store.reader().view().hash_kv(0).unwrap().hash);
+    let leader = filled(open(&Disk::default()).unwrap(), 900);
+    let before = Disk::default();
+    let own = filled(open(&before).unwrap(), 3);
+    let (disk, (head, file)) = (Disk::recording(before.image()), sent(&leader));
+
+    let received = receive(&staging(&disk), &head, &mut &file[..], &own.reader()).unwrap().state;
+    disk.fail_at(u64::MAX, fake_disk::Fault::Eio);
+    disk.note(Note::Begun(1));
+    (received.keep)().unwrap();
+    disk.note(Note::Durable(1));
+
+    let (rng, mut states) = (&mut ChaCha8Rng::seed_from_u64(1), 0);
+    crash_points(before.image(), &disk.journal(), |point| {
+        let allowed = match point.notes.last() {
+            None => vec![state(&own)],
+            Some(Note::Begun(_)) => vec![state(&own), state(&leader)],
+            Some(_) => vec![state(&leader)],
+        };
+        let restart = |image: &Image| {
+            let disk = Disk::new(image.clone());
+            staging(&disk);
+            let found = state(&open(&disk).map_err(|error| error.to_string())?);
+            match allowed.contains(&found) && disk.names() == ["db"] {
+                true => Ok(()),
+                false => Err(format!("{found:?} in {:?} after {:?}", disk.names(), point.notes)),
+            }
+        };
+        let images = point.images_with_reordered_names(rng, 32);
+        states += images.len();
+        images.iter().try_for_each(restart)
+    })?;
+    // The fake disk does not distinguish directories.
+    assert_eq!(disk.trace()[..2], ["rename received-0", "sync member"]);
+    Ok(states)
+}
+
+#[test]
+fn a_power_cut_leaves_the_old_state_or_the_installed_one() {
+    let states = install_with_power_cuts().unwrap();
+    assert!(states > 40, "{states}");
+    mutants::plant_fault(Some(EngineFault::InstallUnsynced.into()));
+    assert!(install_with_power_cuts().unwrap_err().contains("Durable"));
 }
 
 #[test]

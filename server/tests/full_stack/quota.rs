@@ -50,7 +50,7 @@ fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
         let channel = member.channel().await;
         let (mut kv, mut maintenance) = (KvClient::new(channel.clone()), MaintenanceClient::new(channel));
         let puts = fill(&mut kv).await;
-        assert!((20..=80).contains(&puts), "{puts} values of 100 KiB in 8 MiB");
+        assert!((80..=90).contains(&puts), "{puts} values of 100 KiB in 8 MiB");
         let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
         assert_eq!(status.errors, [format!("memberID:{MEMBER} alarm:NOSPACE")]);
         let alarm = AlarmMember { member_id: MEMBER, alarm: AlarmType::Nospace as i32 };

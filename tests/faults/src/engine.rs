@@ -39,6 +39,14 @@ pub enum EngineFault {
     FreesInFlightValue,
     /// Pages that were verified before a failure are not verified again.
     TrustsAfterFailure,
+    /// Reads rely on a page's first verification for ever.
+    VerificationNeverExpires,
+    /// The writer and hashes rely on an earlier verification, as reads do.
+    UsesOldVerification,
+    /// The copy of a page or run is not verified if the original was.
+    CopyUnverified,
+    /// The directory is not synced after a received snapshot has replaced the database.
+    InstallUnsynced,
     /// A page's own checksum is not checked.
     ChecksumUnchecked,
     /// A page's checksum is not compared with the one in its parent.

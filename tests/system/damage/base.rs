@@ -82,6 +82,14 @@ fn make(data: &Path, steps: i64, token: &str) -> anyhow::Result<Base> {
     run(load(&endpoint, 1, 150))?;
     let served_state = run(ServedState::of(&endpoint))?;
     server.terminate()?;
+    let log = server.log();
+    if log.split("closing etcd server").next().is_some_and(|running| running.contains("saved snapshot")) {
+        // The load has paused for seconds, and the checkpoint of the idle member has released the WAL.
+        fs::remove_dir_all(data)?;
+        return make(data, steps, token);
+    }
+    // Undo the checkpoint of the stop, which releases nothing.
+    fs::write(data.join("member/db"), &earlier)?;
     Ok(Base { data: data.to_owned(), served_state, earlier })
 }
 

@@ -20,10 +20,12 @@
 mod access;
 mod base;
 mod database;
+mod database_copy;
 mod directory;
 mod invariants;
 mod log;
 mod pages;
+mod running;
 mod served_state;
 
 use std::path::Path;

@@ -128,7 +128,7 @@ fn range(random: &mut ChaCha8Rng, tree: &Tree, model: &Model, keys: u64) {
     let expected: Vec<_> = entries.filter(|(key, _)| inside(key)).collect();
     let bounds = (Bound::Included(low.as_slice()), Bound::Excluded(high.as_slice()));
     let live = expected.iter().filter(|(_, (_, live))| *live).count() as u64;
-    assert_eq!(tree.count(Bucket(bucket), bounds.0, bounds.1).unwrap(), live);
+    assert_eq!(tree.bucket(Bucket(bucket)).count(bounds.0, bounds.1).unwrap(), live);
     let mut cursor = tree.cursor(Bucket(bucket));
     let mut more = cursor.seek(&low).unwrap();
     for (key, (value, _)) in &expected {

@@ -31,7 +31,7 @@ fn audit(random: &mut rand_chacha::ChaCha8Rng, tree: &Tree, model: &Model, keys:
         let key = random_key(random, keys);
         let below = model.range((bucket, Vec::new())..(bucket, key.clone()));
         let live = below.filter(|(_, (_, live))| *live).count() as u64;
-        let rank = tree.count(Bucket(bucket), Bound::Unbounded, Bound::Excluded(&key));
+        let rank = tree.bucket(Bucket(bucket)).count(Bound::Unbounded, Bound::Excluded(&key));
         if rank.as_ref().ok() != Some(&live) {
             return Err(format!("rank {rank:?} where {live} keys are below"));
         }

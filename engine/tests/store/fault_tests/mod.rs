@@ -4,6 +4,7 @@
 mod corruption;
 mod disk_failures;
 mod full_disk;
+mod live_corruption;
 mod planted;
 mod power_cuts;
 mod readers;

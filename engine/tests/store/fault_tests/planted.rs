@@ -3,7 +3,7 @@
 
 use mutants::EngineFault;
 
-use super::{corruption, disk_failures, power_cuts, restart};
+use super::{corruption, disk_failures, live_corruption, power_cuts, restart};
 use crate::campaign::{Campaign, assert_all_found};
 use crate::model::canaries;
 
@@ -11,6 +11,7 @@ const POWER_CUTS: Campaign = || power_cuts::campaign(60).map(drop);
 const RESTARTS: Campaign = || restart::campaign(30).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
 const CORRUPTION: Campaign = || corruption::campaign(20_000).map(drop);
+const LIVE_CORRUPTION: Campaign = || live_corruption::campaign(60).map(drop);
 const MODEL: Campaign = canaries::model;
 
 #[test]
@@ -27,6 +28,9 @@ fn every_planted_fault_is_found() {
         (EngineFault::FreesInFlightValue, "power cuts", POWER_CUTS),
         (EngineFault::ChecksumUnchecked, "corruption", CORRUPTION),
         (EngineFault::IgnoresParentChecksum, "corruption", CORRUPTION),
+        (EngineFault::VerificationNeverExpires, "corruption of an open file", LIVE_CORRUPTION),
+        (EngineFault::UsesOldVerification, "corruption of an open file", LIVE_CORRUPTION),
+        (EngineFault::CopyUnverified, "corruption of an open file", LIVE_CORRUPTION),
         (EngineFault::CountDrifts, "the model", MODEL),
         (EngineFault::DropsNewestTombstone, "the model", MODEL),
         (EngineFault::SkipsKeptTombstones, "the model", MODEL),

@@ -154,7 +154,7 @@ fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Resul
 }
 
 fn emit_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
-    let mut records = view.etcd_records()?;
+    let mut records = view.export_records()?;
     while let Some(record) = records.try_next()? {
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
         pass.record(&key[..length], record.stored)?;

@@ -42,6 +42,8 @@ enum Trial {
     Pause(drills::pause::Options),
     /// Corrupts the files of leader, follower and learner, which must repair themselves
     Damage(drills::corruption::Options),
+    /// Flips bits in the database of a running leader, which must not pass on a wrong value
+    BitFlips(drills::bit_flips::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
 }
@@ -55,6 +57,7 @@ impl Trial {
             Self::Failover(options) => drills::failover::run(options).await,
             Self::Pause(options) => drills::pause::run(options, rng).await,
             Self::Damage(options) => drills::corruption::run(options, rng).await,
+            Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
         }
     }

@@ -1,5 +1,6 @@
 //! One kind of failure at a time, and the time to recover from it.
 
+pub(crate) mod bit_flips;
 pub(crate) mod catch_up;
 pub(crate) mod corruption;
 pub(crate) mod failover;

@@ -1,0 +1,88 @@
+//! The size of the data in a store, as opposed to the size of its file.
+//!
+//! The file also holds the index of the keys, free pages, pages that wait for a checkpoint, and pages that old views pin.
+//! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
+
+use super::Store;
+use super::extent::HEAD_BYTES;
+use super::state::State;
+use crate::btree::{Cursor, Tree};
+use crate::error::Error;
+use crate::schema;
+
+/// The bytes that a lease counts: a little less than it takes in etcd's file.
+const LEASE_BYTES: u64 = 32;
+
+impl Store {
+    /// Bytes of the leases and of the records that compaction has not dropped, published or not. etcd's file needs more
+    /// than this for the same data. Cheap.
+    pub fn data_bytes(&self) -> u64 {
+        let leases = self.tree.bucket(schema::LEASE).root.count;
+        self.state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+    }
+}
+
+/// Counts [`State::history_bytes`] in a tree without an open extent. Reads one page per hundred extents.
+pub(super) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Error> {
+    let (mut cursor, mut bytes) = (Cursor::new(tree.bucket(schema::REVISIONS)), 0);
+    let mut found = cursor.first()?;
+    while found {
+        bytes += cursor.value_len().saturating_sub(HEAD_BYTES) as u64;
+        found = cursor.next()?;
+    }
+    Ok(bytes.saturating_sub(state.dropped_bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use super::*;
+    use crate::tests::memory_file;
+    use crate::{File, Options, SystemBucket};
+
+    /// The bytes of the records as etcd stores them, and their number.
+    fn exported(store: &Store) -> (u64, u64) {
+        let (view, mut sum) = (store.reader().view(), (0, 0));
+        let mut records = view.export_records().unwrap();
+        while let Some(record) = records.try_next().unwrap() {
+            sum = (sum.0 + record.stored.len() as u64, sum.1 + 1);
+        }
+        sum
+    }
+
+    #[test]
+    fn follows_the_records_and_is_counted_in_a_file_of_an_older_release() {
+        let (rng, file): (_, Arc<dyn File>) = (&mut ChaCha8Rng::seed_from_u64(1), Arc::new(memory_file()));
+        let open = || Store::open(Arc::clone(&file), Options::default()).unwrap();
+        let mut store = open();
+        for round in 0..30 {
+            for _ in 0..60 {
+                let (key, mut write) = ([rng.random_range(0..40)], store.begin());
+                match [None, Some(0), Some(300), Some(5000), Some(70_000)][rng.random_range(0..5)] {
+                    Some(bytes) => _ = write.put(&key, &vec![7; bytes], 0).unwrap(),
+                    None => _ = write.delete(&key).unwrap(),
+                }
+                write.finish().unwrap();
+            }
+            if round % 3 > 0 {
+                store.compact(store.revision() - 10).unwrap();
+                (0..rng.random_range(1..40)).for_each(|_| _ = store.compact_slice(8).unwrap());
+            }
+            let counted = store.data_bytes();
+            store.state.history_bytes = 0;
+            store.checkpoint_now().unwrap();
+            // etcd's file has a 17-byte key and a 16-byte header for each record.
+            let (bytes, records) = exported(&store);
+            assert!((bytes..bytes + 33 * records).contains(&counted), "round {round}: {counted} for {bytes}");
+            store = open();
+            assert_eq!(store.data_bytes(), counted, "round {round}");
+        }
+        let before = store.data_bytes();
+        store.system_put(SystemBucket::Lease, b"12345678", b"").unwrap();
+        assert_eq!(store.data_bytes(), before + LEASE_BYTES);
+    }
+}
