@@ -8,7 +8,8 @@ use crate::monitor::SyncMonitor;
 /// The log's configuration. The defaults are for production.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Length of a segment file, a multiple of 4096, at least two blocks. A batch must fit into one.
+    /// Length of a segment file, a multiple of 4096, at least two blocks. A batch must fit into one, unless
+    /// [`Wal::allow_longer_segments`](crate::Wal::allow_longer_segments) is called.
     pub segment_bytes: u64,
     /// How appends are made durable.
     pub method: Method,

@@ -9,6 +9,7 @@
 //! Until that write is durable, a crash has the same effect as during any append. If the failed frame was the first of
 //! its segment, the file is recreated under the same name.
 
+mod extend;
 mod open;
 mod reset;
 
@@ -47,6 +48,9 @@ pub struct Wal {
     tail_closed: bool,
     /// The rest of the tail segment can be written even on a full file system.
     tail_has_space: bool,
+    /// The length of the next segment. It exceeds the configured one if it was extended.
+    next_segment_bytes: u64,
+    max_segment_bytes: u64,
     /// The last frame is a seal, or there is nothing to seal.
     sealed: bool,
     /// The frame being written makes all earlier segments obsolete.
@@ -228,10 +232,19 @@ impl Wal {
     /// the rest of a segment into which it does not fit is wasted. So keep a reserve of several times the largest
     /// batch.
     pub fn headroom(&self) -> u64 {
-        let rest = if self.tail_closed || !self.tail_has_space { 0 } else { self.tail.remaining() };
         let next =
-            if self.maintainer.is_ready() { Tail::max_frame_bytes(self.options.segment_bytes) } else { 0 };
-        rest + next
+            if self.maintainer.is_ready() { Tail::max_frame_bytes(self.next_segment_bytes) } else { 0 };
+        self.tail_headroom() + next
+    }
+
+    fn tail_headroom(&self) -> u64 {
+        if self.tail_closed || !self.tail_has_space { 0 } else { self.tail.remaining() }
+    }
+
+    /// Whether the last attempt to preallocate a segment was [refused](NextSegment::Refused). Stays true during a
+    /// retry, and takes no lock.
+    pub fn is_out_of_space(&self) -> bool {
+        self.maintainer.is_out_of_space()
     }
 
     /// Whether the next segment is ready, or why it is not.
@@ -333,7 +346,6 @@ impl Wal {
         hard_state: Option<HardState>,
         seal: bool,
     ) -> Result<Frame, Error> {
-        let limit = Tail::max_frame_bytes(self.options.segment_bytes);
         let length = match seal {
             true => frame::SEAL_BYTES,
             false => frame::payload_bytes(entries, hard_state).unwrap_or(u32::MAX),
@@ -351,11 +363,10 @@ impl Wal {
             previous: self.checksum,
         };
         let bytes = header.frame_bytes();
-        if bytes > limit {
-            return Err(Error::TooLarge { bytes, limit });
-        }
+        self.check_frame_size(bytes)?;
         let mut previous_segment = None;
         if self.tail_closed || !self.tail.fits(bytes) {
+            self.extend_next_segment(bytes)?;
             previous_segment = Some(self.rotate()?);
             header.segment = self.tail.id;
         }
@@ -487,9 +498,10 @@ impl Wal {
     fn rotate(&mut self) -> Result<SegmentEnd, Error> {
         let id = self.tail.id + 1;
         let preallocated = self.take_segment(id)?;
+        let file_bytes = mem::replace(&mut self.next_segment_bytes, self.options.segment_bytes);
         let header = SegmentHeader {
             id,
-            file_bytes: self.options.segment_bytes,
+            file_bytes,
             start: self.last,
             sequence: self.sequence + 1,
             oldest: self.segments[0].id,
@@ -501,7 +513,7 @@ impl Wal {
             recycled: preallocated.recycled,
         };
         let before = SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
-        self.tail.replace(id, preallocated.path, preallocated.file, self.options.segment_bytes);
+        self.tail.replace(id, preallocated.path, preallocated.file, file_bytes);
         self.tail.begin(&header);
         (self.tail_closed, self.tail_has_space) = (false, true);
         self.segments.push_back(SegmentInfo::new(id, self.last));

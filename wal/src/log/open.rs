@@ -77,6 +77,8 @@ impl Wal {
         let spares = options.spares;
         let mut wal = Self {
             metadata,
+            next_segment_bytes: options.segment_bytes,
+            max_segment_bytes: options.segment_bytes,
             options,
             tail,
             tail_closed: false,
@@ -174,6 +176,8 @@ impl Wal {
         }
         let wal = Self {
             metadata: state.metadata.clone(),
+            next_segment_bytes: options.segment_bytes,
+            max_segment_bytes: options.segment_bytes,
             options,
             tail,
             tail_closed,

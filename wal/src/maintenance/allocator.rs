@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     unpaced: AtomicBool,
     /// An append is waiting for the segment being preallocated.
     awaited: AtomicBool,
+    /// The last completed attempt to preallocate a segment found no space.
+    out_of_space: AtomicBool,
     stop: AtomicBool,
     used: AtomicU64,
     /// Failed recycling steps. Only for statistics.
@@ -83,7 +85,14 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn set_next(&self, next: NextSegment) {
+        if next != NextSegment::Preparing {
+            self.out_of_space.store(matches!(next, NextSegment::Refused { .. }), Ordering::Relaxed);
+        }
         *lock(&self.next) = Some(next);
+    }
+
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.out_of_space.load(Ordering::Relaxed)
     }
 
     pub(super) fn next(&self) -> NextSegment {
@@ -315,7 +324,8 @@ impl SegmentAllocator {
                 let source = io::Error::new(io::ErrorKind::Interrupted, "the log is being closed");
                 return Err(Failure { operation: "fill", path: path.to_path_buf(), source });
             }
-            let is_awaited = self.shared.awaited.load(Ordering::Relaxed);
+            // After a full disk, rejected writes wait for this segment too.
+            let is_awaited = self.shared.awaited.load(Ordering::Relaxed) || self.shared.is_out_of_space();
             if is_awaited && file.takes_space() {
                 break;
             }

@@ -156,6 +156,10 @@ impl Maintainer {
         self.shared.next()
     }
 
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.shared.is_out_of_space()
+    }
+
     pub(crate) fn failures(&self) -> u64 {
         self.shared.failures()
     }

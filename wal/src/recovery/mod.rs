@@ -14,8 +14,9 @@ use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io, Method};
 use crate::recovered::TornTail;
 use crate::recovery::read_ahead::{BatchConsumer, Job, ReadAhead};
-use crate::recovery::reading::{ReadRequest, ReadSegment, read_while};
+use crate::recovery::reading::{ReadRequest, ReadSegment, read, read_while};
 use crate::scan::{Frame, Scanned, Successor, Tail, check_never_started, scan};
+use crate::segment::MAX_EXTENDED_BYTES;
 use crate::segment::header::{NotAHeader, SegmentHeader, VERSION};
 use crate::segment::lanes::{ForeignSectors, Lanes};
 use crate::segment::name::Name;
@@ -334,8 +335,14 @@ impl Recovery<'_> {
     /// without the header. A second frame proves that the header was durable.
     fn blank(&self, ahead: &mut ReadAhead<'_>, id: u64, newest: &Scanned) -> Result<Blank, Error> {
         let expected_bytes = newest.header.file_bytes;
-        let ReadSegment { path, file_bytes: bytes, lanes } =
-            ahead.blank(Self::blank_request(id, &newest.header))?;
+        let request = Self::blank_request(id, &newest.header);
+        let mut segment = ahead.blank(request)?;
+        if segment.file_bytes > expected_bytes {
+            // In an extended segment, the second frame may lie beyond the expected length.
+            segment =
+                read(self, ReadRequest { file_bytes: MAX_EXTENDED_BYTES.max(expected_bytes), ..request })?;
+        }
+        let ReadSegment { path, file_bytes: bytes, lanes } = segment;
         let usable = bytes == expected_bytes && lanes.written() == 0;
         let recycled = !lanes.is_blank();
         if !usable {

@@ -14,6 +14,9 @@ pub(crate) mod lanes;
 pub(crate) mod name;
 pub(crate) mod sector;
 
+/// The maximum length to which a segment is extended for one large batch.
+pub(crate) const MAX_EXTENDED_BYTES: u64 = 1 << 30;
+
 /// Reads little-endian numbers off the front of a slice whose length was checked.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 

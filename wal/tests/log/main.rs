@@ -10,6 +10,7 @@ mod faults;
 mod format;
 mod handoff;
 mod inspect;
+mod long_segments;
 mod model;
 mod probe;
 mod reading;
