@@ -17,6 +17,7 @@
 //! | writing and applying entries | `raft_core/persist.rs`, `storage/`, `raft_core/apply.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
+//! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | bootstrap and replay | `startup/` |
 //!
 //! Invariants, which make a crash at any point harmless:
@@ -52,6 +53,7 @@ mod driver;
 mod entry;
 mod error;
 mod format_v1;
+mod hints;
 mod membership;
 mod node;
 mod proposals;
@@ -87,7 +89,7 @@ pub use state_machine::{
     Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState, Snapshot,
     Snapshots, SpaceEffect,
 };
-pub use status::{PeerProgress, Status};
+pub use status::{Lag, PeerProgress, Status};
 pub use stepper::Stepper;
 pub use storage::markers::Marker;
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -18,7 +18,7 @@ pub enum SpaceEffect {
 /// Why a proposal or a read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RejectReason {
-    /// No leader is known. The proposal was not applied.
+    /// No leader is known, or this member cannot keep up with it. The proposal was not applied.
     #[error("no leader")]
     NoLeader,
     /// This member does not lead in the required term, and the request cannot be forwarded. It was not applied.
@@ -137,6 +137,12 @@ pub trait Apply {
     /// Fails the proposal of this ticket.
     fn reject(&mut self, ticket: Self::Ticket, why: RejectReason);
 
+    /// Identifies the ticket's caller for [`Proposer::cancel`](crate::Proposer::cancel). With `None` the proposal cannot
+    /// be canceled.
+    fn caller_id(&self, _ticket: &Self::Ticket) -> Option<u128> {
+        None
+    }
+
     /// The leader or the term has changed.
     fn leadership_changed(&mut self, leadership: Leadership);
 
@@ -150,7 +156,7 @@ pub trait Inspect {
     /// applied: it is then kept out of the log, whichever member proposed it.
     fn request_id(&self, proposal: &[u8]) -> Option<u64>;
 
-    /// Decides whether a leader that is low on disk space accepts this forwarded proposal.
+    /// Decides whether a member that is low on disk space accepts this proposal from a peer.
     fn space_effect(&self, _proposal: &[u8]) -> SpaceEffect {
         SpaceEffect::Needs
     }
@@ -193,9 +199,20 @@ pub trait Maintain {
     fn run_maintenance(&mut self) -> Maintenance;
 
     /// Backpressure: whether too many changes wait for `run_maintenance` to store them. While this is true, the driver
-    /// accepts no entries from peers, and a replay leaves the remaining entries to the driver.
+    /// accepts no entries from peers that need space, and a replay leaves the remaining entries to the driver.
     fn is_memory_full(&self) -> bool {
         false
+    }
+
+    /// Whether there is no memory even for entries that free space. Implies `is_memory_full`.
+    fn is_memory_exhausted(&self) -> bool {
+        self.is_memory_full()
+    }
+
+    /// While the disk is too full to store the state: the bytes of entries that may still be applied. It should reach 0
+    /// before `is_memory_full`, because more entries may be in flight.
+    fn memory_left_on_full_disk(&self) -> Option<u64> {
+        None
     }
 
     /// A write of entries has started.

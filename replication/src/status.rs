@@ -1,6 +1,6 @@
 //! The driver's status, for the rest of the process.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Shared counters and gauges. Each is read independently of the others. Cheap to clone.
@@ -24,6 +24,18 @@ pub struct PeerProgress {
     pub gets_snapshot: bool,
 }
 
+/// Why a member cannot keep up with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Lag {
+    /// The disk of the log or of the state has no space for committed entries.
+    #[error("this member is behind the leader because its disk is full")]
+    DiskFull = 1,
+    /// Committed entries are not applied within two election timeouts, for any other reason.
+    #[error("this member is more than two election timeouts behind the leader")]
+    Slow = 2,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Cells {
     pub(crate) member_id: AtomicU64,
@@ -45,6 +57,9 @@ pub(crate) struct Cells {
     pub(crate) last_index: AtomicU64,
     pub(crate) is_recovering: AtomicBool,
     pub(crate) successor: AtomicU64,
+    pub(crate) is_out_of_space: AtomicBool,
+    /// A `Lag`, or 0.
+    lag: AtomicU8,
     peers: Mutex<Vec<PeerProgress>>,
     wal: Mutex<Option<wal::Stats>>,
 }
@@ -64,6 +79,21 @@ impl Status {
 
     pub(crate) fn record_late_tick(&self) {
         self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_lag(&self, lag: Option<Lag>) {
+        self.cells.lag.store(lag.map_or(0, |lag| lag as u8), Ordering::Relaxed);
+    }
+
+    /// Set while this member cannot keep up with its leader. It then rejects all proposals and linearizable reads.
+    pub fn lag(&self) -> Option<Lag> {
+        let lag = self.cells.lag.load(Ordering::Relaxed);
+        [Lag::DiskFull, Lag::Slow].into_iter().find(|known| *known as u8 == lag)
+    }
+
+    /// Whether the leader rejects proposals that need space, because no quorum has any left.
+    pub fn is_out_of_space(&self) -> bool {
+        self.cells.is_out_of_space.load(Ordering::Relaxed)
     }
 
     /// Counters of the write-ahead log, as of the last tick.

@@ -167,6 +167,37 @@ impl Node {
         eligible.max_by_key(|peer| (peer.matched, self.followers[&peer.id].last_response)).map(|peer| peer.id)
     }
 
+    pub(crate) fn quorum(&self) -> usize {
+        self.membership.voters.len() / 2 + 1
+    }
+
+    /// The other voters that respond, and need no snapshot.
+    pub(crate) fn replicating_voters(&self) -> impl Iterator<Item = PeerProgress> {
+        let needs_snapshot = |peer: &PeerProgress| {
+            let next = self.raw.raft.prs().get(peer.id).map_or(0, |progress| progress.next_idx);
+            peer.gets_snapshot || next < self.raw.store().first_kept()
+        };
+        self.peers().filter(move |peer| peer.is_active && !peer.is_learner && !needs_snapshot(peer))
+    }
+
+    /// Whether this member has just been elected, and some followers have not acknowledged anything yet.
+    pub(crate) fn awaits_first_acks(&self) -> bool {
+        self.ticks - self.leadership_since <= RESPONSE_TICKS && self.peers().any(|peer| peer.matched == 0)
+    }
+
+    /// The memory of the written entries after `index`, which is more than their size in the log.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        self.raw.store().bytes_after(index)
+    }
+
+    /// Steps down, and makes `successor` campaign even though it lacks entries.
+    pub(crate) fn step_down_for(&mut self, successor: u64) {
+        self.raw.raft.send_timeout_now(successor);
+        let term = self.term();
+        self.raw.raft.become_follower(term, 0);
+        self.after_input();
+    }
+
     /// For a leader that is no longer a voter. raft-rs would keep leading, and panic at the next commit.
     pub(super) fn step_down(&mut self) {
         if let Some(successor) = self.successor() {

@@ -72,6 +72,10 @@ impl<T> ProposalBatch<T> {
         self.callers.iter().map(next).map(|proposal| proposal.expect("the lengths match the data"))
     }
 
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = &T> {
+        self.callers.iter().map(|caller| &caller.ticket)
+    }
+
     /// Emits each proposal as entry data, and returns the callers in the same order.
     pub(crate) fn unpack(self, mut emit: impl FnMut(Bytes)) -> VecDeque<Caller<T>> {
         let mut data = self.data.freeze();
@@ -90,7 +94,7 @@ impl<T> ProposalBatch<T> {
     /// Filters the batch. Returns the rest of it, the tickets of the removed proposals, and their reserved bytes.
     pub(crate) fn retain(
         self,
-        mut keep: impl FnMut(&[u8], SpaceEffect) -> bool,
+        mut keep: impl FnMut(&[u8], SpaceEffect, &T) -> bool,
     ) -> (Option<ProposalBatch<T>>, Vec<T>, usize) {
         let mut kept = ProposalBatch::new(0, VecDeque::new(), self.term);
         let (mut removed, mut removed_bytes) = (Vec::new(), 0);
@@ -100,7 +104,7 @@ impl<T> ProposalBatch<T> {
             let proposal = rest.split_off(..length as usize).expect("the lengths match the data");
             let effect =
                 if frees.next_if_eq(&number).is_some() { SpaceEffect::Frees } else { SpaceEffect::Needs };
-            if keep(proposal, effect) {
+            if keep(proposal, effect, &ticket) {
                 kept.push(proposal, ticket, effect);
             } else {
                 removed_bytes += proposal.len();
@@ -136,7 +140,7 @@ mod tests {
 
     #[test]
     fn retain_keeps_only_matching_proposals() {
-        let (kept, removed, removed_bytes) = batch().retain(|_, effect| effect == SpaceEffect::Frees);
+        let (kept, removed, removed_bytes) = batch().retain(|_, effect, _| effect == SpaceEffect::Frees);
         let kept = kept.expect("two are left");
         assert_eq!((kept.frees.clone(), kept.bytes(), kept.term()), (vec![0, 1], 40, Some(7)));
         assert!(kept.proposals().eq([&[1u8; 10][..], &[3; 30]]));

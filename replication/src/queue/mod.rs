@@ -32,6 +32,10 @@ pub(crate) struct Inputs<T> {
     pub(crate) reads: Vec<ReadCallback>,
     pub(crate) inbox: Inbox,
     pub(crate) transfer_to: Option<u64>,
+    /// Callers that have left.
+    pub(crate) canceled: Vec<u128>,
+    /// This member was removed from its cluster.
+    pub(crate) is_removed: bool,
     pub(crate) stop: Option<Stop>,
     /// Empty lists whose allocations are reused.
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
@@ -53,6 +57,8 @@ impl<T> Default for Inputs<T> {
             reads: Vec::new(),
             inbox: Inbox::default(),
             transfer_to: None,
+            canceled: Vec::new(),
+            is_removed: false,
             stop: None,
             spare_callers: Vec::new(),
         }
@@ -67,7 +73,8 @@ impl<T> Input for Inputs<T> {
 
 impl<T> Inputs<T> {
     fn has_only_proposals(&self) -> bool {
-        let has_command = self.transfer_to.is_some() || self.stop.is_some();
+        let has_command =
+            self.transfer_to.is_some() || self.stop.is_some() || self.is_removed || !self.canceled.is_empty();
         !has_command && self.changes.is_empty() && self.reads.is_empty() && self.inbox.is_empty()
     }
 
@@ -78,9 +85,10 @@ impl<T> Inputs<T> {
         only.then(|| self.proposals[0].size())
     }
 
-    /// Returns the proposals beyond `batch_bytes` to the queue, ahead of later ones.
+    /// Returns the proposals beyond `batch_bytes` to the queue, ahead of later ones. A cancellation may refer to any
+    /// of them, so with one they all stay.
     fn put_back(&mut self, remaining: &mut Inputs<T>, batch_bytes: usize) {
-        if self.proposals.len() > 1 {
+        if self.proposals.len() > 1 && self.canceled.is_empty() {
             let sizes = self.proposals.iter().scan(0, |sum, batch| {
                 *sum += batch.size();
                 Some(*sum)
@@ -271,7 +279,7 @@ impl<T> Queue<T> {
         self.low_space.store(low_space, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_low_on_space(&self) -> bool {
+    fn is_low_on_space(&self) -> bool {
         self.low_space.load(Ordering::Relaxed)
     }
 
@@ -294,6 +302,14 @@ impl<T> Queue<T> {
 
     pub(crate) fn transfer_leader(&self, to: u64) {
         let _ = self.push_and_wake(|inputs| inputs.transfer_to = Some(to));
+    }
+
+    pub(crate) fn cancel(&self, caller: u128) {
+        let _ = self.push_and_wake(|inputs| inputs.canceled.push(caller));
+    }
+
+    pub(crate) fn report_removal(&self) {
+        let _ = self.push_and_wake(|inputs| inputs.is_removed = true);
     }
 
     pub(crate) fn stop(&self, stop: Stop) {

@@ -73,6 +73,17 @@ impl<T> Proposer<T> {
     pub fn transfer_leader(&self, to: u64) {
         self.queue.transfer_leader(to);
     }
+
+    /// Rejects the proposals and membership changes of a caller that has left, unless they are already in the log or
+    /// sent to the leader. See [`Apply::caller_id`](crate::Apply::caller_id).
+    pub fn cancel(&self, caller: u128) {
+        self.queue.cancel(caller);
+    }
+
+    /// Reports that this member was removed from its cluster. All proposals and reads fail with `Stopped` from now on.
+    pub fn report_removal(&self) {
+        self.queue.report_removal();
+    }
 }
 
 impl<T> Clone for Proposer<T> {

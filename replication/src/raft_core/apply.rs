@@ -19,6 +19,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if leadership.leader != 0 && leadership.leader != self.leadership.leader {
             self.status.cells().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
+        if leadership.leader != 0 && !leadership.is_leader {
+            self.quorum_space.forget_followers();
+        }
         self.leadership = leadership;
         self.state.leadership_changed(leadership);
         self.dirty = true;

@@ -8,17 +8,22 @@
 //!
 //! On a follower, raft turns the staged proposals into one `Propose` message. The callers wait by request ID until their
 //! entries come back committed, or until they time out (`reject.rs`). The receiver validates the proposals, keeps them in
-//! the `Relay`, and appends them after its own. If it has lost the leadership, it forwards them again.
+//! the `Relay`, and appends them after its own. If it has lost the leadership, it forwards them again. If it has no
+//! space for them, it tells the sender.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::RaftCore;
+use super::quorum_space::Allowed;
 use crate::entry::EntryKind;
 use crate::error::Error;
+use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
 use crate::proposals::pending::SentAt;
+use crate::proposals::relay::Relayed;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
-use crate::storage::space::{self, Allowed};
+use crate::storage::space::Priority;
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -38,7 +43,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let mut accepted = Ok(());
         for entry in message.entries {
             if entry.kind == EntryKind::Membership || self.state.request_id(&entry.data).is_some() {
-                self.relay.push(self.tick, entry);
+                self.relay.push(self.tick, message.from, entry);
             } else {
                 accepted = Err(DropReason::Unknown);
             }
@@ -46,37 +51,59 @@ impl<S: ReplicatedState> RaftCore<S> {
         accepted
     }
 
+    /// Proposals wait for memory only while the state can be stored. On a full disk, `allowed` decides.
     pub(super) fn can_relay(&self) -> bool {
         self.relay.has_proposals()
-            && self.node.accepts_proposals()
+            && self.accepts_proposals()
             && !self.log_corrupt
-            && !self.state.is_memory_full()
+            && (!self.state.is_memory_full() || self.state.memory_left_on_full_disk().is_some())
     }
 
     /// Must run after local proposals are staged, because those are matched to their callers by index.
     pub(super) fn stage_relayed(&mut self) -> Result<(), Error> {
-        let (entries, bytes) = self.relay.take_proposals(self.limits.batch_bytes);
-        let allowed = match self.node.is_leader() {
-            true if bytes as u64 > self.storage.append_bytes() => Allowed::Nothing,
-            true => self.space.allowed(&mut self.storage, space::unwritten_cost(&self.node), bytes)?,
-            false => Allowed::Everything,
-        };
-        for entry in entries {
+        let (proposals, bytes) = self.relay.take_proposals(self.limits.batch_bytes);
+        let allowed = self.allowed(bytes)?;
+        let mut rejected = BTreeMap::<u64, Vec<u64>>::new();
+        for Relayed { from, entry, .. } in proposals {
             match allowed {
                 Allowed::Everything => self.node.stage(entry.data),
                 Allowed::OnlyFreeing if self.state.space_effect(&entry.data) == SpaceEffect::Frees => {
                     self.node.stage(entry.data)
                 }
-                _ => _ = self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed),
+                _ => {
+                    self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
+                    rejected.entry(from).or_default().extend(self.state.request_id(&entry.data));
+                }
+            }
+        }
+        for (to, ids) in rejected {
+            // etcd returns a proposal to a new leader under the name of its first sender.
+            if to == self.id {
+                self.reject_forwarded(ids.into_iter());
+            } else {
+                self.transport.send(Message::rejections(self.id, to, self.node.term(), &ids).collect());
             }
         }
         Ok(())
     }
 
+    /// The leader has no space for these proposals.
+    pub(super) fn reject_forwarded(&mut self, ids: impl Iterator<Item = u64>) {
+        for id in ids {
+            if let Some(rejected) = self.pending.take_by_id(id) {
+                self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
+            }
+        }
+    }
+
     pub(super) fn relay_change(&mut self) -> Result<(), Error> {
+        let change = self.relay.next_change().and_then(|entry| MembershipChange::decode(&entry.data).ok());
+        if change.is_some_and(|change| self.transfer_before_removal(&change)) {
+            return Ok(());
+        }
         let Some(entry) = self.relay.take_change() else { return Ok(()) };
         if self.log_corrupt
-            || !self.fits_in_log(entry.size())?
+            || (self.node.is_leader() && !self.fits_in_log(entry.size(), Priority::Freeing)?)
             || self.node.propose_encoded_change(entry.data).is_err()
         {
             self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);

@@ -1,7 +1,29 @@
-//! Leader transfer: on request, or because the leader is low on disk space. `node/leader.rs` picks the transferee.
+//! Leader transfer: on request, before the leader's removal, or because the leader holds up the cluster.
 
 use super::RaftCore;
+use crate::membership::{MembershipChange, MembershipKind};
 use crate::state_machine::ReplicatedState;
+use crate::status::PeerProgress;
+use crate::storage::space::{self, UNLIMITED};
+
+/// Election timeouts before a failed transfer is repeated. No proposal is appended during the first of them.
+const RETRY_ELECTIONS: u64 = 2;
+/// Election timeouts between two attempts to have the uncommitted entries replaced.
+const STEP_DOWN_ELECTIONS: u64 = 5;
+
+/// Limits the rate of automatic transfers. Times are in ticks.
+#[derive(Default)]
+pub(super) struct TransferTimers {
+    /// The term and the time of the last attempt.
+    last_attempt: Option<(u64, u64)>,
+    /// The earliest time for a transfer that may not help, because the other members may have the same problem.
+    next_optional: u64,
+    next_step_down: u64,
+    /// The last time at which this member could accept entries.
+    last_writable: u64,
+    /// The commit index, and the last time at which it advanced or covered the whole log.
+    last_commit: (u64, u64),
+}
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// Does nothing if this member has lost the leadership since the request, as it can while its disk hangs. Raft would
@@ -12,15 +34,99 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// A leader that cannot append blocks the whole cluster; a follower blocks only itself.
-    pub(super) fn transfer_if_low_on_space(&mut self) {
-        if self.queue.is_low_on_space()
-            && self.tick >= self.next_transfer_tick
-            && let Some(successor) = self.node.successor()
+    fn may_transfer(&self) -> bool {
+        let is_recent = |(term, tick): (u64, u64)| {
+            term == self.node.term() && self.tick < tick + RETRY_ELECTIONS * self.election_ticks
+        };
+        self.node.is_leader()
+            && self.accepts_proposals()
+            && !self.transfers.last_attempt.is_some_and(is_recent)
+    }
+
+    fn start_transfer(&mut self, to: u64, reason: &str) {
+        tracing::warn!(to = format_args!("{to:x}"), "transferring leadership: {reason}");
+        self.transfers.last_attempt = Some((self.node.term(), self.tick));
+        self.node.transfer_leader(to);
+    }
+
+    /// A leader that cannot append blocks the whole cluster; a follower blocks only itself. So a leader with a full
+    /// disk transfers while it still has room, or at the latest instead of rejecting the next `bytes` of proposals.
+    pub(super) fn transfer_if_disk_is_full(&mut self, bytes: impl FnOnce(&Self) -> usize) {
+        let own_room = self.own_room();
+        if own_room == UNLIMITED || !self.may_transfer() {
+            return;
+        }
+        let needed = space::cost(bytes(self));
+        let best = self.node.replicating_voters().max_by_key(|peer| (self.room_of(peer), peer.matched));
+        let Some(best) = best.filter(|_| self.quorum_room() >= needed) else { return };
+        if own_room >= needed {
+            let is_better = self.room_of(&best) == UNLIMITED && best.matched >= self.node.commit();
+            if !is_better || self.tick < self.transfers.next_optional {
+                return;
+            }
+            self.transfers.next_optional = self.tick + self.minute_ticks;
+        }
+        self.start_transfer(best.id, "the disk is full");
+    }
+
+    /// Transfers if this leader has accepted no entries for an election timeout. Runs every tick.
+    pub(super) fn transfer_if_unwritable(&mut self) {
+        if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full()) {
+            self.transfers.last_writable = self.tick;
+        } else if self.tick
+            >= self.transfers.next_optional.max(self.transfers.last_writable + self.election_ticks)
+            && self.may_transfer()
+            && let Some(to) = self.node.successor()
+            && self.own_room() == UNLIMITED
         {
-            tracing::warn!(to = format_args!("{successor:x}"), "transferring leadership: the log is full");
-            self.next_transfer_tick = self.tick + self.minute_ticks;
-            self.node.transfer_leader(successor);
+            self.transfers.next_optional = self.tick + self.minute_ticks;
+            self.start_transfer(to, "the state is not stored fast enough");
+        }
+    }
+
+    /// Starts a transfer if `change` removes this leader, and returns whether it did. The change then goes to the new
+    /// leader. If the transfer fails, this leader appends the change itself.
+    pub(super) fn transfer_before_removal(&mut self, change: &MembershipChange) -> bool {
+        let removes_leader = change.kind == MembershipKind::Remove && change.member_id == self.id;
+        let Some(to) = self.node.successor().filter(|_| removes_leader && self.may_transfer()) else {
+            return false;
+        };
+        self.start_transfer(to, "this member is being removed");
+        true
+    }
+
+    /// Entries that were appended before the followers reported their full disks may never commit, and they block all
+    /// later ones. Only another leader can remove them, so this one steps down in favor of a follower that lacks them
+    /// and can win the election. Runs every tick.
+    pub(super) fn step_down_if_commit_is_blocked(&mut self) {
+        let (commit, last) = (self.node.commit(), self.node.last_index());
+        if !self.node.is_leader() || commit == last || commit != self.transfers.last_commit.0 {
+            self.transfers.last_commit = (commit, self.tick);
+        }
+        if !self.quorum_space.has_full_followers()
+            || self.tick
+                < self.transfers.next_step_down.max(self.transfers.last_commit.1 + self.election_ticks)
+        {
+            return;
+        }
+        let can_store = |peer: &PeerProgress| peer.matched == last || self.room_of(peer) > 0;
+        if 1 + self.node.replicating_voters().filter(can_store).count() >= self.node.quorum() {
+            return;
+        }
+        let mut voters: Vec<_> =
+            self.node.peers().filter(|peer| peer.is_active && !peer.is_learner).collect();
+        voters.sort_unstable_by_key(|peer| peer.matched);
+        // Its log is at least as long as those of a quorum.
+        let candidate =
+            voters.get(self.node.quorum() - 1).filter(|peer| (commit..last).contains(&peer.matched));
+        if let Some(&PeerProgress { id, .. }) = candidate {
+            tracing::warn!(
+                to = format_args!("{id:x}"),
+                entries = last - commit,
+                "stepping down: no quorum has disk space for the uncommitted entries"
+            );
+            self.transfers.next_step_down = self.tick + STEP_DOWN_ELECTIONS * self.election_ticks;
+            self.node.step_down_for(id);
         }
     }
 }

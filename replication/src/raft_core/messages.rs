@@ -3,12 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use super::RaftCore;
+use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::Inbox;
-use crate::state_machine::ReplicatedState;
+use crate::state_machine::{ReplicatedState, SpaceEffect};
 use crate::storage::markers::Marker;
-use crate::storage::space;
+use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::{Message, MessageKind};
 
 /// Maximum number of senders logged at warning level per minute.
@@ -47,11 +48,34 @@ impl<S: ReplicatedState> RaftCore<S> {
             // No response could be sent.
             _ if self.blocked_output.is_some() => Err(DropReason::NoSpace),
             MessageKind::Propose => self.accept_proposals(message),
-            _ => self.node.step(message),
+            _ if message.is_rejection() => {
+                self.node.validate(&message).map(|()| self.reject_forwarded(message.rejected_ids()))
+            }
+            _ => self.step_with_hints(message),
         };
         let Err(why) = stepped else { return Ok(()) };
         self.record_dropped(from, why);
         if why == DropReason::CommitBeyondLog { self.on_log_loss() } else { Ok(()) }
+    }
+
+    fn step_with_hints(&mut self, message: Message) -> Result<(), DropReason> {
+        let (from, term) = (message.from, message.term);
+        let (room, commit) = (message.room(), message.leader_commit());
+        let is_out_of_space = message.leader_is_out_of_space();
+        self.node.step(message)?;
+        if term != self.node.term() {
+            return Ok(());
+        }
+        if let Some(room) = room {
+            self.record_room(from, room);
+        }
+        if from == self.node.leadership().leader {
+            self.lag.leader_commit = commit.unwrap_or(self.lag.leader_commit);
+            if let Some(is_out_of_space) = is_out_of_space {
+                self.set_exhausted(is_out_of_space);
+            }
+        }
+        Ok(())
     }
 
     /// Truncates an append to the entries that fit now, possibly none. The message still carries the leader and the
@@ -68,18 +92,47 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             self.handle_ready()?;
         }
-        let why = if self.log_corrupt {
-            DropReason::LogDamaged
-        } else if self.state.is_memory_full() {
-            DropReason::NoMemory
-        } else if !self.fits_in_log(bytes)? {
-            DropReason::NoSpace
-        } else {
+        let is_memory_full = self.state.is_memory_full();
+        if !self.log_corrupt && !is_memory_full && self.fits_in_log(bytes, Priority::Replicated)? {
             return Ok(());
+        }
+        let why = match (self.log_corrupt, is_memory_full) {
+            (true, _) => DropReason::LogDamaged,
+            (false, true) => DropReason::NoMemory,
+            (false, false) => DropReason::NoSpace,
         };
-        message.entries.clear();
+        let accepts_none = self.log_corrupt || self.state.is_memory_exhausted();
+        let count = if accepts_none { 0 } else { self.count_fitting(&message.entries, is_memory_full)? };
+        let Some(dropped) = message.entries.get(count).map(|entry| entry.index) else { return Ok(()) };
+        message.entries.truncate(count);
         self.record_dropped(message.from, why);
+        let leadership = self.node.leadership();
+        if (message.from, message.term) == (leadership.leader, leadership.term)
+            && (self.node.last_index() + 1..=message.commit).contains(&dropped)
+            && self.own_room() != UNLIMITED
+        {
+            self.on_committed_entry_dropped(message.commit);
+        }
         Ok(())
+    }
+
+    /// The number of leading entries that fit, each with the part of the reserve that it may use.
+    fn count_fitting(&mut self, entries: &[Entry], is_memory_full: bool) -> Result<usize, Error> {
+        let mut bytes = 0;
+        for (count, entry) in entries.iter().enumerate() {
+            let priority = match entry.kind {
+                EntryKind::Proposal if entry.data.is_empty() => Priority::NewTerm,
+                EntryKind::Proposal if self.state.space_effect(&entry.data) == SpaceEffect::Needs => {
+                    Priority::Replicated
+                }
+                _ => Priority::Freeing,
+            };
+            bytes += entry.size();
+            if (is_memory_full && priority == Priority::Replicated) || !self.fits_in_log(bytes, priority)? {
+                return Ok(count);
+            }
+        }
+        Ok(entries.len())
     }
 
     /// The leader has this member's acknowledgment for entries that are missing here.

@@ -2,18 +2,21 @@
 //!
 //! One iteration steps peer messages (`messages`, `snapshots`), proposes (`propose`, `forward`), starts a ReadIndex
 //! request, handles the node's outputs (`persist`, `apply`), and runs maintenance. `reject` fails requests that cannot
-//! complete.
+//! complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
 
 mod apply;
+mod cancel;
 mod forward;
+mod lag;
 mod leader_transfer;
 mod messages;
 mod persist;
 mod propose;
+mod quorum_space;
 mod reject;
 mod snapshots;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
@@ -21,6 +24,9 @@ use std::time::Duration;
 
 use mutants::fault;
 
+use self::lag::LagTracker;
+use self::leader_transfer::TransferTimers;
+use self::quorum_space::QuorumSpace;
 use crate::config::{Config, Limits};
 use crate::entry::Position;
 use crate::error::Error;
@@ -54,6 +60,9 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     id: u64,
     limits: Limits,
     space: SpaceBudget,
+    quorum_space: QuorumSpace,
+    lag: LagTracker,
+    transfers: TransferTimers,
     node: Node,
     storage: Storage,
     markers: Markers,
@@ -66,10 +75,13 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     /// Returns the state machine to the driver, which holds this core only as a `dyn Worker`.
     pub(crate) state_sender: Option<mpsc::Sender<S>>,
     pending: PendingProposals<S::Ticket>,
-    /// Proposals that arrived while there was no leader, with their arrival tick.
-    leaderless: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
+    /// Proposals that wait for a leader or for earlier ones, with their arrival tick.
+    waiting: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
     /// Membership changes that wait for the previous one, with their arrival tick.
     changes: VecDeque<(u64, MembershipChange, S::Ticket)>,
+    /// Callers that have left since the last tick.
+    canceled: BTreeSet<u128>,
+    is_removed: bool,
     reads: PendingReads,
     relay: Relay,
     /// Receiver and term of the snapshots to send after the state is published.
@@ -92,8 +104,6 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     minute_ticks: u64,
     /// The last tick at which a leader was known.
     last_leader_tick: u64,
-    /// The earliest tick for another leader transfer because of low space.
-    next_transfer_tick: u64,
     /// The state machine has changes or rejections that need `publish_batch`.
     dirty: bool,
     /// `publish_batch` was called in this iteration.
@@ -141,7 +151,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let mut core = RaftCore {
             id: identity.member_id,
-            space: SpaceBudget::for_segment(config.wal.segment_bytes),
+            space: SpaceBudget::new(config.wal.segment_bytes, election_ticks),
+            quorum_space: QuorumSpace::default(),
+            lag: LagTracker::default(),
+            transfers: TransferTimers::default(),
             node,
             storage,
             markers,
@@ -153,8 +166,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             status: Status::default(),
             state_sender: None,
             pending: PendingProposals::default(),
-            leaderless: VecDeque::new(),
+            waiting: VecDeque::new(),
             changes: VecDeque::new(),
+            canceled: BTreeSet::new(),
+            is_removed: false,
             reads: PendingReads::default(),
             staged: Vec::new(),
             spare_callers: Vec::new(),
@@ -170,7 +185,6 @@ impl<S: ReplicatedState> RaftCore<S> {
             election_ticks,
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
-            next_transfer_tick: 0,
             published: false,
             dirty: false,
             blocked_output: None,
@@ -202,7 +216,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.node.campaign_if_alone();
-        self.propose(&mut inputs.proposals)?;
+        self.is_removed |= mem::take(&mut inputs.is_removed);
+        if let Some(why) = self.unavailable() {
+            self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
+            self.reject_callers(why);
+        }
+        self.propose(inputs)?;
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
             self.node.read_index(self.reads.start_request());
         }
@@ -232,7 +251,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Whether work that was blocked in this iteration can start now.
     fn can_make_progress(&self) -> bool {
-        (!self.leaderless.is_empty() && self.node.accepts_proposals())
+        (!self.waiting.is_empty() && self.accepts_proposals())
             || (self.reads.needs_request() && self.leadership.leader != 0)
             || self.can_relay()
             || self.can_propose_conf_change()
@@ -243,11 +262,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.tick += 1;
         self.node.tick();
         self.storage.tick()?;
+        self.space.tick();
         self.update_space_state();
+        self.measure_lag();
         *self.status.wal_cell() = Some(self.storage.stats());
+        self.purge_canceled();
         self.expire();
         self.warned.retain(|_, since| self.tick - *since < self.minute_ticks);
-        self.transfer_if_low_on_space();
+        self.transfer_if_unwritable();
+        self.step_down_if_commit_is_blocked();
         Ok(())
     }
 
@@ -270,7 +293,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Restarts a corrupt log. Applied entries are in the stored state, and the others are rewritten from memory. If
-    /// there is no space, or they exceed one segment, the next iteration retries.
+    /// there is no space, the next iteration retries.
     fn restart_log(&mut self) -> Result<(), Error> {
         let rest = self.storage.last_index() - self.applied.index;
         let restarted = if rest == 0 {
@@ -337,7 +360,7 @@ impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
     fn can_step_inline(&self, bytes: usize) -> bool {
         // Messages to peers are sent only from the driver's thread. Any waiting proposal would also be written.
         self.node.is_alone()
-            && self.leaderless.is_empty()
+            && self.waiting.is_empty()
             && self.changes.is_empty()
             && self.relay.bytes() == 0
             && self.blocked_output.is_none()
@@ -350,13 +373,7 @@ impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
 
     fn finish(&mut self) -> Result<(), Error> {
         self.local_reads.permit(false);
-        self.reject_in_flight(RejectReason::Stopped);
-        for (_, batch) in mem::take(&mut self.leaderless) {
-            self.reject_batch(batch, RejectReason::Stopped);
-        }
-        for (_, change, ticket) in mem::take(&mut self.changes) {
-            self.reject_one(ticket, change.context.len(), RejectReason::Stopped);
-        }
+        self.reject_callers(RejectReason::Stopped);
         if self.is_ahead_of_log()
             && let Some(output) = self.blocked_output.take()
         {
@@ -368,7 +385,6 @@ impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
             self.state.publish_batch(progress);
             self.dirty = false;
         }
-        self.reads.reject_all(RejectReason::Stopped);
         self.update_status();
         self.storage.seal()?;
         *self.status.wal_cell() = Some(self.storage.stats());

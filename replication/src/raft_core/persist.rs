@@ -38,7 +38,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.on_leadership_change(leadership);
         }
         if !output.send.is_empty() {
-            self.transport.send(mem::take(&mut output.send));
+            self.send(mem::take(&mut output.send));
         }
         self.snapshots.append(&mut output.snapshots);
         for result in output.reads.drain(..) {
@@ -70,7 +70,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.node.persisted(output.number);
         self.state.log_write_finished();
         if !output.send_after.is_empty() {
-            self.transport.send(output.send_after);
+            self.send(output.send_after);
         }
         let last = output.committed.last().map(|entry| entry.index);
         for entry in output.committed {

@@ -1,32 +1,46 @@
 //! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
-use std::collections::VecDeque;
 use std::mem;
 
 use mutants::fault;
 
+use super::quorum_space::Allowed;
 use super::{RaftCore, Staged};
 use crate::entry::ENTRY_OVERHEAD;
 use crate::error::Error;
 use crate::node::Placement;
 use crate::proposals::batch::{Caller, ProposalBatch};
+use crate::queue::Inputs;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
-use crate::storage::space::{self, Allowed};
+use crate::storage::space::Priority;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    pub(super) fn fits_in_log(&mut self, bytes: usize) -> Result<bool, Error> {
-        self.space.fits_in_log(&mut self.storage, space::unwritten_cost(&self.node), bytes)
+    /// Whether proposals can be appended or forwarded now. A new leader that knows of full disks first waits for its
+    /// followers' progress, because their room depends on it.
+    pub(super) fn accepts_proposals(&self) -> bool {
+        self.node.accepts_proposals()
+            && !(self.quorum_space.has_full_followers() && self.node.awaits_first_acks())
     }
 
     /// Stages everything that may be appended in this iteration, and proposes it in one call.
-    pub(super) fn propose(&mut self, new: &mut VecDeque<ProposalBatch<S::Ticket>>) -> Result<(), Error> {
-        if self.node.accepts_proposals() {
+    pub(super) fn propose(&mut self, inputs: &mut Inputs<S::Ticket>) -> Result<(), Error> {
+        let Inputs { proposals: new, canceled, .. } = inputs;
+        if !canceled.is_empty() {
+            let tick = self.tick;
+            self.waiting.extend(new.drain(..).map(|batch| (tick, batch)));
+            self.cancel(canceled.drain(..));
+        }
+        self.transfer_if_disk_is_full(|core| {
+            let waiting = core.waiting.iter().map(|(_, batch)| batch);
+            waiting.chain(&*new).map(ProposalBatch::size).sum::<usize>() + core.relay.bytes()
+        });
+        if self.accepts_proposals() {
             self.stage_waiting()?;
         }
         for batch in new.drain(..) {
-            let waits = !self.node.accepts_proposals() || !self.leaderless.is_empty();
+            let waits = !self.accepts_proposals() || !self.waiting.is_empty();
             if waits && batch.term().is_none() {
-                self.leaderless.push_back((self.tick, batch));
+                self.waiting.push_back((self.tick, batch));
             } else {
                 self.stage(batch)?;
             }
@@ -39,14 +53,14 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn can_propose_conf_change(&self) -> bool {
-        let waits = !self.changes.is_empty() || self.relay.has_changes();
-        waits && self.node.accepts_proposals() && self.node.may_change_membership()
+        let waits = !self.changes.is_empty() || self.relay.next_change().is_some();
+        waits && self.accepts_proposals() && self.node.may_change_membership()
     }
 
-    /// Stages one iteration's worth of the proposals that arrived while there was no leader.
+    /// Stages one iteration's worth of the waiting proposals.
     fn stage_waiting(&mut self) -> Result<(), Error> {
         let mut bytes = 0;
-        while let Some((_, batch)) = self.leaderless.pop_front_if(|(_, batch)| {
+        while let Some((_, batch)) = self.waiting.pop_front_if(|(_, batch)| {
             let first = bytes == 0;
             bytes += batch.size();
             first || bytes <= self.limits.batch_bytes
@@ -57,6 +71,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn stage(&mut self, batch: ProposalBatch<S::Ticket>) -> Result<(), Error> {
+        let Some(batch) = self.reject_canceled(batch) else { return Ok(()) };
         let Some(batch) = self.reject_unknown(batch) else { return Ok(()) };
         let required_term = batch.term();
         fault!(Mutant::FormerLeaderRevokes, let required_term = None);
@@ -80,7 +95,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if batch.proposals().all(is_known) {
             return Some(batch);
         }
-        let (kept, removed, bytes) = batch.retain(|proposal, _| is_known(proposal));
+        let (kept, removed, bytes) = batch.retain(|proposal, _, _| is_known(proposal));
         self.reject_all(removed, bytes, RejectReason::Unknown);
         kept
     }
@@ -91,19 +106,18 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.reject_batch(batch, RejectReason::LogDamaged);
             return Ok(None);
         }
-        let unwritten_cost = space::unwritten_cost(&self.node);
-        match self.space.allowed(&mut self.storage, unwritten_cost, batch.size())? {
-            Allowed::Everything => return Ok(Some(batch)),
+        Ok(match self.allowed(batch.size())? {
+            Allowed::Everything => Some(batch),
             Allowed::OnlyFreeing => {
-                let (kept, removed, bytes) = batch.retain(|_, effect| effect == SpaceEffect::Frees);
+                let (kept, removed, bytes) = batch.retain(|_, effect, _| effect == SpaceEffect::Frees);
                 self.reject_all(removed, bytes, RejectReason::NoSpace);
-                self.update_space_state();
-                return Ok(kept);
+                kept
             }
-            Allowed::Nothing => self.reject_batch(batch, RejectReason::NoSpace),
-        }
-        self.update_space_state();
-        Ok(None)
+            Allowed::Nothing => {
+                self.reject_batch(batch, RejectReason::NoSpace);
+                None
+            }
+        })
     }
 
     fn propose_staged(&mut self) {
@@ -134,13 +148,17 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.can_propose_conf_change() {
             return Ok(());
         }
-        let Some((_, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };
+        let Some((tick, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };
+        if self.transfer_before_removal(&change) {
+            self.changes.push_front((tick, change, ticket));
+            return Ok(());
+        }
         let bytes = change.context.len();
         if self.log_corrupt {
             self.reject_one(ticket, bytes, RejectReason::LogDamaged);
             return Ok(());
         }
-        if !self.fits_in_log(bytes + ENTRY_OVERHEAD)? {
+        if self.node.is_leader() && !self.fits_in_log(bytes + ENTRY_OVERHEAD, Priority::Freeing)? {
             self.reject_one(ticket, bytes, RejectReason::NoSpace);
             return Ok(());
         }
@@ -150,29 +168,5 @@ impl<S: ReplicatedState> RaftCore<S> {
             Err(why) => self.reject_one(ticket, bytes, why),
         }
         Ok(())
-    }
-
-    /// Retries preallocation, for a log without a background thread.
-    pub(crate) fn retry_space(&mut self) -> Result<(), Error> {
-        if self.storage.is_out_of_space() {
-            self.storage.await_space()?;
-        }
-        Ok(())
-    }
-
-    /// Updates whether the queue rejects proposals that need space.
-    pub(super) fn update_space_state(&mut self) {
-        let low_space = self.space.update(&self.storage);
-        if low_space != self.queue.is_low_on_space() {
-            self.queue.set_low_space(low_space);
-            match low_space {
-                true => tracing::warn!(
-                    cause =
-                        self.storage.no_space_reason().as_deref().unwrap_or("preallocation is being retried"),
-                    "no space left for the log: accepting only requests that free space"
-                ),
-                false => tracing::info!("there is space for the log again"),
-            }
-        }
     }
 }

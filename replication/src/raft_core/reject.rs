@@ -1,5 +1,7 @@
 //! Rejects proposals that time out or cannot be completed.
 
+use std::mem;
+
 use super::RaftCore;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, SentAt};
@@ -22,14 +24,26 @@ impl<S: ReplicatedState> RaftCore<S> {
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {
             self.reject_one(lost.ticket, lost.bytes, RejectReason::LeaderChanged);
         }
-        while let Some((_, batch)) = self.leaderless.pop_front_if(|(arrived_at, _)| *arrived_at < before) {
+        while let Some((_, batch)) = self.waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before) {
             self.reject_batch(batch, RejectReason::NoLeader);
         }
-        while !self.node.accepts_proposals()
+        while !self.accepts_proposals()
             && let Some((_, change, ticket)) = self.changes.pop_front_if(|(tick, ..)| *tick < before)
         {
             self.reject_one(ticket, change.context.len(), RejectReason::NoLeader);
         }
+    }
+
+    /// Rejects all proposals and reads. A proposal in flight may still be applied, so it never gets `NoLeader`.
+    pub(super) fn reject_callers(&mut self, why: RejectReason) {
+        self.reject_in_flight(if why == RejectReason::NoLeader { RejectReason::LeaderChanged } else { why });
+        for (_, batch) in mem::take(&mut self.waiting) {
+            self.reject_batch(batch, why);
+        }
+        for (_, change, ticket) in mem::take(&mut self.changes) {
+            self.reject_one(ticket, change.context.len(), why);
+        }
+        self.reads.reject_all(why);
     }
 
     pub(super) fn reject_in_flight(&mut self, why: RejectReason) {

@@ -36,7 +36,9 @@ pub(crate) struct Storage {
 const IDLE_TICKS: u32 = 100;
 
 impl Storage {
-    pub(crate) fn new(wal: wal::Wal, append_bytes: usize) -> Storage {
+    pub(crate) fn new(mut wal: wal::Wal, append_bytes: usize) -> Storage {
+        // Another member may accept larger requests than this one.
+        wal.allow_longer_segments();
         Storage {
             wal,
             append_bytes,
@@ -226,12 +228,7 @@ impl Storage {
 
     /// Whether preallocating the next segment failed for lack of space.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        matches!(self.wal.next_segment(), wal::NextSegment::Refused { .. })
-    }
-
-    /// Whether preallocation failed for another reason, so that waiting cannot help.
-    pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.wal.next_segment(), wal::NextSegment::Failed { .. })
+        self.wal.is_out_of_space()
     }
 
     /// Why preallocation failed, with the path and the OS error.
@@ -249,6 +246,15 @@ impl Storage {
         match self.wal.await_segment() {
             Ok(()) => Ok(true),
             Err(wal::Error::NoSegment { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Makes sure that one segment has this much space. Returns false if the disk is too full.
+    pub(crate) fn reserve(&mut self, bytes: u64) -> Result<bool, Error> {
+        match self.wal.reserve(bytes) {
+            Ok(()) => Ok(true),
+            Err(wal::Error::NoSegment { .. } | wal::Error::TooLarge { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }

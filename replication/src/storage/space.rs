@@ -3,7 +3,7 @@
 //! Raft cannot be told that one of its entries was not written, and a log error during an iteration stops the member.
 //! So space is checked before a proposal becomes an entry: raft never holds more than the log can certainly write. One
 //! reserve is kept for proposals that free space (compaction, deletes). A smaller one is kept for raft itself: votes,
-//! the first entry of a term, and release records.
+//! the first entry of a term, and release records. `raft_core/quorum_space.rs` extends this to a cluster.
 //!
 //! The member waits only for lack of space. Any other device error stops it when it needs the next segment.
 
@@ -12,23 +12,31 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::storage::Storage;
 
+/// The room of a member whose disk is not full.
+pub(crate) const UNLIMITED: u64 = u64::MAX;
+
 #[derive(Debug)]
 pub(crate) struct SpaceBudget {
     /// Bytes unavailable to proposals that need space.
     reserve: u64,
     /// Bytes unavailable to all proposals.
     raft_reserve: u64,
-    /// The reserve is in use and the disk is full. Stays set until the reserve is restored, so that it is also
-    /// protected while preallocation is being retried.
-    low_space: bool,
+    /// The disk counts as full for this many ticks, because a segment could not be extended for a large entry.
+    full_ticks: u64,
+    election_ticks: u64,
 }
 
-/// Which proposals of a batch may be appended.
+/// How much of the reserve a write may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Allowed {
-    Everything,
-    OnlyFreeing,
-    Nothing,
+pub(crate) enum Priority {
+    /// A proposal that needs space: none.
+    Ordinary,
+    /// A leader's entry that needs space: half, because the leader learns of a full disk with a delay.
+    Replicated,
+    /// An entry that frees space, or a membership change: all but raft's part.
+    Freeing,
+    /// The first entry of a term, without which no read completes: also half of raft's part.
+    NewTerm,
 }
 
 /// Upper bound on a frame's fixed overhead. Sector headers add another 1/63.
@@ -44,60 +52,68 @@ pub(crate) fn cost(bytes: usize) -> u64 {
 
 impl SpaceBudget {
     /// The reserves are 1/8 and 1/64 of a segment, or more for small segments.
-    pub(crate) fn for_segment(segment_bytes: u64) -> SpaceBudget {
+    pub(crate) fn new(segment_bytes: u64, election_ticks: u64) -> SpaceBudget {
         let reserve = (segment_bytes / 8).max(MIN_RESERVE).min(segment_bytes / 2);
         let raft_reserve = (segment_bytes / 64).max(MIN_RAFT_RESERVE).min(segment_bytes / 4);
-        SpaceBudget { reserve, raft_reserve, low_space: false }
+        SpaceBudget { reserve, raft_reserve, full_ticks: 0, election_ticks }
     }
 
-    /// Returns whether proposals that need space must now be rejected.
-    pub(crate) fn update(&mut self, storage: &Storage) -> bool {
-        let waits = (self.low_space || storage.is_out_of_space()) && !storage.has_failed();
-        self.low_space = storage.headroom() < self.reserve && waits;
-        self.low_space
+    pub(crate) fn tick(&mut self) {
+        self.full_ticks = self.full_ticks.saturating_sub(1);
     }
 
-    /// Decides on a batch, given the `pending` cost of unwritten entries. Waits for a segment in preallocation.
-    pub(crate) fn allowed(
+    /// Bytes that the log can accept without its reserve, or `UNLIMITED`.
+    pub(crate) fn room(&self, storage: &Storage, node: &Node) -> u64 {
+        if !storage.is_out_of_space() && self.full_ticks == 0 {
+            return UNLIMITED;
+        }
+        // A write cannot span segments, so only one of this size is certain to fit.
+        let max_bytes = if storage.is_out_of_space() { UNLIMITED } else { storage.append_bytes() };
+        storage.headroom().saturating_sub(self.reserve + unwritten_cost(node)).min(max_bytes)
+    }
+
+    /// Bytes that must remain after a write.
+    fn floor(&self, priority: Priority) -> u64 {
+        match priority {
+            Priority::Ordinary => self.reserve,
+            Priority::Replicated => self.reserve.midpoint(self.raft_reserve),
+            Priority::Freeing => self.raft_reserve,
+            Priority::NewTerm => self.raft_reserve / 2,
+        }
+    }
+
+    /// Whether entries of any size can be written, given the `pending` cost of unwritten ones. Waits for a segment in
+    /// preallocation, and extends it if necessary.
+    pub(crate) fn fits(
         &mut self,
         storage: &mut Storage,
         pending: u64,
         bytes: usize,
-    ) -> Result<Allowed, Error> {
-        let wanted = pending + cost(bytes);
-        let mut waited = false;
-        loop {
-            let headroom = storage.headroom();
-            if headroom >= wanted + self.reserve {
-                return Ok(Allowed::Everything);
+        priority: Priority,
+    ) -> Result<bool, Error> {
+        let (needed, floor) = (pending + cost(bytes), self.floor(priority));
+        if needed > storage.append_bytes() {
+            let fits = storage.reserve(needed + self.reserve)?
+                || (floor < self.reserve && storage.reserve(needed + floor)?);
+            if !fits {
+                self.full_ticks = self.election_ticks;
             }
-            let out_of_space = self.update(storage) || storage.is_out_of_space();
-            match (headroom >= wanted + self.raft_reserve, out_of_space) {
-                (true, false) => return Ok(Allowed::Everything),
-                (true, true) => return Ok(Allowed::OnlyFreeing),
-                (false, true) => return Ok(Allowed::Nothing),
-                (false, false) if !waited => waited = storage.await_space()?,
-                // Only a batch larger than half a segment gets here.
-                (false, false) => return Ok(Allowed::Nothing),
-            }
+            return Ok(fits);
         }
+        let headroom = storage.headroom();
+        if headroom >= needed + self.reserve {
+            return Ok(true);
+        }
+        if storage.is_out_of_space() {
+            return Ok(headroom >= needed + floor);
+        }
+        // The next segment is being preallocated, and will restore the reserve.
+        Ok(headroom >= needed + self.raft_reserve || storage.await_space()? || headroom >= needed + floor)
     }
 
     /// Whether the whole batch can be written without waiting for a segment.
     pub(crate) fn has_space(&self, storage: &Storage, pending: u64, bytes: usize) -> bool {
         storage.headroom() >= pending + cost(bytes) + self.reserve
-    }
-
-    /// Whether a leader's entries, or a membership change, can be written.
-    pub(crate) fn fits_in_log(
-        &mut self,
-        storage: &mut Storage,
-        pending: u64,
-        bytes: usize,
-    ) -> Result<bool, Error> {
-        // Anything larger takes several frames, each of which may waste the end of a segment.
-        let one_frame = pending + cost(bytes) <= storage.append_bytes();
-        Ok(one_frame && self.allowed(storage, pending, bytes)? != Allowed::Nothing)
     }
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod availability;
 mod corruption;
 mod driver;
 mod early_apply;

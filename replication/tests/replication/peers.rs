@@ -32,12 +32,12 @@ impl Transport<State> for ChannelTransport {
     fn members(&mut self, _: &[u64]) {}
 }
 
-struct Member {
-    stepper: Stepper<Recorder>,
+pub(crate) struct Member {
+    pub(crate) stepper: Stepper<Recorder>,
     sent: Receiver<Message>,
 }
 
-fn config(dir: &Path) -> Config {
+pub(crate) fn config(dir: &Path) -> Config {
     let mut config = support::config(dir, 1);
     config.identity.member_id = 1;
     config.bootstrap =
@@ -47,20 +47,20 @@ fn config(dir: &Path) -> Config {
 }
 
 /// From member 2, in term 2.
-fn message(kind: MessageKind) -> Message {
+pub(crate) fn message(kind: MessageKind) -> Message {
     Message { from: 2, to: 1, term: 2, ..Message::empty(kind) }
 }
 
-fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Vec<Entry> {
+pub(crate) fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Vec<Entry> {
     vec![Entry { index, term, kind: EntryKind::Proposal, data: data.into() }]
 }
 
-fn proposal(data: impl Into<Bytes>) -> Message {
+pub(crate) fn proposal(data: impl Into<Bytes>) -> Message {
     Message { term: 0, entries: entry(0, 0, data), ..message(Propose) }
 }
 
 /// An append of the entry at `index`, which is at least 4.
-fn append(index: u64) -> Message {
+pub(crate) fn append(index: u64) -> Message {
     let log_term = if index == 4 { 1 } else { 2 };
     Message { index: index - 1, log_term, entries: entry(index, 2, "put"), ..message(Append) }
 }
@@ -70,7 +70,7 @@ fn kinds_and_indexes(messages: &[Message]) -> Vec<(MessageKind, u64)> {
 }
 
 impl Member {
-    fn open(config: &Config, io: Arc<dyn wal::Io>, mut state: Recorder) -> Member {
+    pub(crate) fn open(config: &Config, io: Arc<dyn wal::Io>, mut state: Recorder) -> Member {
         let log = LogOpener::begin(config, io, state.at).unwrap().replay(&mut state).unwrap();
         let (sender, sent) = channel();
         let mut member = Member {
@@ -81,21 +81,25 @@ impl Member {
         member
     }
 
-    fn start(config: &Config) -> Member {
+    pub(crate) fn start(config: &Config) -> Member {
         Member::open(config, support::io(), Recorder::default())
     }
 
-    /// The leader of term 2. Both peers have acknowledged index 4.
     fn leader(config: &Config) -> Member {
         let mut member = Member::start(config);
-        member.step_with([Message { term: 1, ..message(TimeoutNow) }]);
-        member.step_with([message(VoteResponse)]);
-        member.step_with([2, 3].map(|from| Message { from, index: 4, ..message(AppendResponse) }));
+        member.win_election();
         member
     }
 
+    /// Becomes the leader of term 2. Both peers acknowledge index 4.
+    pub(crate) fn win_election(&mut self) {
+        self.step_with([Message { term: 1, ..message(TimeoutNow) }]);
+        self.step_with([message(VoteResponse)]);
+        self.step_with([2, 3].map(|from| Message { from, index: 4, ..message(AppendResponse) }));
+    }
+
     /// Delivers messages, and returns those that the member sends.
-    fn step_with(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
+    pub(crate) fn step_with(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
         assert_eq!(self.stepper.peers.deliver(messages.into_iter().collect()), 0);
         while self.stepper.step().unwrap() {}
         self.sent.try_iter().collect()

@@ -91,6 +91,9 @@ impl LogHealth {
 /// Prefix of proposals with immediately visible effects.
 pub(crate) const VISIBLE: &[u8] = b"seen ";
 
+/// Prefix of proposals from peers that free space.
+pub(crate) const FREES: &[u8] = b"frees ";
+
 /// Prefix of proposals that the state machine does not recognize.
 pub(crate) const UNKNOWN: &[u8] = b"unknown ";
 
@@ -169,6 +172,10 @@ impl Apply for Recorder {
         self.waiting.push((ticket, Response::Rejected(why)));
     }
 
+    fn caller_id(&self, ticket: &Ticket) -> Option<u128> {
+        Some(ticket.caller.into())
+    }
+
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.journal.lock().unwrap().leaderships.push(leadership);
     }
@@ -194,6 +201,10 @@ impl Inspect for Recorder {
         let mut hasher = std::hash::DefaultHasher::new();
         proposal.hash(&mut hasher);
         (!proposal.starts_with(UNKNOWN)).then(|| hasher.finish())
+    }
+
+    fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
+        if proposal.starts_with(FREES) { SpaceEffect::Frees } else { SpaceEffect::Needs }
     }
 
     fn can_apply_early(&self, proposal: &Bytes) -> bool {

@@ -1,0 +1,76 @@
+//! Graven's additions to raft messages. They use fields that etcd neither sets nor reads in these kinds of messages.
+//!
+//! | message | field | meaning |
+//! |---|---|---|
+//! | `HeartbeatResponse`, `AppendResponse` or `VoteResponse` without `reject` | `reject_hint` | the sender's disk is full; its room, plus 1 |
+//! | `Heartbeat` | `reject_hint` | the leader's commit index, if it exceeds `commit` |
+//! | `Heartbeat` | `reject` | the leader rejects proposals that need space |
+//! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
+
+use bytes::Bytes;
+
+use crate::storage::space::UNLIMITED;
+use crate::transport::Message;
+use crate::transport::MessageKind::{
+    Append, AppendResponse, Heartbeat, HeartbeatResponse, ReadResponse, VoteResponse,
+};
+
+/// These fill the longest context that a peer accepts.
+const IDS_PER_MESSAGE: usize = 32;
+
+impl Message {
+    fn carries_room(&self) -> bool {
+        matches!(self.kind, HeartbeatResponse | AppendResponse | VoteResponse) && !self.reject
+    }
+
+    /// Adds the sender's room to a message that can carry it.
+    pub(crate) fn set_room(&mut self, room: u64) {
+        if room != UNLIMITED && self.carries_room() {
+            self.reject_hint = room.min(u32::MAX.into()) + 1;
+        }
+    }
+
+    /// The sender's room, if this kind of message carries it.
+    pub(crate) fn room(&self) -> Option<u64> {
+        self.carries_room().then(|| self.reject_hint.checked_sub(1).unwrap_or(UNLIMITED))
+    }
+
+    /// Adds the leader's state to a heartbeat. Raft limits its `commit` to the entries that the receiver has.
+    pub(crate) fn set_leader_state(&mut self, commit: u64, is_out_of_space: bool) {
+        if self.kind == Heartbeat {
+            self.reject = is_out_of_space;
+            self.reject_hint = if commit > self.commit { commit } else { 0 };
+        }
+    }
+
+    /// The leader's commit index, if the message has it.
+    pub(crate) fn leader_commit(&self) -> Option<u64> {
+        match self.kind {
+            Append => Some(self.commit),
+            ReadResponse => Some(self.index),
+            Heartbeat if self.reject_hint != 0 => Some(self.reject_hint),
+            _ => None,
+        }
+    }
+
+    /// Whether the leader rejects proposals that need space, if this kind of message carries that.
+    pub(crate) fn leader_is_out_of_space(&self) -> Option<bool> {
+        (self.kind == Heartbeat).then_some(self.reject)
+    }
+
+    /// The messages that tell a follower which of its proposals the leader has rejected.
+    pub(crate) fn rejections(from: u64, to: u64, term: u64, ids: &[u64]) -> impl Iterator<Item = Message> {
+        ids.chunks(IDS_PER_MESSAGE).map(move |ids| {
+            let context: Bytes = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
+            Message { from, to, term, reject: true, context, ..Message::empty(HeartbeatResponse) }
+        })
+    }
+
+    pub(crate) fn is_rejection(&self) -> bool {
+        self.kind == HeartbeatResponse && self.reject
+    }
+
+    pub(crate) fn rejected_ids(&self) -> impl Iterator<Item = u64> {
+        self.context.as_chunks().0.iter().copied().map(u64::from_le_bytes)
+    }
+}

@@ -1,0 +1,53 @@
+//! Drops proposals whose callers have left, unless raft already has them.
+//!
+//! A cancellation is queued after its proposal, and an iteration with cancellations takes all queued proposals. So the
+//! proposal is in `waiting` by then, or it is too late. Waiting batches are filtered when they are staged, and once a
+//! tick, so that many cancellations do not cost a pass each.
+
+use std::mem;
+
+use super::RaftCore;
+use crate::proposals::batch::ProposalBatch;
+use crate::state_machine::{RejectReason, ReplicatedState};
+
+impl<S: ReplicatedState> RaftCore<S> {
+    /// Call this after the new proposals and membership changes have joined the waiting ones.
+    pub(super) fn cancel(&mut self, callers: impl Iterator<Item = u128>) {
+        self.canceled.extend(callers);
+        for (tick, change, ticket) in mem::take(&mut self.changes) {
+            match self.is_canceled(&ticket) {
+                true => self.reject_one(ticket, change.context.len(), RejectReason::NoLeader),
+                false => self.changes.push_back((tick, change, ticket)),
+            }
+        }
+    }
+
+    fn is_canceled(&self, ticket: &S::Ticket) -> bool {
+        self.state.caller_id(ticket).is_some_and(|caller| self.canceled.contains(&caller))
+    }
+
+    /// Rejects the canceled proposals, and returns the rest.
+    pub(super) fn reject_canceled(
+        &mut self,
+        batch: ProposalBatch<S::Ticket>,
+    ) -> Option<ProposalBatch<S::Ticket>> {
+        if self.canceled.is_empty() || !batch.tickets().any(|ticket| self.is_canceled(ticket)) {
+            return Some(batch);
+        }
+        let (kept, removed, bytes) = batch.retain(|_, _, ticket| !self.is_canceled(ticket));
+        self.reject_all(removed, bytes, RejectReason::NoLeader);
+        kept
+    }
+
+    /// Runs every tick.
+    pub(super) fn purge_canceled(&mut self) {
+        if self.canceled.is_empty() {
+            return;
+        }
+        for (tick, batch) in mem::take(&mut self.waiting) {
+            let kept = self.reject_canceled(batch);
+            self.waiting.extend(kept.map(|batch| (tick, batch)));
+        }
+        self.canceled.clear();
+    }
+}

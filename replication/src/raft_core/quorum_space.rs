@@ -1,0 +1,169 @@
+//! Admission control for a cluster in which some disks are full.
+//!
+//! A member's *room* is the number of bytes that it can still accept in entries that need space. It is unlimited until
+//! the disk of the log or of the state is full. Followers report their room in their responses (`hints.rs`).
+//!
+//! - The leader appends an entry that needs space only if the leader and a quorum have room for it. So a quorum always
+//!   has all entries and its reserve, and can commit a compaction or a deletion.
+//! - A leader whose disk is full transfers the leadership to a member with room (`leader_transfer.rs`).
+//! - A follower that has no room for committed entries stops serving clients (`lag.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use super::RaftCore;
+use crate::error::Error;
+use crate::state_machine::ReplicatedState;
+use crate::status::PeerProgress;
+use crate::storage::space::{self, Priority, UNLIMITED};
+use crate::transport::Message;
+
+/// Which proposals of a batch may be appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Allowed {
+    Everything,
+    OnlyFreeing,
+    Nothing,
+}
+
+#[derive(Default)]
+pub(super) struct QuorumSpace {
+    /// The last reported room of each voter whose disk is full.
+    reports: BTreeMap<u64, u64>,
+    /// The cost of the last batch that was rejected. 0 while no disk is full.
+    rejected_cost: u64,
+    /// The leader rejects proposals that need space.
+    is_exhausted: bool,
+    /// This member's log has only its reserve left.
+    is_log_full: bool,
+}
+
+impl QuorumSpace {
+    pub(super) fn has_full_followers(&self) -> bool {
+        !self.reports.is_empty()
+    }
+
+    /// For a member that follows another leader.
+    pub(super) fn forget_followers(&mut self) {
+        self.reports.clear();
+    }
+}
+
+impl<S: ReplicatedState> RaftCore<S> {
+    pub(super) fn own_room(&self) -> u64 {
+        if self.blocked_output.is_some() {
+            return 0;
+        }
+        let in_log = self.space.room(&self.storage, &self.node);
+        self.state.memory_left_on_full_disk().map_or(in_log, |in_memory| in_memory.min(in_log))
+    }
+
+    /// The room that a follower has left after the entries that it has not acknowledged yet.
+    pub(super) fn room_of(&self, peer: &PeerProgress) -> u64 {
+        self.quorum_space.reports.get(&peer.id).map_or(UNLIMITED, |room| {
+            room.saturating_sub(self.node.bytes_after(peer.matched) + space::unwritten_cost(&self.node))
+        })
+    }
+
+    /// The room that a quorum has, among this leader and the voters to which it can send entries.
+    pub(super) fn quorum_room(&self) -> u64 {
+        let followers = self.node.replicating_voters().map(|peer| self.room_of(&peer));
+        let mut rooms: Vec<u64> = followers.chain([self.own_room()]).collect();
+        rooms.sort_unstable();
+        rooms[rooms.len().saturating_sub(self.node.quorum())]
+    }
+
+    /// The room for new entries that need space. The leader must be part of the quorum that stores them.
+    fn leader_room(&self) -> u64 {
+        match self.quorum_space.has_full_followers() {
+            true => self.own_room().min(self.quorum_room()),
+            false => self.own_room(),
+        }
+    }
+
+    pub(super) fn fits_in_log(&mut self, bytes: usize, priority: Priority) -> Result<bool, Error> {
+        self.space.fits(&mut self.storage, space::unwritten_cost(&self.node), bytes, priority)
+    }
+
+    /// Decides on a batch of proposals. A follower only forwards them, so it needs no space.
+    pub(super) fn allowed(&mut self, bytes: usize) -> Result<Allowed, Error> {
+        if !self.node.is_leader() {
+            return Ok(Allowed::Everything);
+        }
+        // The only voter has no use for a margin in memory: its callers apply backpressure at the limit.
+        let has_peers = !self.node.is_sole_voter();
+        let has_room = !has_peers || self.leader_room() >= space::cost(bytes);
+        if has_room && self.fits_in_log(bytes, Priority::Ordinary)? {
+            return Ok(Allowed::Everything);
+        }
+        self.quorum_space.rejected_cost = space::cost(bytes);
+        self.update_space_state();
+        let has_memory = !has_peers || !self.state.is_memory_exhausted();
+        let can_free = has_memory && self.fits_in_log(bytes, Priority::Freeing)?;
+        Ok(if can_free { Allowed::OnlyFreeing } else { Allowed::Nothing })
+    }
+
+    /// Adds the hints about space and lag, and passes the messages to the transport.
+    pub(super) fn send(&mut self, mut messages: Vec<Message>) {
+        let (room, commit) = (self.own_room(), self.node.commit());
+        for message in &mut messages {
+            message.set_room(room);
+            message.set_leader_state(commit, self.quorum_space.is_exhausted);
+        }
+        self.transport.send(messages);
+    }
+
+    pub(super) fn record_room(&mut self, member: u64, room: u64) {
+        if room == UNLIMITED {
+            self.quorum_space.reports.remove(&member);
+        } else if self.node.membership().voters.contains(&member) {
+            self.quorum_space.reports.insert(member, room);
+        }
+    }
+
+    pub(super) fn set_exhausted(&mut self, is_exhausted: bool) {
+        if is_exhausted == self.quorum_space.is_exhausted {
+            return;
+        }
+        self.quorum_space.is_exhausted = is_exhausted;
+        self.status.cells().is_out_of_space.store(is_exhausted, Ordering::Relaxed);
+        match is_exhausted {
+            _ if self.node.is_sole_voter() => {}
+            true => tracing::warn!("no quorum has disk space left: accepting only requests that free space"),
+            false => tracing::info!("a quorum has disk space again"),
+        }
+    }
+
+    /// Retries preallocation, for a log without a background thread.
+    pub(crate) fn retry_space(&mut self) -> Result<(), Error> {
+        if self.storage.is_out_of_space() {
+            self.storage.await_space()?;
+        }
+        Ok(())
+    }
+
+    /// Publishes and logs whether proposals that need space are rejected.
+    pub(super) fn update_space_state(&mut self) {
+        if self.node.is_leader() {
+            let room = self.leader_room();
+            if room == UNLIMITED {
+                self.quorum_space.rejected_cost = 0;
+            }
+            self.set_exhausted(room < self.quorum_space.rejected_cost.max(space::cost(0)));
+        }
+        let is_log_full = self.space.room(&self.storage, &self.node) == 0;
+        // With other voters, the leader decides.
+        self.queue.set_low_space(is_log_full && self.node.is_sole_voter());
+        if is_log_full != self.quorum_space.is_log_full {
+            self.quorum_space.is_log_full = is_log_full;
+            match is_log_full {
+                true => tracing::warn!(
+                    cause =
+                        self.storage.no_space_reason().as_deref().unwrap_or("preallocation is being retried"),
+                    "no space left for the log: accepting only requests that free space"
+                ),
+                false => tracing::info!("there is space for the log again"),
+            }
+        }
+    }
+}
