@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// The maximum of `--max-request-bytes`: the entry must fit into a log segment.
-pub(crate) const MAX_REQUEST_BYTES: usize = 31 * 1024 * 1024;
+/// The largest effective `--max-request-bytes`: the engine must be able to store the value.
+pub(crate) const MAX_REQUEST_BYTES: usize = 63 * 1024 * 1024;
 
-/// The default of `--wal-segment-bytes`.
+/// The default of `--wal-segment-bytes`, unless `--max-request-bytes` needs more.
 pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The maximum of `--wal-segment-bytes`.
@@ -65,7 +65,7 @@ pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
 pub(crate) const MAX_LOOPS: usize = 256;
 
-const _: () = assert!(min_segment_bytes(MAX_REQUEST_BYTES) <= SEGMENT_BYTES);
+const _: () = assert!(min_segment_bytes(MAX_REQUEST_BYTES) <= MAX_SEGMENT_BYTES);
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES < u32::MAX as usize);
 // The engine can store any request.
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES <= engine::MAX_PUT_BYTES);

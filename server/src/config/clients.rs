@@ -70,11 +70,12 @@ impl Clients {
                 url.text
             ));
         }
-        let max_request_bytes = at_least_one(flags, "max-request-bytes")?;
+        let mut max_request_bytes = at_least_one(flags, "max-request-bytes")?;
         if max_request_bytes > MAX_REQUEST_BYTES {
-            return reject(format!(
-                "--max-request-bytes must be at most {MAX_REQUEST_BYTES} (set to {max_request_bytes})"
+            notices.push(format!(
+                "--max-request-bytes {max_request_bytes} is more than can be stored; requests over {MAX_REQUEST_BYTES} bytes are rejected"
             ));
+            max_request_bytes = MAX_REQUEST_BYTES;
         }
         if max_request_bytes > RECOMMENDED_REQUEST_BYTES {
             notices.push(format!("--max-request-bytes is over the recommended {RECOMMENDED_REQUEST_BYTES}"));

@@ -247,6 +247,16 @@ mod tests {
     }
 
     #[test]
+    fn the_default_segment_fits_the_largest_request() {
+        for (given, effective) in [(32 << 20, 32 << 20), (1 << 30, 63 << 20)] {
+            let c = config(&format!("--max-request-bytes {given}")).unwrap();
+            assert_eq!(c.clients.max_request_bytes, effective);
+            assert_eq!(c.storage.segment_bytes, 2 * (effective as u64 + (64 << 10)));
+            assert_eq!(c.notices.iter().any(|it| it.contains("more than can be stored")), given != effective);
+        }
+    }
+
+    #[test]
     fn the_default_cluster_uses_the_member_name() {
         let line = "--name a --initial-advertise-peer-urls http://10.0.0.1:2380";
         let members = initial(line).unwrap();

@@ -7,7 +7,7 @@ use engine::CheckpointPolicy;
 
 use super::command_line::Flags;
 use super::{ConfigError, nonzero, reject};
-use crate::limits::{DEFAULT_QUOTA_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
+use crate::limits::{DEFAULT_QUOTA_BYTES, MAX_SEGMENT_BYTES, SEGMENT_BYTES, min_segment_bytes};
 use crate::memory;
 
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
@@ -87,6 +87,9 @@ impl Storage {
 fn segment_bytes(flags: &Flags, max_request_bytes: usize) -> Result<u64, ConfigError> {
     let bytes = flags.uint("wal-segment-bytes");
     let min = min_segment_bytes(max_request_bytes);
+    if !flags.is_given("wal-segment-bytes") {
+        return Ok(SEGMENT_BYTES.max(min));
+    }
     if bytes < min || bytes > MAX_SEGMENT_BYTES || !bytes.is_multiple_of(4096) {
         return reject(format!(
             "--wal-segment-bytes must be a multiple of 4096 from {min} to {MAX_SEGMENT_BYTES} (set to {bytes})"
