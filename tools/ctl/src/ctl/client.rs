@@ -65,6 +65,10 @@ impl CallError {
     pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, CallError::Status(StatusText { code: tonic::Code::Unavailable, .. }))
     }
+
+    pub(crate) fn has_message(&self, text: &str) -> bool {
+        matches!(self, CallError::Status(status) if status.message == text)
+    }
 }
 
 /// Translates tonic's error for a response above `--max-recv-bytes` into that of grpc-go.
@@ -285,6 +289,7 @@ impl Client {
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         let work = async {
+            let mut other_endpoints = 1..self.endpoint_count();
             loop {
                 let (at, connection) = self.connection().await;
                 let failure = match send(connection.channel.clone()).await {
@@ -292,7 +297,10 @@ impl Client {
                     Err(status) => CallError::from(status),
                 };
                 let rejection = connection.rejection();
-                if !failure.is_unavailable() || retry == Retry::No && rejection.is_none() {
+                // A member that cannot keep up has not proposed the write, so another member may take it.
+                let tries_next = failure.has_message("there is no connection available")
+                    && other_endpoints.next().is_some();
+                if !failure.is_unavailable() || retry == Retry::No && rejection.is_none() && !tries_next {
                     return Err(failure);
                 }
                 *self.last_error.borrow_mut() = rejection.unwrap_or_else(|| failure.to_string());
@@ -337,6 +345,10 @@ impl Client {
             }
             tokio::time::sleep(BACKOFF).await;
         }
+    }
+
+    pub(crate) fn endpoint_count(&self) -> usize {
+        self.settings.endpoints.len()
     }
 
     /// Drops the connection, so that the next call starts with the next endpoint.

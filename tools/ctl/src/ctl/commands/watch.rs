@@ -61,7 +61,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mode = invocation.mode();
     let session = Session::open(&mut invocation)?;
     let request = create_request(&invocation.flags, &words.keys, mode).map_err(Exit::bad_args)?;
-    let mut stream = WatchStream::new(&session.client);
+    let mut stream = WatchStream::new(&session.client).needing_leader();
     stream.watch(request);
     loop {
         for report in session.run(stream.next()) {
@@ -75,7 +75,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// Runs until the end of stdin.
 async fn interactive(session: &Session, environment: &EnvironmentKeys, mode: Mode) -> Result<(), Exit> {
-    let mut stream = WatchStream::new(&session.client);
+    let mut stream = WatchStream::new(&session.client).needing_leader();
     let mut commands: Vec<Vec<Vec<u8>>> = Vec::new();
     let mut lines = read_lines(mode)?;
     loop {

@@ -38,6 +38,8 @@ pub(super) struct WatchStream<'c> {
     /// Watchers whose create request on this connection awaits its response, in order.
     pending: VecDeque<WatcherId>,
     connection: Option<Connection>,
+    /// The watchers end when all endpoints report that they have no leader.
+    needs_leader: bool,
 }
 
 pub(super) struct WatchUpdate {
@@ -49,7 +51,17 @@ pub(super) struct WatchUpdate {
 
 impl<'c> WatchStream<'c> {
     pub(super) fn new(client: &'c Client) -> WatchStream<'c> {
-        WatchStream { client, watchers: Vec::new(), pending: VecDeque::new(), connection: None }
+        WatchStream {
+            client,
+            watchers: Vec::new(),
+            pending: VecDeque::new(),
+            connection: None,
+            needs_leader: false,
+        }
+    }
+
+    pub(super) fn needing_leader(self) -> WatchStream<'c> {
+        WatchStream { needs_leader: true, ..self }
     }
 
     pub(super) fn watch(&mut self, request: pb::WatchCreateRequest) -> WatcherId {
@@ -90,6 +102,7 @@ impl<'c> WatchStream<'c> {
     /// Waits for the next response and returns an update for each watcher that it concerns, possibly none. Never
     /// returns if there is no watcher. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<WatchUpdate> {
+        let mut other_endpoints = 1..self.client.endpoint_count();
         loop {
             if !self.has_active_watcher() {
                 std::future::pending::<()>().await;
@@ -111,7 +124,11 @@ impl<'c> WatchStream<'c> {
                     self.disconnect();
                     let is_internal = status.code() == Code::Internal;
                     let failure = CallError::from(status);
-                    if !failure.is_unavailable() && !is_internal {
+                    // etcdctl gives up at the first member without a leader.
+                    let has_no_leader = self.needs_leader
+                        && failure.has_message("etcdserver: no leader")
+                        && other_endpoints.next().is_none();
+                    if has_no_leader || !failure.is_unavailable() && !is_internal {
                         return self.end_all(&failure.to_string());
                     }
                     tokio::time::sleep(BACKOFF).await;
