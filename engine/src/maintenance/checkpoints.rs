@@ -129,7 +129,8 @@ impl CheckpointPolicy {
         self.dirty_bytes.saturating_mul(2).min(self.full() / 2)
     }
 
-    fn full(&self) -> usize {
+    /// The dirty bytes at which the pressure is [`MemoryPressure::Full`].
+    pub fn full(&self) -> usize {
         self.dirty_bytes.saturating_mul(4).max(MIN_FULL_BYTES)
     }
 }
@@ -229,6 +230,10 @@ impl Schedule {
         let fills =
             backlog.whole_bytes >= MAX_WAITING_BYTES && backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
         self.had_space() && !self.is_running && !fills && (backlog.whole_bytes == 0 || has_space(backlog))
+    }
+
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.retry.is_some()
     }
 
     fn had_space(&self) -> bool {

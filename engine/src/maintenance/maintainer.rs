@@ -141,6 +141,11 @@ impl Maintainer {
         self.schedule.policy().load(bytes)
     }
 
+    /// Whether the last checkpoint ran out of space.
+    pub fn is_out_of_space(&self) -> bool {
+        self.schedule.is_out_of_space()
+    }
+
     /// Requests a defragmentation, which the next step starts. A request during a run joins that run.
     pub fn defragment(&mut self) {
         self.defragmenter.request();

@@ -508,6 +508,10 @@ impl Apply for Applier {
         }
     }
 
+    fn caller_id(&self, waiter: &Waiter) -> Option<u128> {
+        waiter.ticket.caller_id()
+    }
+
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
@@ -633,6 +637,14 @@ impl Maintain for Applier {
 
     fn is_memory_full(&self) -> bool {
         self.maintainer.is_full(&self.store)
+    }
+
+    fn is_memory_exhausted(&self) -> bool {
+        self.maintainer.is_exhausted(&self.store)
+    }
+
+    fn memory_left_on_full_disk(&self) -> Option<u64> {
+        self.maintainer.memory_left_on_full_disk(&self.store)
     }
 
     fn log_write_started(&mut self) {

@@ -32,6 +32,14 @@ impl Ticket {
             Ticket::OverQuota(_) | Ticket::Errand(_) => None,
         }
     }
+
+    /// The id under which the proposal is canceled if its call or task leaves.
+    pub(crate) fn caller_id(self) -> Option<u128> {
+        match self {
+            Ticket::Errand(InternalProposal::Awaited(id)) => Some(1 << 127 | u128::from(id)),
+            ticket => ticket.caller().map(CallId::to_bits),
+        }
+    }
 }
 
 /// A proposal that the member makes on its own.

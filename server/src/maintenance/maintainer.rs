@@ -61,6 +61,8 @@ pub struct Maintainer {
     events: Events,
     long_views: LongViews,
     compacting_since: Option<Instant>,
+    /// The dirty bytes at which writes are rejected. The simulation lowers it.
+    pub(crate) full_bytes: usize,
     #[cfg(test)]
     pub(crate) inline: super::inline::Inline,
 }
@@ -116,6 +118,7 @@ impl Maintainer {
             metrics,
             gauge,
             compacting_since: None,
+            full_bytes: checkpoints.full(),
             #[cfg(test)]
             inline: Default::default(),
         })
@@ -142,7 +145,18 @@ impl Maintainer {
 
     /// Whether so much dirty data is in memory that the member rejects writes.
     pub(crate) fn is_full(&self, store: &Store) -> bool {
-        self.keeper.load(store.checkpoint_backlog().dirty_bytes) >= engine::MemoryPressure::Full
+        store.checkpoint_backlog().dirty_bytes >= self.full_bytes
+    }
+
+    /// Whether the member also rejects writes that free space.
+    pub(crate) fn is_exhausted(&self, store: &Store) -> bool {
+        store.checkpoint_backlog().dirty_bytes / 2 >= self.full_bytes
+    }
+
+    /// While checkpoints fail for lack of space: the bytes until memory is full, less an eighth for entries in flight.
+    pub(crate) fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
+        let left = || (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes) as u64;
+        self.keeper.is_out_of_space().then(left)
     }
 
     /// One iteration, of about a millisecond at most.

@@ -57,7 +57,12 @@ impl Member {
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
         self.check_strict_reconfig("remove", self.members.get().may_remove(id, &self.connections()))?;
-        self.change(MembershipKind::Remove, id, Bytes::new()).await
+        let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
+        // A peer may report this member's removal before the entry is applied here.
+        removed.or_else(|status| match id == self.member_id && self.peering.availability.is_removed() {
+            true => Ok(()),
+            false => Err(status),
+        })
     }
 
     pub(crate) async fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Result<(), Status> {

@@ -1,6 +1,7 @@
 //! The state and operations that all services share. Writes start in `propose.rs`, linearizable reads in
 //! `read_index.rs`.
 
+mod availability;
 mod continuation;
 mod hub_sink;
 #[cfg(test)]

@@ -93,6 +93,9 @@ impl Member {
         let mut leadership = self.peering.notices.leadership();
         let attempts = async {
             loop {
+                if self.peering.availability.is_removed() {
+                    return Err(grpc::STOPPED);
+                }
                 let leader = leadership.borrow_and_update().leader;
                 let outcome = if leader == self.member_id {
                     here().await

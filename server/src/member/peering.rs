@@ -3,6 +3,7 @@
 //! A task is work that waits for several things in sequence: a membership change, a forwarded lease renewal, a hash
 //! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::Member;
+use super::availability::Availability;
 use super::peer_requests::ForwardLimiter;
 use crate::apply::TaskNotifier;
 use crate::descriptors;
@@ -30,7 +32,10 @@ pub struct Peering {
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
     pub(crate) leader_loss: super::LeaderLossListeners,
+    pub(crate) availability: Availability,
     pub(super) forwarding: ForwardLimiter,
+    /// The calls for which a task runs. A message cancels the task.
+    calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
     tasks: mpsc::UnboundedSender<Task>,
     queued: Mutex<Option<mpsc::UnboundedReceiver<Task>>>,
 }
@@ -44,6 +49,8 @@ impl Peering {
             peers: OnceLock::new(),
             last_stall_transfer: Mutex::default(),
             leader_loss: super::LeaderLossListeners::default(),
+            availability: Availability::default(),
+            calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
             tasks,
@@ -63,6 +70,24 @@ impl Peering {
     /// Starts a task. It is dropped when the member stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let _ = self.tasks.send(Box::pin(task));
+    }
+
+    /// Starts a task that is canceled if the call is [abandoned](Member::abandon).
+    pub(crate) fn spawn_for_call(&self, call: CallId, task: impl Future<Output = ()> + Send + 'static) {
+        let ((sender, abandoned), calls) = (oneshot::channel(), Arc::clone(&self.calls));
+        calls.lock().unwrap_or_else(PoisonError::into_inner).insert(call, sender);
+        self.spawn(async move {
+            tokio::select! {
+                biased;
+                Ok(()) = abandoned => return,
+                () = task => {}
+            }
+            // The call may already have its next task.
+            let mut calls = calls.lock().unwrap_or_else(PoisonError::into_inner);
+            if calls.get(&call).is_some_and(oneshot::Sender::is_closed) {
+                calls.remove(&call);
+            }
+        });
     }
 
     /// Starts a task that is canceled when the receiver is dropped. Calls `done` when the result is ready.
@@ -96,6 +121,15 @@ impl Peering {
 }
 
 impl Member {
+    /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
+    pub(crate) fn abandon(&self, call: CallId) {
+        if let Some(task) = self.peering.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call) {
+            // The task may just have finished.
+            let _ = task.send(());
+        }
+        self.proposer.cancel(call.to_bits());
+    }
+
     /// Responds to a call with the result of a task. The task enforces its own timeouts.
     pub(crate) fn respond_from_task<M: Message, F: Future<Output = Result<M, Status>> + Send + 'static>(
         self: &Arc<Self>,
@@ -103,7 +137,7 @@ impl Member {
         task: impl FnOnce(Arc<Member>) -> F,
     ) -> Outcome {
         let (task, completions) = (task(Arc::clone(self)), self.completions.clone());
-        self.peering.spawn(async move {
+        self.peering.spawn_for_call(call, async move {
             let response = task.await.map(|message| Frame::encode(&message, &mut BytesMut::new()));
             completions.complete(call, response);
         });

@@ -13,10 +13,11 @@ use std::time::Instant;
 use bytes::Buf;
 use front::grpc::{self, Call, Outcome, Status};
 use prost::Message;
-use replication::{Rejected, SpaceEffect};
+use replication::{Proposer, Rejected, SpaceEffect};
 use spans::Span;
 
 use super::Member;
+use super::availability::NOT_PROPOSED;
 use crate::apply::{InternalProposal, Ticket, Waiter, rejection};
 use crate::auth::Caller;
 use crate::kv::{Operation, Proposal};
@@ -86,6 +87,9 @@ impl Member {
         proposal_request: ProposalRequest<'_>,
     ) -> Result<(), Status> {
         let ProposalRequest { operation, request, space_effect, span } = proposal_request;
+        if self.unavailable().is_some() {
+            return Err(NOT_PROPOSED);
+        }
         if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
@@ -146,6 +150,9 @@ impl Member {
         kind: metrics::Request,
         propose: impl FnOnce(u64, Waiter) -> Result<(), Rejected<Waiter>>,
     ) -> Result<(), Status> {
+        if self.unavailable().is_some() {
+            return Err(NOT_PROPOSED);
+        }
         let (id, notices) = (self.ids.next(), &self.peering.notices);
         let result = notices.expect(id);
         let waiter =
@@ -153,12 +160,29 @@ impl Member {
         if let Err(rejected) = propose(id, waiter) {
             notices.complete(id, Err(rejection(rejected.why)));
         }
-        result.await.unwrap_or(Err(grpc::STOPPED))
+        let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
+        let result = result.await.unwrap_or(Err(grpc::STOPPED));
+        guard.caller_id = None;
+        result
     }
 
     /// The waiter for a proposal that this member makes itself.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
         Waiter { ticket, kind: operation.kind(), since: self.lessor.now() }
+    }
+}
+
+/// Cancels the proposal of a task that has timed out or was canceled.
+struct CancelOnDrop<'p> {
+    proposer: &'p Proposer<Waiter>,
+    caller_id: Option<u128>,
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(caller_id) = self.caller_id {
+            self.proposer.cancel(caller_id);
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use replication::{ReadGate, ReadWaiter, RejectReason};
 use tokio::sync::oneshot;
 
 use super::Member;
+use super::availability::NOT_PROPOSED;
 use super::continuation::resume;
 use crate::apply::rejection;
 use crate::kv::Describe;
@@ -41,6 +42,9 @@ impl Member {
     /// afterward, a quorum has confirmed that.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
         let ReadGate::Wait(waiter) = self.reads.read_index() else { return Ok(()) };
+        if self.unavailable().is_some() {
+            return Err(NOT_PROPOSED);
+        }
         let (sender, result) = oneshot::channel();
         waiter.then(move |result| _ = sender.send(result.map(drop).map_err(read_rejection)));
         self.with_timeout(async { result.await.unwrap_or(Err(grpc::STOPPED)) }).await
@@ -118,11 +122,16 @@ impl Member {
 
     fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
         let (posts, member) = (self.hub.posts.clone(), Arc::downgrade(self));
-        waiter.then(move |result| {
-            let result = result.map(drop).map_err(read_rejection);
+        let finish = move |result: Result<(), Status>| {
             let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
             posts.post(caller.id.loop_id(), resume(member, rest));
-        });
+        };
+        match self.unavailable() {
+            None => waiter.then(move |result| finish(result.map(drop).map_err(read_rejection))),
+            // Clients retry a read-only transaction like a write.
+            Some(_) if caller.kind == Some(Request::ReadonlyTxn) => finish(Err(NOT_PROPOSED)),
+            Some(why) => finish(Err(why.status())),
+        }
         self.request_timeout()
     }
 

@@ -101,6 +101,7 @@ pub(super) fn assemble(
     let (member, loops) = components.into_member(config, &driver, log_watch.clone());
     let member = Arc::new(member);
     member.peering.connect(links.peers.clone());
+    links.removal.attach(&member);
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };

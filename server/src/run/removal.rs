@@ -1,9 +1,11 @@
 //! Stops a member that was removed from its cluster.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tracing::warn;
+
+use crate::member::Member;
 
 /// Time to respond to the removal request, and for the peers to learn that it is committed.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
@@ -15,24 +17,35 @@ pub struct Removed;
 
 /// Signals the member's removal, which comes from the log or from a peer.
 #[derive(Clone, Debug, Default)]
-pub struct Removal(Arc<OnceLock<Removed>>);
+pub struct Removal {
+    removed: Arc<OnceLock<Removed>>,
+    member: Arc<OnceLock<Weak<Member>>>,
+}
 
 impl Removal {
     /// Blocks until the member is removed and should stop.
     pub fn wait(&self) {
-        self.0.wait();
+        self.removed.wait();
         std::thread::sleep(SHUTDOWN_GRACE);
     }
 
     pub(super) fn announce(&self) {
-        self.0.get_or_init(|| {
+        self.removed.get_or_init(|| {
             warn!(error = %Removed, "server error");
             warn!("data-dir used by this member must be removed");
             Removed
         });
+        if let Some(member) = self.member.get().and_then(Weak::upgrade) {
+            member.on_removed();
+        }
+    }
+
+    /// Lets `member` reject its clients once it is removed. A member that is removed before this call never serves any.
+    pub(super) fn attach(&self, member: &Arc<Member>) {
+        self.member.get_or_init(|| Arc::downgrade(member));
     }
 
     pub(super) fn check(&self) -> Result<(), Removed> {
-        self.0.get().copied().map_or(Ok(()), Err)
+        self.removed.get().copied().map_or(Ok(()), Err)
     }
 }

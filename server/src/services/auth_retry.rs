@@ -46,7 +46,7 @@ impl Member {
             }
         };
         let member = Arc::clone(self);
-        self.peering.spawn(async move {
+        self.peering.spawn_for_call(id, async move {
             match member.catch_up().await {
                 Ok(()) => member.resume_on_loop(id, retry),
                 Err(status) => member.completions.complete(id, Err(status)),

@@ -61,10 +61,9 @@ impl Member {
     ) -> Outcome {
         self.respond_from_task(call.id, async move |member| {
             member.remove_member(admitted.request.id).await?;
-            Ok(MemberRemoveResponse {
-                header: Some(member.header(0)),
-                members: member.members.get().listed(),
-            })
+            let mut members = member.members.get().listed();
+            members.retain(|listed| listed.id != admitted.request.id);
+            Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
         })
     }
 

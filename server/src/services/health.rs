@@ -1,16 +1,21 @@
-//! gRPC health (`grpc.health.v1`). The member reports itself under the empty service name.
+//! gRPC health (`grpc.health.v1`). The member reports itself under the empty service name. It is `NOT_SERVING` while it
+//! is [unavailable](Member::unavailable).
 
 use std::sync::Arc;
 
 use api::health::health_check_response::ServingStatus;
 use api::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
 use bytes::BytesMut;
-use front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut};
+use front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
 
 use super::admission::{Admitted, Handler};
 use crate::member::Member;
 
 impl Member {
+    fn serving_status(&self) -> ServingStatus {
+        if self.unavailable().is_some() { ServingStatus::NotServing } else { ServingStatus::Serving }
+    }
+
     /// Health/Check.
     pub(crate) fn health_check(
         self: &Arc<Self>,
@@ -20,17 +25,17 @@ impl Member {
         if !admitted.request.service.is_empty() {
             return Status::fixed(Code::NotFound, "unknown service").into();
         }
-        serving(ServingStatus::Serving, call.buffer).into()
+        serving(self.serving_status(), call.buffer).into()
     }
 
     /// Health/List: there is only the empty service name.
     pub(crate) fn health_list(self: &Arc<Self>, call: Call<'_>, _: Admitted<HealthListRequest>) -> Outcome {
-        Frame::encode(&listed(), call.buffer).into()
+        Frame::encode(&listed(self.serving_status()), call.buffer).into()
     }
 }
 
-fn listed() -> HealthListResponse {
-    let status = HealthCheckResponse { status: ServingStatus::Serving as i32 };
+fn listed(status: ServingStatus) -> HealthListResponse {
+    let status = HealthCheckResponse { status: status as i32 };
     HealthListResponse { statuses: [(String::new(), status)].into() }
 }
 
@@ -38,30 +43,67 @@ fn serving(status: ServingStatus, buffer: &mut BytesMut) -> Frame {
     Frame::encode(&HealthCheckResponse { status: status as i32 }, buffer)
 }
 
-/// Health/Watch sends one message, because the status does not change until the member stops.
-#[derive(Debug, Default)]
+/// Health/Watch sends the status, and then each change.
 pub(crate) struct HealthWatch {
-    has_request: bool,
+    member: Arc<Member>,
+    id: u64,
+    /// The last status sent. `None` before the request.
+    sent: Option<ServingStatus>,
+}
+
+impl HealthWatch {
+    pub(super) fn new(member: &Arc<Member>, waker: StreamWaker) -> HealthWatch {
+        let id = member.ids.next();
+        member.peering.availability.listen(id, waker);
+        HealthWatch { member: Arc::clone(member), id, sent: None }
+    }
+
+    fn send(&mut self, status: ServingStatus, out: &mut StreamOut<'_>) {
+        self.sent = Some(status);
+        let frame = serving(status, out.buffer());
+        out.send(frame);
+        self.schedule_check(out);
+    }
+
+    /// The member only samples its state, so it may not report the end of a short outage.
+    fn schedule_check(&self, out: &mut StreamOut<'_>) {
+        if self.sent == Some(ServingStatus::NotServing) {
+            out.wake_at(out.now() + self.member.members.options().election);
+        }
+    }
 }
 
 impl Handler<HealthCheckRequest> for HealthWatch {
     fn request(&mut self, request: HealthCheckRequest, out: &mut StreamOut<'_>) {
-        if std::mem::replace(&mut self.has_request, true) {
-            return;
+        if self.sent.is_none() {
+            let is_known = request.service.is_empty();
+            self.send(
+                if is_known { self.member.serving_status() } else { ServingStatus::ServiceUnknown },
+                out,
+            );
         }
-        let known = request.service.is_empty();
-        let status = if known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
-        let frame = serving(status, out.buffer());
-        out.send(frame);
     }
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>) {
-        if !self.has_request {
+        if self.sent.is_none() {
             out.finish(Status::fixed(Code::Internal, "unexpected EOF"));
         }
     }
 
-    fn wake(&mut self, _out: &mut StreamOut<'_>) {}
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        let status = self.member.serving_status();
+        if self.sent.is_some_and(|sent| sent != ServingStatus::ServiceUnknown && sent != status) {
+            self.send(status, out);
+        } else {
+            self.schedule_check(out);
+        }
+    }
+}
+
+impl Drop for HealthWatch {
+    fn drop(&mut self) {
+        self.member.peering.availability.forget(self.id);
+    }
 }
 
 #[cfg(test)]
@@ -70,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_server_as_a_whole_is_listed() {
-        let statuses = listed().statuses;
+        let statuses = listed(ServingStatus::Serving).statuses;
         assert_eq!(statuses.len(), 1);
         assert_eq!(statuses[""].status(), ServingStatus::Serving);
     }

@@ -45,6 +45,7 @@ impl Member {
             raft_applied_index: self.status.applied(),
             errors: no_leader
                 .into_iter()
+                .chain(self.unavailable().map(|why| why.to_string()))
                 .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
                 .collect(),
             db_size_in_use: self.sizes.in_use_bytes().max(MIN_FILE_BYTES).cast_signed(),

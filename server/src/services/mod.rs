@@ -22,6 +22,7 @@ mod router;
 mod snapshot_stream;
 mod tracing_spans;
 mod watch;
+mod watch_availability;
 
 pub use crate::deprecated::services::*;
 pub(crate) use http::METRICS;

@@ -87,6 +87,10 @@ impl Member {
             let reason = if known { format!("ALARM {}", AlarmName(kind)) } else { "ALARM UNKNOWN".into() };
             return self.health(Err(reason)).into();
         }
+        // A full disk raises no alarm, but has the same effect.
+        if self.status.is_out_of_space() && counts(&(AlarmType::Nospace as i32)) {
+            return self.health(Err("no disk space left: requests that add data are rejected".into())).into();
+        }
         let serializable = request.query_values("serializable").first().is_some_and(|value| value == "true");
         if serializable {
             return self.health(self.check_read(request.id)).into();
@@ -94,7 +98,7 @@ impl Member {
         if self.status.leader() == 0 {
             return self.health(Err("RAFT NO LEADER".into())).into();
         }
-        if let Err(reason) = self.log_disk.check() {
+        if let Err(reason) = self.check_available() {
             return self.health(Err(reason)).into();
         }
         let (member, id) = (Arc::clone(self), request.id);
@@ -121,13 +125,18 @@ impl Member {
             return self.run_checks(request.id, kind, &kept, Ok(()), verbose).into();
         }
         // In etcd a hung disk blocks the ReadIndex request, so this is the check that fails.
-        if let Err(reason) = self.log_disk.check() {
+        if let Err(reason) = self.check_available() {
             return self.run_checks(request.id, kind, &kept, Err(reason), verbose).into();
         }
         let (member, id) = (Arc::clone(self), request.id);
         self.after_read_index(id, move |read_index| {
             member.run_checks(id, kind, &kept, read_index.map_err(|status| status.to_string()), verbose)
         })
+    }
+
+    fn check_available(&self) -> Result<(), String> {
+        self.log_disk.check()?;
+        self.unavailable().map_or(Ok(()), |why| Err(why.to_string()))
     }
 
     fn note_check(&self, kind: &str, check: Check, healthy: bool) {

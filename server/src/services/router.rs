@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Call, Method, Outcome, Services, Status, Stream, StreamWaker};
+use front::grpc::{self, Call, CallId, Method, Outcome, Services, Status, Stream, StreamWaker};
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use front::loops::LoopId;
 
@@ -21,6 +21,7 @@ use super::probes;
 use super::range_stream::RangeStream;
 use super::require_leader::RequireLeader;
 use super::snapshot_stream::SnapshotStream;
+use super::watch_availability::WhileAvailable;
 use super::{lease, watch};
 use crate::auth::{Access, check_role_add};
 use crate::config::HttpOptions;
@@ -69,7 +70,12 @@ impl Router {
         let span = call.metadata.span().cloned();
         match call.method {
             Method::Watch => {
-                Ok(admission.guard(no_validation, watch::access, member.hub.open(waker).traced(span)))
+                let stream = admission.guard(
+                    no_validation,
+                    watch::access,
+                    member.hub.open(waker.clone()).traced(span),
+                );
+                Ok(Box::new(WhileAvailable::open(member, stream, waker, call.metadata.require_leader())?))
             }
             Method::LeaseKeepAlive => {
                 let handler = KeepAlive::new(Arc::clone(member), waker, span);
@@ -91,7 +97,7 @@ impl Router {
                 Ok(admission.guard(no_validation, |_| Access::Admin, handler))
             }
             Method::HealthWatch => {
-                Ok(admission.guard(no_validation, |_| Access::Open, HealthWatch::default()))
+                Ok(admission.guard(no_validation, |_| Access::Open, HealthWatch::new(member, waker)))
             }
             method => Err(Status::unknown_method(method.service(), method.name())),
         }
@@ -196,6 +202,12 @@ impl Services for Router {
             return status.into();
         }
         dispatch(Admission { member: &self.member, call, request, attempt: Attempt::First })
+    }
+
+    fn abandoned(&self, method: Method, id: CallId) {
+        if method != Method::Range {
+            self.member.abandon(id);
+        }
     }
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {

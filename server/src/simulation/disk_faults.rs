@@ -7,6 +7,7 @@ use fake_disk::{Fault, Image, Op};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
+use super::capacity::Capacity;
 use super::database::DATABASE;
 use super::live_corruption::Flipped;
 
@@ -31,6 +32,7 @@ pub(super) struct DiskFaults {
     pub(super) has_lied: bool,
     pub(super) has_failed: bool,
     pub(super) is_full: bool,
+    pub(super) capacity: Capacity,
     pub(super) syncs: u64,
 }
 
@@ -44,7 +46,7 @@ impl DiskFaults {
         match op {
             Op::Create { file, .. } => {
                 self.log_files.insert(*file);
-                None
+                self.capacity.inject(op)
             }
             Op::Write { file, .. } if self.loses_write && !self.log_files.contains(file) => {
                 (self.loses_write, self.has_lied) = (false, true);
@@ -59,7 +61,7 @@ impl DiskFaults {
                 self.has_failed |= count_down(&mut self.syncs_until_failure);
                 self.has_failed.then_some(Fault::Eio)
             }
-            _ => None,
+            _ => self.capacity.inject(op),
         }
     }
 }

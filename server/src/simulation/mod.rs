@@ -16,6 +16,7 @@
 //! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
 //! `simulation::historical` to one mutant.
 
+mod capacity;
 mod clients;
 mod database;
 mod disk_faults;
@@ -32,6 +33,7 @@ mod phases;
 mod plan;
 mod process;
 mod request;
+mod unequal_disks;
 mod watcher;
 mod world;
 

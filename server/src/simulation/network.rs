@@ -85,6 +85,7 @@ impl World {
                     delivery = SnapshotDelivery::Arrived;
                 }
                 Err(error) if host.disk.faults().has_failed => self.stopped(to, &error),
+                Err(_) if host.disk.faults().capacity.is_limited() => {}
                 Err(error) => assert!(host.has_disk_fault(), "member {to} takes no snapshot: {error:#}"),
             }
         }

@@ -249,6 +249,14 @@ impl Maintain for Observed {
         self.machine.is_memory_full()
     }
 
+    fn is_memory_exhausted(&self) -> bool {
+        self.machine.is_memory_exhausted()
+    }
+
+    fn memory_left_on_full_disk(&self) -> Option<u64> {
+        self.machine.memory_left_on_full_disk()
+    }
+
     fn log_restarted(&mut self) {
         self.reports_log_corruption = false;
     }

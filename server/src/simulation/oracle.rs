@@ -67,6 +67,8 @@ pub(super) struct Oracle {
     leases: BTreeMap<i64, Lease>,
     /// The highest revision in any response.
     pub(super) acknowledged: i64,
+    /// What the caller of each proposal was told.
+    pub(super) outcomes: BTreeMap<u64, Result<(), RejectReason>>,
     pub(super) responses: u64,
     pub(super) rejections: u64,
 }
@@ -109,6 +111,7 @@ impl Oracle {
                 );
             }
             Seen::Rejected(id, why) => {
+                self.outcomes.insert(id, Err(why));
                 self.rejections += u64::from(why != RejectReason::TooMany);
                 if !matches!(why, RejectReason::LeaderChanged | RejectReason::Stopped) {
                     self.resolve(id, RequestState::Rejected(why));
@@ -204,6 +207,7 @@ impl Oracle {
         };
         assert_eq!(reported, succeeded.then_some(revision), "the response to {request:?}");
         self.acknowledged = self.acknowledged.max(revision);
+        self.outcomes.insert(id, Ok(()));
         self.responses += 1;
         at
     }

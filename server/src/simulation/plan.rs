@@ -126,6 +126,8 @@ pub(super) struct Settings {
     pub(super) overlaps: bool,
     /// The maximum message delay in a healthy network.
     pub(super) latency: Millis,
+    /// Overrides the dirty bytes at which memory is full.
+    pub(super) memory_bytes: Option<usize>,
 }
 
 /// Each run uses only some kinds of faults, so that those often coincide.
@@ -142,6 +144,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         checkpoint_turns: one_of(&[0, 5]) as u32,
         overlaps: one_of(&[0, 1]) == 1,
         latency: one_of(&[2, 10, 30]),
+        memory_bytes: None,
     };
     let kinds: Vec<Kind> =
         KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();

@@ -132,6 +132,9 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
 impl Shared {
     fn maintainer(&self, host: &Host, settings: &Settings) -> Result<Maintainer> {
         let checkpoints = CheckpointPolicy {
+            dirty_bytes: settings
+                .memory_bytes
+                .map_or(CheckpointPolicy::default().dirty_bytes, |bytes| bytes / 4),
             entries: settings.checkpoint_entries,
             spacing: Duration::from_millis(200),
             interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
@@ -149,6 +152,7 @@ impl Shared {
             events: Arc::new(|_| {}),
         })?;
         maintainer.inline.turn_on(settings.checkpoint_turns);
+        maintainer.full_bytes = settings.memory_bytes.unwrap_or(maintainer.full_bytes);
         Ok(maintainer)
     }
 

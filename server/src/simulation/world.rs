@@ -66,9 +66,18 @@ impl World {
     pub(super) fn new(case: Case) -> World {
         mutants::plant(case.mutant);
         let (settings, faults) = plan(case);
+        let mut world = World::idle(case.seed, settings);
+        faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
+        world.after(0, Event::Clients);
+        world.after(0, Event::Operator);
+        world
+    }
+
+    /// A new cluster without clients, operator or faults.
+    pub(super) fn idle(seed: u64, settings: Settings) -> World {
         let mut world = World {
             settings,
-            rng: ChaCha8Rng::seed_from_u64(!case.seed),
+            rng: ChaCha8Rng::seed_from_u64(!seed),
             now: 0,
             time: Arc::default(),
             events: BTreeMap::new(),
@@ -86,9 +95,6 @@ impl World {
         };
         let initial = || (1..=settings.voters).map(|id| InitialMember { id, context: context_of(id, false) });
         initial().for_each(|_| _ = world.add_host(Bootstrap::New(initial().collect())));
-        faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
-        world.after(0, Event::Clients);
-        world.after(0, Event::Operator);
         world
     }
 

@@ -105,6 +105,7 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         member.monitor_hashes(),
         member.monitor_compaction_hashes(),
         member.monitor_leader(),
+        member.monitor_availability(),
     );
 }
 

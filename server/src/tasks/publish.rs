@@ -21,6 +21,7 @@ impl Member {
         let mut leadership = self.peering.notices.leadership();
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
+            self.wait_until_available().await;
             let attempt = async {
                 // Unapplied entries may contain other attributes, from an earlier run.
                 self.catch_up().await?;

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod auth_quirks;
+mod availability;
 mod compaction;
 mod forwarded_renewals;
 mod gateway;

@@ -405,6 +405,11 @@ fn a_full_wal_disk_still_accepts_deletes() {
             ..TxnRequest::default()
         };
         assert_eq!(error_of(kv.txn(may_put).await), no_space);
+        let probe = |path| test_support::http::get(member.address, path).unwrap().status;
+        while probe("/health") != 503 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(["/health?exclude=NOSPACE", "/readyz"].map(probe), [200, 200]);
         let all = RangeRequest { count_only: true, ..get("k", "l") };
         assert_eq!(kv.range(all).await.unwrap().into_inner().count, written as i64);
         let delete = DeleteRangeRequest { key: "k00000".into(), ..DeleteRangeRequest::default() };

@@ -147,6 +147,10 @@ impl Running {
         Channel::from_shared(format!("http://{}", self.address)).unwrap().connect().await.unwrap()
     }
 
+    pub(crate) fn peers(&self) -> replication::PeerInbox<server::apply::Received> {
+        self.driver.peers().clone()
+    }
+
     /// The writes that an event loop executed instead of the driver.
     pub(crate) fn inline_writes(&self) -> u64 {
         self.driver.status().inline_iterations()

@@ -35,6 +35,23 @@ async fn transfers_leadership_on_request_and_on_sigterm() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_removed_leader_holds_no_request() -> Result<()> {
+    let cluster = Plan::of(3).flags(&["--strict-reconfig-check=false"]).start().await?;
+    let leader = cluster.leader().await?;
+    let client = cluster[leader].client();
+    cluster.remove(leader).await?;
+    cluster[leader].logs("the member has been permanently removed from the cluster").await?;
+    for error in [client.get("key").await.unwrap_err(), client.put("key", "value").await.unwrap_err()] {
+        assert!(
+            !error.message().contains("timed out") && error.message() != "etcdserver: no leader",
+            "{error}"
+        );
+    }
+    cluster[leader].exited().await?;
+    cluster.put("key", "value").await.map(drop)
+}
+
+#[tokio::test]
 async fn a_leader_with_a_slow_disk_transfers_leadership_at_most_once_a_minute() -> Result<()> {
     let begun = std::time::Instant::now();
     let cluster = Plan::of(2).flags(&["--disk-stall-warning=1ns"]).start().await?;

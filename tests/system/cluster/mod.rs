@@ -1,5 +1,6 @@
 //! Tests that need several members, each in its own process.
 
+mod abandoned_calls;
 mod backups;
 mod bootstrap;
 mod corruption;

@@ -139,6 +139,13 @@ impl<'a> GatewayCall<'a> {
         }
     }
 
+    /// Tells the services if the call ends while it is pending.
+    fn leave_stage(&mut self) {
+        if let Stage::Pending(_) = std::mem::replace(&mut self.stage, Stage::None) {
+            self.context.event_loop.services.abandoned(self.method, self.id);
+        }
+    }
+
     pub(crate) fn method(&self) -> Method {
         self.method
     }
@@ -231,7 +238,7 @@ impl<'a> GatewayCall<'a> {
         }
         let status = self.state.finish.take()?;
         self.finished = true;
-        self.stage = Stage::None;
+        self.leave_stage();
         self.end(&status);
         let response = match self.unary_response.take() {
             Some(frame) if status.code == Code::Ok => self.form.response(&frame),
@@ -418,6 +425,7 @@ fn trace_headers(head: &HttpRequest) -> HeaderMap {
 
 impl Drop for GatewayCall<'_> {
     fn drop(&mut self) {
+        self.leave_stage();
         self.end(&CLIENT_CANCELED);
     }
 }

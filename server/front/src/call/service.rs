@@ -37,6 +37,12 @@ pub trait Services: Send + Sync + 'static {
         false
     }
 
+    /// A unary call that returned `Outcome::Pending` has ended without its completion: it has timed out, or its client
+    /// has left. The service may drop work that it has not started.
+    fn abandoned(&self, method: Method, id: CallId) {
+        let _ = (method, id);
+    }
+
     /// Opens a streaming call. The returned `Stream` receives its messages.
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status>;
 
@@ -105,6 +111,12 @@ impl CallId {
     #[inline]
     pub fn loop_id(self) -> LoopId {
         self.loop_id
+    }
+
+    /// The id as a number below 2^112. Different ids give different numbers.
+    pub fn to_bits(self) -> u128 {
+        let parts = [self.loop_id.0.into(), self.connection, self.slot, self.generation];
+        parts.into_iter().fold(0, |bits, part| bits << 32 | u128::from(part))
     }
 
     /// An id of no call, for calls made inside the server and for tests. Completing it does nothing.

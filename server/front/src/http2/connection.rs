@@ -542,8 +542,12 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         for index in self.slots.indices() {
-            match self.slots.take(index).1 {
-                State::Pending(pending) => pending.active.end(&self.event_loop, &CLIENT_CANCELED),
+            let (generation, state) = self.slots.take(index);
+            match state {
+                State::Pending(pending) => {
+                    self.abandon(&pending, index, generation);
+                    pending.active.end(&self.event_loop, &CLIENT_CANCELED);
+                }
                 State::Stream(call) => call.active().end(&self.event_loop, &CLIENT_CANCELED),
                 State::Vacant | State::Reading(_) => {}
             }

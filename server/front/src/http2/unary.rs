@@ -145,16 +145,23 @@ impl Connection {
         match pending.respond.poll_reset(&mut Context::from_waker(&waker)) {
             Poll::Pending => self.slots.restore(index, generation, State::Pending(pending)),
             Poll::Ready(_) => {
+                self.abandon(&pending, index, generation);
                 pending.active.end(&self.event_loop, &CLIENT_CANCELED);
                 self.slots.release(index);
             }
         }
     }
 
+    /// Tells the services that a pending call has ended without its completion.
+    pub(crate) fn abandon(&self, pending: &Pending, slot: u32, generation: u32) {
+        let id = CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, slot, generation };
+        self.event_loop.services.abandoned(pending.active.method, id);
+    }
+
     /// Handles a result that was sent through `Completions`.
     pub(crate) fn complete(&mut self, id: CallId, result: Result<Frame, Status>) {
         match self.slots.find(id.slot, id.generation) {
-            Some(State::Pending(_)) => self.end_pending(id.slot, |_| result),
+            Some(State::Pending(_)) => self.end_pending(id.slot, PendingEnd::Completed(result)),
             Some(State::Stream(_)) => self.notify_stream(id.slot, StreamEvent::Completed(result)),
             _ => {}
         }
@@ -162,13 +169,13 @@ impl Connection {
 
     /// Fails a pending call whose timeout has expired.
     pub(crate) fn pending_due(&mut self, index: u32) {
-        self.end_pending(index, Err);
+        self.end_pending(index, PendingEnd::Expired);
     }
 
     /// Ends a unary call with `status`, even if its request is incomplete.
     pub(crate) fn end_unary(&mut self, index: u32, status: &Status) {
         match self.slots.state(index) {
-            State::Pending(_) => self.end_pending(index, |_| Err(status.clone())),
+            State::Pending(_) => self.end_pending(index, PendingEnd::Aborted(status.clone())),
             State::Reading(_) => {
                 let (_, State::Reading(mut reading)) = self.slots.take(index) else {
                     unreachable!("the slot's state was checked above")
@@ -181,17 +188,20 @@ impl Connection {
         }
     }
 
-    fn end_pending(&mut self, index: u32, result: impl FnOnce(Status) -> Result<Frame, Status>) {
-        let (_, State::Pending(pending)) = self.slots.take(index) else {
+    fn end_pending(&mut self, index: u32, end: PendingEnd) {
+        let (generation, State::Pending(pending)) = self.slots.take(index) else {
             unreachable!("the caller checked the slot's state")
         };
         self.slots.release(index);
-        self.send_result(
-            &pending.active,
-            pending.content_type,
-            pending.respond,
-            result(pending.expiry.status),
-        );
+        if !matches!(end, PendingEnd::Completed(_)) {
+            self.abandon(&pending, index, generation);
+        }
+        let result = match end {
+            PendingEnd::Completed(result) => result,
+            PendingEnd::Expired => Err(pending.expiry.status),
+            PendingEnd::Aborted(status) => Err(status),
+        };
+        self.send_result(&pending.active, pending.content_type, pending.respond, result);
     }
 
     fn send_result(
@@ -246,6 +256,12 @@ impl Connection {
         // An error means that the client has reset the call meanwhile.
         let _ = self.response_headers.reject(respond, content_type, http, status);
     }
+}
+
+enum PendingEnd {
+    Completed(Result<Frame, Status>),
+    Expired,
+    Aborted(Status),
 }
 
 enum Progress {

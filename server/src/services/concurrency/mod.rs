@@ -173,6 +173,10 @@ impl<M> MultiStepCall<M> {
 
 impl<M> Drop for MultiStepCall<M> {
     fn drop(&mut self) {
+        // The cleanup call has another id, so this does not cancel it.
+        if self.pending.is_some() {
+            self.context.router.abandoned(Method::Txn, self.context.id);
+        }
         self.run_cleanup();
     }
 }

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use crate::history::Outcome;
 
 /// The errors that etcd's clients receive while members restart, apart from broken connections.
-const OUTAGES: [&str; 9] = [
+const OUTAGES: [&str; 11] = [
     "etcdserver: request timed out",
     "etcdserver: leader changed",
     "etcdserver: no leader",
@@ -19,7 +19,10 @@ const OUTAGES: [&str; 9] = [
     "raft: stopped",
     "context canceled",
     "the stream ended",
+    NOT_PROPOSED,
+    "use another member",
 ];
+const NOT_PROPOSED: &str = "there is no connection available";
 const COMPACTED: &str = "required revision has been compacted";
 const NO_LEASE: &str = "requested lease not found";
 
@@ -34,7 +37,7 @@ pub(super) fn outcome(status: &Status) -> Outcome {
         Outcome::Compacted
     } else if has_message(
         status,
-        &[NO_LEASE, "too many requests", "raft proposal dropped", "tcp connect error"],
+        &[NO_LEASE, NOT_PROPOSED, "too many requests", "raft proposal dropped", "tcp connect error"],
     ) {
         Outcome::Rejected
     } else {

@@ -1,0 +1,139 @@
+//! A member that cannot serve sends its clients to other members.
+//!
+//! It rejects writes and linearizable reads, fails its readiness probes, and ends its watch streams. It still serves
+//! serializable reads, lease renewals and maintenance, and it passes its liveness probes: a restart would not help.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use front::grpc::{self, Code, Status, StreamWaker};
+use replication::Lag;
+use tokio::time::sleep;
+
+use super::Member;
+
+/// The error for a write that was not proposed. etcd's Go client sends a write to another endpoint only after this
+/// text, with which gRPC reports that a request was not sent.
+pub(super) const NOT_PROPOSED: Status = Status::fixed(Code::Unavailable, "there is no connection available");
+
+/// The state is sampled this many times per election timeout.
+const SAMPLES_PER_ELECTION: u32 = 4;
+
+/// Why this member cannot serve, although other members may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unavailable {
+    #[error("this member was removed from the cluster")]
+    Removed,
+    #[error("a write of this member's log hangs")]
+    DiskStalled,
+    #[error(transparent)]
+    Lagging(Lag),
+}
+
+impl Unavailable {
+    /// The error for requests that clients retry after any `Unavailable`.
+    pub(crate) fn status(self) -> Status {
+        match self {
+            Unavailable::Removed => grpc::STOPPED,
+            why => Status::new(Code::Unavailable, format!("etcdserver: {why}; use another member")),
+        }
+    }
+
+    /// How long the state must last before watch streams end. A slow member may catch up soon, and a watch without
+    /// `require-leader` accepts a delay.
+    fn watch_grace(self, requires_leader: bool, election: Duration) -> Duration {
+        match self {
+            Unavailable::Removed => Duration::ZERO,
+            Unavailable::Lagging(Lag::Slow) if !requires_leader => 10 * election,
+            _ => election,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Availability {
+    is_removed: AtomicBool,
+    is_stalled: AtomicBool,
+    /// Whether watch streams end: those without `require-leader`, and those with it.
+    ends_watches: [AtomicBool; 2],
+    /// The streams that are woken after a change.
+    listeners: Mutex<HashMap<u64, StreamWaker>>,
+}
+
+impl Availability {
+    fn listeners(&self) -> MutexGuard<'_, HashMap<u64, StreamWaker>> {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn listen(&self, id: u64, waker: StreamWaker) {
+        self.listeners().insert(id, waker);
+    }
+
+    pub(crate) fn forget(&self, id: u64) {
+        self.listeners().remove(&id);
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+}
+
+impl Member {
+    /// Why this member rejects writes and linearizable reads, if it does. Takes no lock and reads no clock.
+    pub(crate) fn unavailable(&self) -> Option<Unavailable> {
+        let availability = &self.peering.availability;
+        if availability.is_removed() {
+            Some(Unavailable::Removed)
+        } else if availability.is_stalled.load(Ordering::Relaxed) {
+            Some(Unavailable::DiskStalled)
+        } else {
+            self.status.lag().map(Unavailable::Lagging)
+        }
+    }
+
+    /// The error with which a watch stream must end now, if any.
+    pub(crate) fn watch_rejection(&self, requires_leader: bool) -> Option<Status> {
+        let ends =
+            self.peering.availability.ends_watches[usize::from(requires_leader)].load(Ordering::Acquire);
+        let why = ends.then(|| self.unavailable())??;
+        Some(if requires_leader { grpc::NO_LEADER } else { why.status() })
+    }
+
+    /// Fails the requests in progress and all later ones. Does not block.
+    pub(crate) fn on_removed(&self) {
+        self.peering.availability.is_removed.store(true, Ordering::Relaxed);
+        self.proposer.report_removal();
+    }
+
+    pub(crate) async fn wait_until_available(&self) {
+        while self.unavailable().is_some() {
+            sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
+        }
+    }
+
+    /// Detects a hung log disk, which blocks the driver, and wakes the streams after each change.
+    pub(crate) async fn monitor_availability(&self) {
+        let (availability, election) = (&self.peering.availability, self.members.options().election);
+        let mut unavailable_since = None;
+        loop {
+            sleep(election / SAMPLES_PER_ELECTION).await;
+            // The clients of the only member have no alternative to waiting.
+            let is_stalled = self.members.get().members.len() > 1 && self.log_disk.check().is_err();
+            availability.is_stalled.store(is_stalled, Ordering::Relaxed);
+            let unavailable = self.unavailable();
+            let mut has_changed = unavailable.is_some() != unavailable_since.is_some();
+            unavailable_since = unavailable.map(|_| unavailable_since.unwrap_or_else(Instant::now));
+            for (requires_leader, ends_watches) in [false, true].into_iter().zip(&availability.ends_watches) {
+                let ends = unavailable.zip(unavailable_since).is_some_and(|(why, since)| {
+                    since.elapsed() >= why.watch_grace(requires_leader, election)
+                });
+                has_changed |= ends_watches.swap(ends, Ordering::AcqRel) != ends;
+            }
+            if has_changed {
+                availability.listeners().values().for_each(StreamWaker::wake);
+            }
+        }
+    }
+}
