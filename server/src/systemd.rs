@@ -7,7 +7,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -18,6 +18,11 @@ use crate::watch::Post;
 
 /// A stuck systemd must not block the member.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// systemd advises two pings in each interval. A third allows for a slow one.
+const PINGS_PER_INTERVAL: u32 = 3;
+
+const THREAD: &str = "graven-systemd";
 
 /// The connection to the service manager, if there is one.
 #[derive(Debug)]
@@ -61,17 +66,32 @@ impl ServiceManager {
     /// Starts a thread that pings the watchdog while the event loops are alive, if the unit has a watchdog.
     pub fn watch(&self, mut liveness_probe: LivenessProbe) -> io::Result<()> {
         let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(()) };
-        thread::Builder::new().name("graven-systemd".into()).spawn(move || {
+        thread::Builder::new().name(THREAD.into()).spawn(move || {
             loop {
                 if liveness_probe.check() && !notify(&socket, "WATCHDOG=1") {
                     return;
                 }
-                // systemd advises two pings in each interval. A third allows for a slow one.
-                thread::sleep(limit / 3);
+                thread::sleep(limit / PINGS_PER_INTERVAL);
             }
         })?;
         Ok(())
     }
+
+    /// Pings the watchdog without a liveness check, for a member that has no event loops yet.
+    pub(crate) fn ping_until_dropped(&self) -> io::Result<Option<WatchdogPings>> {
+        let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(None) };
+        let (_running, stopped) = mpsc::channel();
+        let is_running =
+            move || stopped.recv_timeout(limit / PINGS_PER_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout);
+        let ping = move || while notify(&socket, "WATCHDOG=1") && is_running() {};
+        thread::Builder::new().name(THREAD.into()).spawn(ping)?;
+        Ok(Some(WatchdogPings { _running }))
+    }
+}
+
+/// Dropping this ends the pings.
+pub(crate) struct WatchdogPings {
+    _running: mpsc::Sender<()>,
 }
 
 fn connect(name: &OsStr) -> io::Result<UnixDatagram> {

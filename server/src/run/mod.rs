@@ -66,7 +66,7 @@ impl Server {
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let client = peer_links::client(config)?;
-        repair::run_pending(config, &metrics)?;
+        let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
         let mut opened = storage::open(config, &client, &metrics)?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.

@@ -2,11 +2,12 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::server_binary;
+use test_support::{TIMEOUT, server_binary};
 
 use super::retry::until;
 use super::snapshots::etcd;
@@ -164,6 +165,82 @@ async fn a_member_under_repair_does_not_vote_even_after_a_crash() -> Result<()> 
     assert_eq!(cluster[1].client().get_local("acknowledged").await?.as_deref(), Some("by 0 and 1"));
     cluster[0].kill()?;
     cluster.put("it votes", "again").await.map(drop)
+}
+
+/// Corrupts the database, and extends it with a hole that makes it larger than the free space of its disk.
+fn corrupt_and_enlarge(member: &Member) -> Result<()> {
+    let disk = rustix::fs::statvfs(member.data_dir())?;
+    corrupt_at(&database(member), 0, 8192)?;
+    Ok(File::options().write(true).open(database(member))?.set_len(disk.f_blocks * disk.f_frsize)?)
+}
+
+async fn repair_on_a_small_disk(mut cluster: Cluster) -> Result<()> {
+    cluster.put("key", "value").await?;
+    wait_for_peer_file(&cluster[2]).await?;
+    cluster[2].kill()?;
+    cluster[1].kill()?;
+    corrupt_and_enlarge(&cluster[2])?;
+    cluster[2].start()?;
+    cluster[2].logs("keeping the corrupt files until the other members have a quorum").await?;
+    let quarantine = cluster[2].data_dir().join("member/damaged");
+    assert!(quarantine.exists());
+    cluster.start().await?;
+    cluster.converged().await?;
+    assert_eq!(cluster[2].client().get_local("key").await?.as_deref(), Some("value"));
+    assert!(!quarantine.exists());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() -> Result<()> {
+    repair_on_a_small_disk(Plan::of(3).flags(FLAGS).start().await?).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn etcd_confirms_the_quorum_for_a_member_on_a_small_disk() -> Result<()> {
+    repair_on_a_small_disk(Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?).await
+}
+
+#[tokio::test]
+async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(FLAGS).prepare()?;
+    let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));
+    if fs::hard_link(server_binary().canonicalize()?, &program).is_err() {
+        // If this process wrote the copy, another test's child could inherit the open file and keep it busy.
+        ensure!(std::process::Command::new("cp").arg(server_binary()).arg(&program).status()?.success());
+    }
+    cluster[2].program.clone_from(&program);
+    cluster.start().await?;
+    cluster.put("first", &"first value".repeat(2)).await?;
+    cluster.converged().await?;
+    wait_for_peer_file(&cluster[2]).await?;
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    corrupt_at(&database(&cluster[2]), 0, 8192)?;
+
+    let systemd = UnixDatagram::bind(&socket)?;
+    systemd.set_read_timeout(Some(TIMEOUT))?;
+    let variables = [("NOTIFY_SOCKET", socket.display().to_string()), ("WATCHDOG_USEC", "300000".into())];
+    cluster[2].environment = variables.map(|(name, value)| (name.to_owned(), value)).into();
+    // The member opens its log output first, and a FIFO holds it there until the program is replaced.
+    let fifo = cluster.dir().join("fifo");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU)?;
+    cluster[2].set_flag(&format!("--log-outputs=stderr,{}", fifo.display()));
+    cluster[2].start()?;
+    fs::remove_file(&program)?;
+    fs::write(&program, "another version")?;
+    let _reader = File::options().read(true).write(true).open(&fifo)?;
+
+    cluster[2].logs(QUARANTINED).await?;
+    // Without its peers the member cannot become ready.
+    for _ in 0..3 {
+        let mut state = [0; 64];
+        let bytes = systemd.recv(&mut state)?;
+        assert_eq!(&state[..bytes], b"WATCHDOG=1");
+    }
+    let pid = cluster[2].pid().unwrap_or_default();
+    assert_eq!(fs::read_to_string(format!("/proc/{pid}/comm"))?, "graven\n");
+    Ok(())
 }
 
 #[tokio::test]

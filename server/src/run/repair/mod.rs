@@ -5,6 +5,7 @@
 //!   member/repairs    one line per detected corruption: time and cause               history.rs
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
+//!                     deleted if the disk needs their space                          reclaim.rs
 //! ```
 //!
 //! The thread that finds the corruption, at startup or later, writes `repair` and re-executes the process: its memory
@@ -18,11 +19,12 @@ mod corruption;
 mod history;
 mod peers;
 mod quarantine;
+mod reclaim;
+mod reserve;
+mod restart;
 
 use std::error::Error;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
@@ -32,14 +34,16 @@ use tracing::{error, warn};
 use super::bootstrap::{InitialPeers, Origin};
 use super::storage::since_epoch;
 use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, has_wal};
 use crate::logging;
 use crate::metrics::Metrics;
+use crate::systemd::{ServiceManager, WatchdogPings};
 
 pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
 pub(super) use corruption::DataLost;
 use history::History;
 use quarantine::Quarantine;
+use reclaim::Reclaimer;
 
 const REPAIR_MARKER: &str = "repair";
 
@@ -48,6 +52,7 @@ static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 /// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
+    restart::restore_process_name();
     // With `--force-new-cluster` there is no other copy of the data.
     let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
     *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = dir;
@@ -63,10 +68,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
         Ok(false) => {}
         Ok(true) => {
             error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
-            let mut words = env::args_os();
-            let name = words.next().unwrap_or_default();
-            let run = |program| Command::new(program).arg0(name).args(words).exec();
-            let error = env::current_exe().map_or_else(|error| error, run);
+            let error = restart::exec();
             error!(%error, "cannot restart; the next start repairs the member");
         }
         Err(why) => error!(error = logging::error_chain(why.as_ref()), "the member cannot repair itself"),
@@ -77,6 +79,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
 fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
     ensure!(has_quorum_without(&known), "the other members have no quorum without it");
+    reserve::release(dir);
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
     files::write_atomic(&decided, 0o600, b"")
@@ -89,8 +92,35 @@ fn has_quorum_without(known: &InitialPeers) -> bool {
     voters().filter(|voter| voter.id != known.identity.member_id).count() > voters().count() / 2
 }
 
-/// Carries out a pending repair. Call it before storage is opened.
-pub(super) fn run_pending(config: &Config, metrics: &Metrics) -> Result<()> {
+/// Carries out a pending repair, and makes disk space for it. Call it before storage is opened, and keep the result
+/// until the member is ready.
+pub(super) fn run_pending(
+    config: &Config,
+    client: &::peers::Client,
+    metrics: &Metrics,
+) -> Result<Option<WatchdogPings>> {
+    let storage = &config.storage;
+    let Some(dir) = PROCESS.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
+        return quarantine_if_decided(config, metrics).map(|()| None);
+    };
+    // systemd's watchdog keeps running when a member that was ready re-executes itself.
+    let pings = match dir.join(REPAIR_MARKER).exists() {
+        true => ServiceManager::from_environment(|name| env::var_os(name)).ping_until_dropped(),
+        false => Ok(None),
+    };
+    let pings = pings.context("cannot start the systemd watchdog thread")?;
+    quarantine_if_decided(config, metrics)?;
+    let mut reclaimer = Reclaimer::new(storage, client);
+    let first = InitialPeers::read(&files::first_peers(&storage.data_dir)).ok().flatten();
+    let is_recovering = first.is_some_and(|first| first.origin == Origin::Recovering);
+    if is_recovering && !has_wal(&storage.data_dir, storage.wal_dir.as_deref()) {
+        reclaimer.make_space();
+    }
+    reclaimer.monitor().context("cannot start the thread that checks the free disk space")?;
+    Ok(pings)
+}
+
+fn quarantine_if_decided(config: &Config, metrics: &Metrics) -> Result<()> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let dir = path.join("member");
     let (decided, latest) = (dir.join(REPAIR_MARKER), History::read(&dir).latest());
@@ -155,6 +185,15 @@ mod tests {
             assert_eq!(decide(dir.path(), "a page", 1).unwrap_or(false), repairs, "{letters}");
             assert_eq!(dir.path().join(REPAIR_MARKER).exists(), repairs, "{letters}");
         }
+    }
+
+    #[test]
+    fn a_repair_releases_the_reserved_space() {
+        let dir = among("VVV");
+        reserve::keep(dir.path());
+        let file = dir.path().join("repair-reserve");
+        assert_eq!(fs::metadata(&file).unwrap().len(), 64 << 10);
+        assert!(decide(dir.path(), "a page", 1).unwrap() && !file.exists());
     }
 
     #[test]

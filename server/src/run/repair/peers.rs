@@ -68,6 +68,9 @@ impl PeersFileWriter {
                         "cannot note the peers for a repair"
                     );
                 }
+                if let Some(dir) = path.parent().filter(|_| known.members.len() > 1) {
+                    super::reserve::keep(dir);
+                }
             }
         };
         let thread = thread::Builder::new()

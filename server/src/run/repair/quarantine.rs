@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::config::Storage;
 use crate::data_dir::DataDir;
 
+const ROOT: &str = "damaged";
+
 pub(super) struct Quarantine {
     pub(super) database: PathBuf,
     /// The same as `database`, unless `--wal-dir` is set.
@@ -17,7 +19,7 @@ pub(super) struct Quarantine {
 
 impl Quarantine {
     pub(super) fn of(storage: &Storage, time: u64) -> Quarantine {
-        let (member, name) = (storage.data_dir.join("member"), format!("damaged/{time}"));
+        let (member, name) = (storage.data_dir.join("member"), format!("{ROOT}/{time}"));
         Quarantine {
             database: member.join(&name),
             log: storage.wal_dir.as_ref().unwrap_or(&member).join(name),
@@ -25,10 +27,19 @@ impl Quarantine {
         }
     }
 
+    /// The directories that hold the files of all repairs.
+    pub(super) fn roots(storage: &Storage) -> Vec<PathBuf> {
+        let parents = [Some(storage.data_dir.join("member")), storage.wal_dir.clone()];
+        parents.into_iter().flatten().map(|parent| parent.join(ROOT)).collect()
+    }
+
     /// Moves the files that are not moved yet.
     pub(super) fn take(&self, data_dir: &DataDir) -> io::Result<()> {
-        move_into(&self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
         let found = fs::read_dir(data_dir.wal_dir())?.collect::<io::Result<Vec<_>>>()?;
+        // Spare segments carry their log's identity and no needed entries. A full disk gets their space first.
+        let spares = found.iter().filter(|entry| entry.file_name().to_string_lossy().ends_with(".spare"));
+        spares.map(fs::DirEntry::path).try_for_each(fs::remove_file)?;
+        move_into(&self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
         let wal_files = found.iter().filter(|entry| is_wal_file(&entry.file_name().to_string_lossy()));
         move_into(&self.log.join("wal"), wal_files.map(fs::DirEntry::path))
     }
@@ -45,12 +56,9 @@ impl Quarantine {
     }
 }
 
-/// Segments and the files that refer to them. Spare segments carry their log's identity. Other files are left alone.
+/// Segments and the files that refer to them. Other files are left alone.
 fn is_wal_file(name: &str) -> bool {
-    name.ends_with(".wal")
-        || name.ends_with(".spare")
-        || name.starts_with("installing-")
-        || name == files::RESTORED
+    name.ends_with(".wal") || name.starts_with("installing-") || name == files::RESTORED
 }
 
 fn move_into(dir: &Path, files: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
