@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Member;
 use crate::config::FeatureGate;
-use crate::metrics::{init_for_member, render_wal_sync};
+use crate::metrics::{init_for_member, init_for_peer, render_wal_sync};
 
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
@@ -77,7 +77,7 @@ impl Member {
 
     /// Keeps the cluster version and the known peers up to date.
     fn show_membership(&self, own: String) {
-        let metrics = Arc::clone(&self.metrics);
+        let (metrics, own_id) = (Arc::clone(&self.metrics), self.member_id);
         self.members.on_change(move |membership| {
             if let Some(version) = &membership.cluster_version {
                 metrics.set_cluster_version(version);
@@ -85,6 +85,7 @@ impl Member {
             let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
             membership.members.iter().for_each(|member| known(member.id).set(1));
             membership.removed.iter().for_each(|id| known(*id).set(0));
+            membership.others(own_id).for_each(|peer| init_for_peer(&metrics, &format!("{:x}", peer.id)));
         });
     }
 }

@@ -21,7 +21,7 @@ mod traced;
 mod wal_sync;
 
 pub use definitions::Families;
-pub(crate) use initial_series::init_for_member;
+pub(crate) use initial_series::{init_for_member, init_for_peer};
 pub(crate) use operations::{Executed, Operations};
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
@@ -171,6 +171,7 @@ impl Metrics {
             .encode(&self.registry.gather(), &mut text)
             .expect("registered families have values of their own type");
         let mut text = with_go_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
+        initial_series::declare_empty(&self.families, &mut text);
         self.front.render(&mut text);
         requests::render(&self.times, &mut text);
         process::render(&mut text);

@@ -16,6 +16,9 @@ pub(crate) const METRICS: Protocols = Protocols::HTTP.tagged(METRICS_TAG);
 
 /// Handles a request on a metrics listener, which serves only metrics and health.
 pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
+    if let Some(redirect) = request.redirect_to_clean_path() {
+        return redirect.into();
+    }
     let top = request.path.split('/').nth(1).unwrap_or_default();
     match top {
         "metrics" | "health" | "livez" | "readyz" => serve_endpoint(member, request),
@@ -46,11 +49,9 @@ pub(super) fn for_clients(
     }
     let outcome = match request.method.as_str() {
         "OPTIONS" => HttpResponse { content_type: "".into(), ..HttpResponse::text(200, "") }.into(),
+        _ if let Some(redirect) = request.redirect_to_clean_path() => redirect.into(),
         // Go's HTTP server redirects a path without its trailing slash.
-        _ if browsers.gateway && request.path == "/v3" => {
-            let headers = vec![("Location", "/v3/".to_owned())];
-            HttpResponse { content_type: "".into(), headers, ..HttpResponse::text(307, "") }.into()
-        }
+        _ if browsers.gateway && request.path == "/v3" => request.redirect("/v3/").into(),
         _ if browsers.gateway && gateway::is_gateway_path(&request.path) => match gateway::rpc(request) {
             Err(rejection) => rejection.into(),
             Ok(_) => HttpResponse::not_found().into(),

@@ -78,7 +78,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             response.headers.push(("Allow", "POST".to_owned()));
             Err(response)
         }
-        _ => Err(HttpResponse::not_found()),
+        _ => Err(request.redirect_to_clean_path().unwrap_or_else(HttpResponse::not_found)),
     }
 }
 

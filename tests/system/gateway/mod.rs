@@ -108,3 +108,18 @@ fn every_path_responds_like_etcd() {
     assert!(differing.is_empty(), "{} of {} differ:\n{}", differing.len(), CASES.len(), differing.join("\n"));
     assert_eq!(expected.len(), got.len(), "the cases and the golden file differ in number");
 }
+
+#[test]
+fn an_unclean_path_is_redirected() {
+    let server = Server::start(&[]).unwrap();
+    for (method, path, location) in [
+        ("POST", "//v3/kv/range", "/v3/kv/range"),
+        ("POST", "/v3//kv/./range", "/v3/kv/range"),
+        ("POST", "/v3?a=b", "/v3/?a=b"),
+        ("GET", "//health?serializable=true", "/health?serializable=true"),
+        ("GET", "/readyz/../metrics", "/metrics"),
+    ] {
+        let response = call(&server, method, path, "");
+        assert_eq!((response.status, response.header("location")), (307, Some(location)), "{path}");
+    }
+}

@@ -32,6 +32,7 @@ fn a_watch_streams_past_and_new_events() {
     watch.send(http::request("POST", "/v3/watch", &[], create)).unwrap();
     let response = watch.read_head().unwrap();
     assert_eq!((response.status, response.header("transfer-encoding")), (200, Some("chunked")));
+    assert_eq!(response.header("x-accel-buffering"), is_graven().then_some("no"));
     assert_eq!(next(watch.stream())["result"]["created"], true);
     let event = next(watch.stream())["result"]["events"][0].clone();
     assert_eq!((&event["kv"]["value"], &event["kv"]["mod_revision"]), (&"MQ==".into(), &"2".into()));

@@ -224,6 +224,8 @@ impl<'a> GatewayCall<'a> {
             let response = self.form.response(&frame);
             let is_first = !std::mem::replace(&mut self.head_sent, true);
             return Some(if is_first {
+                // By default nginx holds a response back until its buffer is full.
+                self.headers.push(("X-Accel-Buffering", "no".to_owned()));
                 ResponsePart::First(self.with_headers(response))
             } else {
                 ResponsePart::More(response.body)

@@ -28,6 +28,7 @@ mod metadata;
 mod method;
 mod nested_stream;
 mod options;
+mod redirect;
 mod service;
 mod single_client;
 mod status;
