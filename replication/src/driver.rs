@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::{Config, FailStop};
 use crate::error::Error;
+use crate::node::logger;
 use crate::queue::handoff::{Input as _, WorkerSlot};
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
@@ -213,6 +214,7 @@ impl Ticker {
         let Some(late) = now.checked_duration_since(self.due) else { return false };
         if late > self.interval {
             status.record_late_tick();
+            status.peers_cell().iter().for_each(|peer| logger::heartbeat_late(peer.id, self.interval, late));
             self.due = now + self.interval;
         } else {
             self.due += self.interval;

@@ -6,11 +6,12 @@
 //! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
 //! every input with one drawn from its seed.
 
+mod etcd_lines;
 mod inbound;
 mod jitter;
 mod leader;
 mod log;
-mod logger;
+pub(crate) mod logger;
 mod outbound;
 mod outbox;
 pub(crate) mod ready;
@@ -383,6 +384,7 @@ impl Node {
         raft.set_randomized_election_timeout(timeout);
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
+            logger::leader_changed(self.id, self.leadership.leader, leadership);
             self.leadership = leadership;
             self.leadership_since = self.ticks;
             self.leadership_reported = false;

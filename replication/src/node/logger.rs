@@ -1,11 +1,42 @@
-//! Forwards raft's slog records to tracing.
+//! Raft's log lines, with the text that etcd's raft library gives the same events.
+//!
+//! raft-rs logs to slog, with its own wording and decimal member IDs. [`ToTracing`] rewrites each record by the table in
+//! `etcd_lines.rs`. The events that raft-rs does not log have functions here.
 
-use std::fmt::{self, Write};
+use std::fmt;
+use std::time::Duration;
 
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record, Serializer};
+use tracing::{Level as Tracing, debug, enabled, error, info, warn};
+
+use super::etcd_lines::RaftRecord;
+use crate::state_machine::Leadership;
 
 pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
+}
+
+/// Logs the leader that member `id` knows, if it differs from the one `before`.
+pub(super) fn leader_changed(id: u64, before: u64, Leadership { leader, term, .. }: Leadership) {
+    match (before, leader) {
+        _ if before == leader => {}
+        (0, _) => info!(target: "raft", "raft.node: {id:x} elected leader {leader:x} at term {term}"),
+        (_, 0) => info!(target: "raft", "raft.node: {id:x} lost leader {before:x} at term {term}"),
+        _ => {
+            info!(target: "raft", "raft.node: {id:x} changed leader from {before:x} to {leader:x} at term {term}")
+        }
+    }
+}
+
+/// The heartbeat for member `to` is `late`, by more than its interval.
+pub(crate) fn heartbeat_late(to: u64, interval: Duration, late: Duration) {
+    warn!(
+        to = format_args!("{to:x}"),
+        heartbeat_interval = ?interval,
+        expected_duration = ?(2 * interval),
+        exceeded_duration = ?late.saturating_sub(interval),
+        "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
+    );
 }
 
 /// Formats a record only if its level is enabled.
@@ -16,18 +47,19 @@ impl Drain for ToTracing {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
+        let each_line = |log: fn(String)| parse(record, values).lines().into_iter().for_each(log);
         match record.level() {
-            Level::Critical | Level::Error if tracing::enabled!(target: "raft", tracing::Level::ERROR) => {
-                tracing::error!(target: "raft", "{}", line(record, values));
+            Level::Critical | Level::Error if enabled!(target: "raft", Tracing::ERROR) => {
+                each_line(|line| error!(target: "raft", "{line}"));
             }
-            Level::Warning if tracing::enabled!(target: "raft", tracing::Level::WARN) => {
-                tracing::warn!(target: "raft", "{}", line(record, values));
+            Level::Warning if enabled!(target: "raft", Tracing::WARN) => {
+                each_line(|line| warn!(target: "raft", "{line}"));
             }
-            Level::Info if tracing::enabled!(target: "raft", tracing::Level::INFO) => {
-                tracing::info!(target: "raft", "{}", line(record, values));
+            Level::Info if enabled!(target: "raft", Tracing::INFO) => {
+                each_line(|line| info!(target: "raft", "{line}"));
             }
-            Level::Debug if tracing::enabled!(target: "raft", tracing::Level::DEBUG) => {
-                tracing::debug!(target: "raft", "{}", line(record, values));
+            Level::Debug if enabled!(target: "raft", Tracing::DEBUG) => {
+                each_line(|line| debug!(target: "raft", "{line}"));
             }
             _ => {}
         }
@@ -35,19 +67,17 @@ impl Drain for ToTracing {
     }
 }
 
-fn line(record: &Record<'_>, values: &OwnedKVList) -> String {
-    let mut line = Line(record.msg().to_string());
-    // Writing to a string cannot fail, and a value that fails to format is omitted.
-    let _ = record.kv().serialize(record, &mut line);
-    let _ = values.serialize(record, &mut line);
-    line.0
+fn parse(record: &Record<'_>, values: &OwnedKVList) -> RaftRecord {
+    let mut parsed = RaftRecord { message: record.msg().to_string(), fields: Vec::new() };
+    // Collecting the fields cannot fail, and a value that fails to format is omitted.
+    let _ = record.kv().serialize(record, &mut parsed);
+    let _ = values.serialize(record, &mut parsed);
+    parsed
 }
 
-struct Line(String);
-
-impl Serializer for Line {
+impl Serializer for RaftRecord {
     fn emit_arguments(&mut self, key: slog::Key, value: &fmt::Arguments<'_>) -> slog::Result {
-        write!(self.0, ", {key}: {value}")?;
+        self.fields.push((key, value.to_string()));
         Ok(())
     }
 }

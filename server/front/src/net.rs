@@ -1,7 +1,7 @@
 //! The byte stream under HTTP/1.1 and HTTP/2 (TCP, a Unix socket, or TLS over either), and a connection's properties.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ pub(crate) struct Origin {
     pub(crate) secure: bool,
     /// The common name of the client certificate, if it authenticates the user.
     pub(crate) common_name: Option<Arc<str>>,
-    /// The client's IP address. `None` on a Unix socket.
-    pub(crate) address: Option<IpAddr>,
+    /// The client's address. `None` on a Unix socket.
+    pub(crate) address: Option<SocketAddr>,
     /// The address that the client connected to. Set only when tracing is enabled.
     pub(crate) local_address: Option<LocalAddress>,
 }

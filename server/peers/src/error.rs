@@ -44,17 +44,23 @@ pub enum Error {
 
 impl From<hyper::Error> for Error {
     fn from(error: hyper::Error) -> Error {
-        Error::Broken(match std::error::Error::source(&error) {
-            Some(cause) => format!("{error}: {cause}"),
-            None => error.to_string(),
+        let cause = std::error::Error::source(&error);
+        Error::Broken(match cause.and_then(|cause| tls_error_text(cause.downcast_ref()?)) {
+            Some(text) => text,
+            None => cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")),
         })
     }
 }
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
-        Error::Broken(error.to_string())
+        Error::Broken(tls_error_text(&error).unwrap_or_else(|| error.to_string()))
     }
+}
+
+/// Go's text for a TLS error. With TLS 1.3, a peer's rejection of this member's certificate arrives after the handshake.
+fn tls_error_text(error: &io::Error) -> Option<String> {
+    error.get_ref()?.downcast_ref().map(tls::error_text)
 }
 
 impl From<tokio::time::error::Elapsed> for Error {

@@ -29,6 +29,7 @@ mod dial;
 mod error;
 mod handlers;
 mod headers;
+mod log;
 mod membership;
 mod metrics;
 mod options;

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::info;
-
-use crate::headers::hex;
+use crate::log;
 use crate::peer::Peer;
 use crate::url::Url;
 
@@ -33,20 +31,24 @@ impl Membership {
         removed: &[u64],
         start_peer: impl Fn(u64, Vec<Url>) -> Arc<Peer>,
     ) {
-        let local_member_id = hex(local_id);
         self.removed.extend(removed);
         for (id, urls) in members {
-            let urls = urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
+            let urls: Vec<_> = urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
+            let shown: Vec<_> = urls.iter().map(Url::to_string).collect();
             if let Some(peer) = self.members.get(&id) {
+                if peer.urls() != urls {
+                    log::peer_updated(peer, &shown);
+                }
                 peer.set_urls(urls);
             } else if id != local_id && !self.removed.contains(&id) {
-                self.members.insert(id, start_peer(id, urls));
-                info!(local_member_id, remote_peer_id = hex(id), "added remote peer");
+                let peer = start_peer(id, urls);
+                log::peer_added(&peer, &shown);
+                self.members.insert(id, peer);
             }
         }
         for peer in removed.iter().filter_map(|id| self.members.remove(id)) {
             peer.stop();
-            info!(local_member_id, removed_remote_peer_id = peer.label, "removed remote peer");
+            log::peer_removed(&peer);
         }
         self.unknown_peers.retain(|peer| {
             let is_known = self.members.contains_key(&peer.id) || self.removed.contains(&peer.id);

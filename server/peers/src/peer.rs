@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use front::LogRateLimiter;
 use prometheus::IntCounter;
 use replication::{Message, MessageKind};
 use tokio::sync::{Notify, mpsc};
@@ -13,6 +14,7 @@ use crate::codec::StreamKind;
 use crate::error::Error;
 use crate::headers::hex;
 use crate::lock;
+use crate::log::{self, StreamEnd};
 use crate::metrics::Metrics;
 use crate::stream_writer::StreamWriter;
 use crate::url::Url;
@@ -34,13 +36,16 @@ pub(crate) struct Peer {
     pub(crate) id: u64,
     pub(crate) kind: PeerKind,
     pub(crate) label: String,
-    local_label: String,
+    pub(crate) local_label: String,
     metrics: Metrics,
     pub(crate) sent_bytes: IntCounter,
     pub(crate) sent_failures: IntCounter,
     pub(crate) received_bytes: IntCounter,
     /// Notified when the peer requests a stream, so that it can be dialed at once.
     pub(crate) stream_requested: Notify,
+    /// The limits of log lines about streams that open and end, and about dropped messages.
+    pub(crate) stream_lines: LogRateLimiter,
+    pub(crate) drop_lines: LogRateLimiter,
     pipeline: mpsc::Sender<Message>,
     state: Mutex<State>,
 }
@@ -78,6 +83,8 @@ impl Peer {
             local_label: local_label.to_owned(),
             metrics: metrics.clone(),
             stream_requested: Notify::new(),
+            stream_lines: LogRateLimiter::default(),
+            drop_lines: LogRateLimiter::default(),
             pipeline,
             state: Mutex::new(State { urls, ..State::default() }),
         });
@@ -92,7 +99,11 @@ impl Peer {
         let state = std::mem::replace(&mut *lock(&self.state), State { stopped: true, ..State::default() });
         state.tasks.iter().for_each(AbortHandle::abort);
         state.writers.iter().flatten().for_each(|writer| writer.close());
-        self.metrics.active.with_label_values(&[&self.local_label, &self.label]).set(0);
+        if self.kind == PeerKind::Member {
+            // A zero would mean that the peer is down. A peer that was never active has no series.
+            let _ = self.metrics.active.remove_label_values(&[&self.local_label, &self.label]);
+            log::peer_stopped(self);
+        }
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -113,6 +124,9 @@ impl Peer {
             None => messages.into_iter().filter_map(|message| self.pipeline.try_send(message).err()).count(),
         };
         self.sent_failures.inc_by(dropped as u64);
+        if dropped > 0 {
+            log::messages_dropped(self, dropped);
+        }
         dropped == 0
     }
 
@@ -135,9 +149,10 @@ impl Peer {
             writer.close();
         }
         self.stream_requested.notify_waiters();
+        log::stream_established(self, StreamEnd::Writer(kind));
         let error = writer.run(write_timeout).await;
         lock(&self.state).writers[kind as usize].take_if(|current| Arc::ptr_eq(current, &writer));
-        tracing::debug!(remote_peer_id = self.label, stream = kind.name(), %error, "stream to remote peer ended");
+        log::stream_ended(self, StreamEnd::Writer(kind), &error);
         self.sent_failures.inc();
     }
 
@@ -182,15 +197,22 @@ impl Peer {
     }
 
     pub(crate) fn activate(&self) {
-        self.metrics.active.with_label_values(&[&self.local_label, &self.label]).set(1);
-        lock(&self.state).active_since = Some(Instant::now());
+        self.set_active_since(Some(Instant::now()));
         info!(peer_id = self.label, "peer became active");
     }
 
     pub(crate) fn deactivate(&self, error: &Error) {
-        self.metrics.active.with_label_values(&[&self.local_label, &self.label]).set(0);
-        self.metrics.disconnected.with_label_values(&[&self.local_label, &self.label]).inc();
-        lock(&self.state).active_since = None;
+        self.set_active_since(None);
         warn!(peer_id = self.label, %error, "peer became inactive (message send to peer failed)");
+    }
+
+    /// Leaves the metrics of a stopped peer alone: its reader may still run for a moment.
+    fn set_active_since(&self, since: Option<Instant>) {
+        let (mut state, labels) = (lock(&self.state), [&self.local_label, &self.label]);
+        if !state.stopped {
+            state.active_since = since;
+            self.metrics.active.with_label_values(&labels).set(since.is_some().into());
+            self.metrics.disconnected.with_label_values(&labels).inc_by(since.is_none().into());
+        }
     }
 }

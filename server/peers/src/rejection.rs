@@ -73,6 +73,12 @@ pub(crate) enum Topic {
     Rejected,
     RejectedUnknown,
     Unreachable,
+    /// A TLS handshake with the peer failed, on either side.
+    Tls,
+    /// The peer responded with an error.
+    Refused,
+    /// The peer belongs to another cluster, or has an incompatible version.
+    Ignored,
     Probe,
 }
 

@@ -8,13 +8,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::client::{Client, Response};
 use crate::error::Error;
 use crate::handlers::Raft;
-use crate::headers::hex;
-use crate::lock;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::UNKNOWN_LABEL;
 use crate::rejection::{LogLimiter, Rejection, Topic};
+use crate::{lock, log};
 
 pub(crate) struct Shared {
     pub(crate) client: Client,
@@ -64,18 +63,22 @@ impl Shared {
 
     /// Counts and logs the rejection of a caller that claims to be `from`.
     pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection) {
+        self.record_rejected_request(from, rejection, None);
+    }
+
+    /// Like `record_rejection`, with the headers of the rejected request.
+    pub(crate) fn record_rejected_request(
+        &self,
+        from: u64,
+        rejection: &Rejection,
+        head: Option<&http::HeaderMap>,
+    ) {
         let peer = lock(&self.membership).member(from);
         let label = peer.as_ref().map_or(UNKNOWN_LABEL, |peer| &peer.label);
         let topic = if peer.is_some() { Topic::Rejected } else { Topic::RejectedUnknown };
         self.metrics.received_failures.with_label_values(&[label]).inc();
         if self.log_limiter.is_due(topic, from) {
-            tracing::warn!(
-                local_member_id = self.label,
-                local_member_cluster_id = hex(self.options.cluster_id),
-                remote_peer_id = hex(from),
-                error = %rejection,
-                "rejected request from remote peer"
-            );
+            log::rejected(self, from, rejection, head);
         }
     }
 }

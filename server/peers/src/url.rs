@@ -1,5 +1,7 @@
 //! Peer URLs, as far as dialing needs them.
 
+use std::fmt;
+
 use crate::error::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -40,5 +42,12 @@ impl Url {
     pub(crate) fn host(&self) -> &str {
         let authority = self.authority();
         authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']'])
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (scheme, secure) = (if self.unix { "unix" } else { "http" }, if self.secure { "s" } else { "" });
+        write!(f, "{scheme}{secure}://{}", self.address)
     }
 }

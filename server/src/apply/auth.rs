@@ -12,6 +12,7 @@ use front::grpc::{self, Status};
 use mutants::fault;
 
 use super::Ticket;
+use super::auth_log::AuthLog;
 use super::errors::{decode, undecodable};
 use super::response_writer::{ApplyResult, ResponseWriter};
 use crate::auth::{self, Access, AuthPolicy, Authorizer, Change};
@@ -89,14 +90,6 @@ impl AuthApplier {
     ) -> Result<ApplyResult, Failure> {
         let Entry { index, raw_entry, operation, body, ticket, is_new } = entry;
         let header = Some(writer.header(store.revision()));
-        let log = |what: &str, name: &str, role: &str| {
-            if is_new {
-                let by = raw_entry
-                    .and_then(|raw_entry| Proposal::header(raw_entry).ok())
-                    .map(|header| header.username);
-                tracing::info!(name, role, by, "{what}");
-            }
-        };
         // These requests change no users or roles, and do not need the root role.
         match operation {
             Operation::Authenticate => {
@@ -131,80 +124,68 @@ impl AuthApplier {
             _ => {}
         }
         self.changed = true;
+        let log = is_new.then(|| AuthLog::before(&self.policy, operation, body.clone(), raw_entry));
         let mut change = Change { policy: Arc::make_mut(&mut self.policy), store };
-        Ok(match operation {
+        let result = match operation {
             Operation::AuthEnable => {
                 change.enable()?;
-                log("enabled authentication", "", "");
                 writer.message(&AuthEnableResponse { header })
             }
             Operation::AuthDisable => {
                 if change.disable()? {
                     self.authorizer.invalidate_all_tokens();
-                    log("disabled authentication", "", "");
                 }
                 writer.message(&AuthDisableResponse { header })
             }
             Operation::AuthUserAdd => {
-                let request = decode::<AuthUserAddRequest>(body)?;
-                let name = request.name.clone();
-                change.add_user(request)?;
-                log("added a user", &name, "");
+                change.add_user(decode(body)?)?;
                 writer.message(&AuthUserAddResponse { header })
             }
             Operation::AuthUserDelete => {
                 let AuthUserDeleteRequest { name } = decode(body)?;
                 change.delete_user(&name)?;
                 self.authorizer.invalidate_tokens_of(&name);
-                log("deleted a user", &name, "");
                 writer.message(&AuthUserDeleteResponse { header })
             }
             Operation::AuthUserChangePassword => {
                 let request = decode::<AuthUserChangePasswordRequest>(body)?;
                 change.change_password(&request)?;
                 self.authorizer.invalidate_tokens_of(&request.name);
-                log("changed a password of a user", &request.name, "");
                 writer.message(&AuthUserChangePasswordResponse { header })
             }
             Operation::AuthUserGrantRole => {
                 let AuthUserGrantRoleRequest { user, role } = decode(body)?;
                 change.grant_role(&user, &role)?;
-                log("granted a role to a user", &user, &role);
                 writer.message(&AuthUserGrantRoleResponse { header })
             }
             Operation::AuthUserRevokeRole => {
                 let AuthUserRevokeRoleRequest { name, role } = decode(body)?;
                 change.revoke_role(&name, &role)?;
-                log("revoked a role from a user", &name, &role);
                 writer.message(&AuthUserRevokeRoleResponse { header })
             }
             Operation::AuthRoleAdd => {
                 let AuthRoleAddRequest { name } = decode(body)?;
                 change.add_role(&name)?;
-                log("created a role", "", &name);
                 writer.message(&AuthRoleAddResponse { header })
             }
             Operation::AuthRoleDelete => {
                 let AuthRoleDeleteRequest { role } = decode(body)?;
                 change.delete_role(&role)?;
-                log("deleted a role", "", &role);
                 writer.message(&AuthRoleDeleteResponse { header })
             }
             Operation::AuthRoleGrantPermission => {
-                let request = decode::<AuthRoleGrantPermissionRequest>(body)?;
-                let role = request.name.clone();
-                change.grant_permission(request)?;
-                log("granted/updated a permission to a role", "", &role);
+                change.grant_permission(decode(body)?)?;
                 writer.message(&AuthRoleGrantPermissionResponse { header })
             }
             Operation::AuthRoleRevokePermission => {
                 let request = decode::<AuthRoleRevokePermissionRequest>(body)?;
                 change.revoke_permission(&request)?;
-                log("revoked a permission on range", "", &request.role);
                 writer.message(&AuthRoleRevokePermissionResponse { header })
             }
             _ => return Err(undecodable().into()),
-        })
+        };
+        log.inspect(|log| log.applied(&self.policy));
+        Ok(result)
     }
 
     /// Assigns a token on every member. The password was verified before the login was proposed.

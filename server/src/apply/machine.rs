@@ -22,7 +22,7 @@ use super::auth::{AuthApplier, Entry, is_auth_operation};
 use super::errors::{ApplyError, InstallError, decode, rejection, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::{ApplyResult, ResponseWriter, corruption_status};
-use super::stopwatch::{Stopwatch, is_success};
+use super::stopwatch::Stopwatch;
 use super::{
     EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter, delete, divergence, lease, put, txn,
 };
@@ -32,6 +32,7 @@ use crate::cluster::{self, Members, Membership};
 use crate::compaction::AutoCompactionResult;
 use crate::kv::{CompactionHashes, Failure, Operation, Proposal, Quota, StoreSizes, Txn};
 use crate::lease::{Clock, ExpiredLease, Grant, Lessor};
+use crate::logging::events::snapshot::Installation;
 use crate::maintenance::Maintainer;
 use crate::metrics::{Executed, Metrics, Operations};
 
@@ -151,7 +152,7 @@ impl Applier {
             compactions: parts.compactions,
             sizes: parts.sizes,
             quota: parts.quota,
-            stopwatch: Stopwatch::new(parts.clock, Arc::clone(&parts.metrics)),
+            stopwatch: Stopwatch::new(parts.clock, Arc::clone(&parts.metrics), parts.completions.clone()),
             metrics: parts.metrics,
             executed: Executed::default(),
             responses: parts.completions.batch(),
@@ -437,7 +438,7 @@ impl Apply for Applier {
                         why,
                     );
                 }
-                self.stopwatch.applied(started, request, is_success(&result), waiter);
+                self.stopwatch.applied(started, request, &result, waiter);
                 result
             }
             // Other members may understand the entry. Skipping it would make this member diverge.
@@ -597,12 +598,9 @@ impl Snapshots for Applier {
             return;
         }
         assert!(self.changes.is_empty(), "a state is installed between two batches");
-        let at = snapshot.at;
+        let installation = Installation::begin(&self.store, snapshot.at);
         match self.replace_state(snapshot) {
-            Ok(()) => {
-                let revision = self.store.revision();
-                tracing::info!(index = at.index, term = at.term, revision, "installed snapshot");
-            }
+            Ok(()) => installation.end(self.store.revision()),
             Err(error) => self.fail(&error),
         }
     }

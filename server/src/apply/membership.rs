@@ -8,6 +8,7 @@ use replication::MembershipChange;
 use super::errors::{decode, undecodable};
 use crate::cluster::{self, LearnerLimits, Members, Membership, Version};
 use crate::kv::{Failure, Operation};
+use crate::logging::events;
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
@@ -90,33 +91,17 @@ impl MembershipApplier {
 
     pub(super) fn replace(&self, membership: Membership) {
         assert!(!self.changed, "a membership is replaced between two batches");
-        log_differences(&self.shared.get(), &membership);
+        log_differences(&self.shared.get(), &membership, &self.shared.options().version);
         self.shared.set(membership);
     }
 }
 
-/// Uses etcd's log messages, because runbooks wait for them.
-fn log_differences(before: &Membership, after: &Membership) {
+fn log_differences(before: &Membership, after: &Membership, server_version: &str) {
     for member in &after.members {
-        let what = match before.member(member.id) {
-            None => "added member",
-            Some(old) if old.is_learner != member.is_learner => "promote member",
-            Some(old) if old.peer_urls != member.peer_urls => "updated member",
-            Some(_) => continue,
-        };
-        tracing::info!(member_id = format_args!("{:x}", member.id), is_learner = member.is_learner, "{what}");
+        events::cluster::member_changed(before.member(member.id), member);
     }
     for member in before.members.iter().filter(|member| after.member(member.id).is_none()) {
-        tracing::info!(member_id = format_args!("{:x}", member.id), "removed member");
+        events::cluster::member_removed(member);
     }
-    match (before.version(), after.version()) {
-        (None, Some(version)) => tracing::info!("cluster-version" = %version, "set initial cluster version"),
-        (Some(from), Some(to)) if from != to => {
-            tracing::info!(%from, %to, "updated cluster version");
-            if to < from {
-                tracing::info!("target-version" = %to, "The server is ready to downgrade");
-            }
-        }
-        _ => {}
-    }
+    events::cluster::version_changed(before.version(), after.version(), server_version);
 }

@@ -38,6 +38,7 @@
 
 mod alarm;
 mod auth;
+mod auth_log;
 mod delete;
 mod divergence;
 mod errors;

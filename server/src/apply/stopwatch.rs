@@ -5,7 +5,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use front::LogRateLimiter;
+use front::grpc::{CallId, Frame, Status};
+use front::loops::Completions;
+
+use super::response_writer::ApplyResult;
 use super::{Ticket, Waiter};
+use crate::kv::request_log::{self, Phases, RequestStats};
 use crate::kv::{Failure, Proposal, describe};
 use crate::lease::Clock;
 use crate::metrics::{Metrics, Request};
@@ -20,6 +26,8 @@ const MAX_KEPT: usize = 4096;
 pub(super) struct Stopwatch {
     clock: Clock,
     metrics: Arc<Metrics>,
+    /// Knows the addresses of the clients.
+    completions: Completions,
     /// When the last proposal ended; `None` if other work came after it.
     ended: Option<Instant>,
     /// When the last proposal of this batch ended.
@@ -29,6 +37,8 @@ pub(super) struct Stopwatch {
     /// Traced proposals that were applied during their log write, with the time of the apply.
     unwritten: Vec<(Span, Instant)>,
     slowest: Option<SlowRequest>,
+    /// A leader change rejects many requests at once.
+    rejection_lines: LogRateLimiter,
 }
 
 /// The log write of the entries being applied.
@@ -41,7 +51,10 @@ struct LogTimes {
 }
 
 /// Consecutive waiters with the same kind and arrival time, as a busy connection produces them.
+#[derive(Clone, Copy)]
 struct WaiterGroup {
+    /// The first of them.
+    caller: Option<CallId>,
     kind: Request,
     since: Instant,
     count: u64,
@@ -49,15 +62,26 @@ struct WaiterGroup {
 
 /// A request that was already slow when it was applied.
 struct SlowRequest {
-    since: Instant,
+    group: WaiterGroup,
     ended: Instant,
-    content: String,
+    stats: RequestStats,
 }
 
 impl Stopwatch {
-    pub(super) fn new(clock: Clock, metrics: Arc<Metrics>) -> Stopwatch {
+    pub(super) fn new(clock: Clock, metrics: Arc<Metrics>, completions: Completions) -> Stopwatch {
         let (log, waiting, unwritten) = (LogTimes::default(), Vec::new(), Vec::new());
-        Stopwatch { clock, metrics, ended: None, applied: None, log, waiting, unwritten, slowest: None }
+        Stopwatch {
+            clock,
+            metrics,
+            completions,
+            ended: None,
+            applied: None,
+            log,
+            waiting,
+            unwritten,
+            slowest: None,
+            rejection_lines: LogRateLimiter::default(),
+        }
     }
 
     /// Returns the start time of the next proposal.
@@ -93,30 +117,35 @@ impl Stopwatch {
         &mut self,
         started: Instant,
         proposal: Proposal,
-        success: bool,
+        result: &Result<ApplyResult, Failure>,
         waiter: Option<Waiter>,
     ) {
         let now = (self.clock)();
         (self.ended, self.applied) = (Some(now), Some(now));
         let took = now.duration_since(started);
+        let success = is_success(result);
         self.metrics.applying().apply(proposal.operation.kind(), success, took);
         if self.metrics.note_apply(took) {
             let request = describe(proposal.operation, proposal.body.clone());
-            let expected = self.metrics.slow_apply();
-            tracing::warn!(?took, "expected-duration" = ?expected, prefix = "", request, "apply request took too long");
+            request_log::warn_slow_apply(&request, response_of(result), took, self.metrics.slow_apply());
+        }
+        if !success && let Err(status) = response_of(result) {
+            request_log::warn_failed_apply(proposal.operation, &proposal.body, status, took, now);
         }
         let Some(Waiter { kind, since, ticket }) = waiter else { return };
         if let Some(span) = self.traced(ticket) {
             self.record_span(span, since, now);
         }
         let slow = now.duration_since(since) > self.metrics.slow_request();
-        if slow && self.slowest.as_ref().is_none_or(|slowest| since < slowest.since) {
-            self.slowest =
-                Some(SlowRequest { since, ended: now, content: describe(proposal.operation, proposal.body) });
+        let group = || WaiterGroup { caller: ticket.caller(), kind, since, count: 1 };
+        if slow && self.slowest.as_ref().is_none_or(|slowest| since < slowest.group.since) {
+            let response = response_of(result).ok().flatten();
+            let stats = RequestStats::of_proposal(proposal.operation, proposal.body, response);
+            self.slowest = Some(SlowRequest { group: group(), ended: now, stats });
         }
         match self.waiting.last_mut() {
             Some(last) if last.kind == kind && last.since == since => last.count += 1,
-            _ => self.waiting.push(WaiterGroup { kind, since, count: 1 }),
+            _ => self.waiting.push(group()),
         }
     }
 
@@ -149,82 +178,78 @@ impl Stopwatch {
             return;
         }
         let now = (self.clock)();
-        let (mut slow, mut oldest) = (0, now);
-        for WaiterGroup { kind, since, count } in self.waiting.drain(..) {
-            let took = now.duration_since(since);
-            self.metrics.applying().request(kind, true, took, count);
-            slow += if took > self.metrics.slow_request() { count } else { 0 };
-            oldest = oldest.min(since);
+        let (mut slow, mut oldest) = (0, None::<WaiterGroup>);
+        for group in self.waiting.drain(..) {
+            let took = now.duration_since(group.since);
+            self.metrics.applying().request(group.kind, true, took, group.count);
+            if took > self.metrics.slow_request() {
+                slow += group.count;
+                oldest = oldest.filter(|oldest| oldest.since <= group.since).or(Some(group));
+            }
         }
         self.waiting.shrink_to(MAX_KEPT);
-        let slowest = self.slowest.take();
-        if slow > 0 {
-            let unnamed =
-                || SlowRequest { since: oldest, ended: applied.unwrap_or(now), content: String::new() };
-            self.warn(slow, &slowest.unwrap_or_else(unnamed), now);
+        let unnamed =
+            |group| SlowRequest { group, ended: applied.unwrap_or(now), stats: RequestStats::unknown() };
+        if let Some(slowest) = self.slowest.take().or_else(|| oldest.map(unnamed)) {
+            self.warn(slow, &slowest, now);
         }
     }
 
     /// Logs one line for a batch: a stalled disk can make thousands of requests slow.
     fn warn(&self, count: u64, slowest: &SlowRequest, responded: Instant) {
-        let Phases { queue, sync, apply, send } =
-            Phases::of(slowest.since, self.log, slowest.ended, responded);
-        tracing::warn!(
-            "time spent" = ?responded.duration_since(slowest.since),
-            "expected-duration" = ?self.metrics.slow_request(),
-            ?queue,
-            ?sync,
-            ?apply,
-            ?send,
-            "request count" = count,
-            "request content" = slowest.content,
-            "request stats"
-        );
+        let WaiterGroup { caller, kind, since, .. } = slowest.group;
+        let client = caller.and_then(|id| self.completions.client_address(id, since));
+        let phases = phases_of(since, self.log, slowest.ended, responded);
+        slowest.stats.warn(kind, client, phases, self.metrics.slow_request(), count);
     }
 
     pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
         drop(self.traced(waiter.ticket));
         let took = (self.clock)().duration_since(waiter.since);
         self.metrics.applying().request(waiter.kind, may_have_committed, took, 1);
-    }
-}
-
-/// The phases of a request, which add up to its total time.
-#[derive(Debug, PartialEq, Eq)]
-struct Phases {
-    /// Waiting for the log write to start.
-    queue: Duration,
-    /// The log write.
-    sync: Duration,
-    /// Applying the request and the earlier ones of its batch.
-    apply: Duration,
-    /// Applying the rest of the batch, publishing it, and passing on the response.
-    send: Duration,
-}
-
-impl Phases {
-    fn of(since: Instant, log: LogTimes, ended: Instant, responded: Instant) -> Phases {
-        let started = log.started.unwrap_or(since).clamp(since, responded);
-        let queue = started.duration_since(since);
-        let Some(durable) = log.durable else {
-            // The request was applied during its log write.
-            let ended = ended.clamp(started, responded);
-            let (apply, sync) = (ended.duration_since(started), responded.duration_since(ended));
-            return Phases { queue, sync, apply, send: Duration::ZERO };
-        };
-        let durable = durable.clamp(started, responded);
-        let ended = ended.clamp(durable, responded);
-        Phases {
-            queue,
-            sync: durable.duration_since(started),
-            apply: ended.duration_since(durable),
-            send: responded.duration_since(ended),
+        if took > self.metrics.slow_request()
+            && let Some(id) = waiter.ticket.caller()
+            && self.rejection_lines.allow_line(waiter.since + took).is_some()
+        {
+            let phases =
+                Phases { queue: took, sync: Duration::ZERO, apply: Duration::ZERO, send: Duration::ZERO };
+            let client = self.completions.client_address(id, waiter.since);
+            RequestStats::unknown().warn(waiter.kind, client, phases, self.metrics.slow_request(), 1);
         }
     }
 }
 
+/// The phases of a request, which add up to its total time.
+fn phases_of(since: Instant, log: LogTimes, ended: Instant, responded: Instant) -> Phases {
+    let started = log.started.unwrap_or(since).clamp(since, responded);
+    let queue = started.duration_since(since);
+    let Some(durable) = log.durable else {
+        // The request was applied during its log write.
+        let ended = ended.clamp(started, responded);
+        let (apply, sync) = (ended.duration_since(started), responded.duration_since(ended));
+        return Phases { queue, sync, apply, send: Duration::ZERO };
+    };
+    let durable = durable.clamp(started, responded);
+    let ended = ended.clamp(durable, responded);
+    Phases {
+        queue,
+        sync: durable.duration_since(started),
+        apply: ended.duration_since(durable),
+        send: responded.duration_since(ended),
+    }
+}
+
+/// The response, if a local caller waits for one, or the error.
+fn response_of(result: &Result<ApplyResult, Failure>) -> Result<Option<&Frame>, &Status> {
+    match result {
+        Ok(ApplyResult::Done(frame)) => Ok(frame.as_ref()),
+        Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => Err(status),
+        Ok(ApplyResult::AfterCompaction) | Err(Failure::Storage(_)) => Ok(None),
+    }
+}
+
 /// Whether etcd's metrics count this as a success.
-pub(super) fn is_success<T>(result: &Result<T, Failure>) -> bool {
+fn is_success<T>(result: &Result<T, Failure>) -> bool {
     match result {
         Ok(_) => true,
         Err(Failure::Rejected(status)) => *status == front::grpc::COMPACTED,
@@ -241,7 +266,7 @@ mod tests {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let parts = |log: LogTimes, ended| {
-            let Phases { queue, sync, apply, send } = Phases::of(at(10), log, at(ended), at(100));
+            let Phases { queue, sync, apply, send } = phases_of(at(10), log, at(ended), at(100));
             assert_eq!(queue + sync + apply + send, Duration::from_millis(90));
             [queue, sync, apply, send].map(|part| part.as_millis())
         };

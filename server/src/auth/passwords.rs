@@ -177,9 +177,9 @@ impl Passwords {
         }
         let LoginAttempt { user, from, .. } = &login.attempt;
         let from = from.map(|from| from.to_string()).unwrap_or_default();
-        tracing::warn!(user = &**user, "remote-addr" = from, "invalid authentication was requested");
         let has_none = login.user.as_ref().is_some_and(|user| user.has_no_password());
         let result = if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED };
+        tracing::warn!(user = &**user, error = %result.message, "remote-addr" = from, "invalid authentication was requested");
         (Err(result), self.limiter.end(&login.attempt, Some((self.clock)())))
     }
 

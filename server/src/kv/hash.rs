@@ -43,6 +43,7 @@ impl CompactionHashes {
         if reader.view_after(&view).is_none() {
             return Ok(());
         }
+        crate::logging::events::storage::compaction_hashed(hash);
         kept.push(hash);
         kept.sort_by_key(|hash| hash.revision);
         let surplus = kept.len().saturating_sub(MAX_HASHES);

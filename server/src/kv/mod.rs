@@ -16,6 +16,7 @@ mod proposal;
 mod quota;
 mod range;
 mod record;
+pub(crate) mod request_log;
 mod sizes;
 mod txn;
 mod v2;
@@ -26,7 +27,7 @@ mod tests;
 
 pub use crate::deprecated::kv::*;
 pub(crate) use canonical::Canonical;
-pub(crate) use describe::{Describe, describe};
+pub(crate) use describe::describe;
 pub(crate) use failure::Failure;
 pub(crate) use flat_txn::Op;
 pub use flat_txn::Txn;

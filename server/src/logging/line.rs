@@ -9,6 +9,9 @@ use tracing::field::{Field, Visit};
 use super::timestamp;
 use crate::config::LogFormat;
 
+/// The target of raft's events, and the name of etcd's logger for them.
+const RAFT: &str = "raft";
+
 #[derive(Default)]
 pub(super) struct Fields {
     message: String,
@@ -29,6 +32,12 @@ impl Visit for Fields {
             "message" => value.clone_into(&mut self.message),
             name => self.rest.push((name, value.into())),
         }
+    }
+
+    /// `tracing` has no lists, so bytes carry a JSON value.
+    fn record_bytes(&mut self, field: &Field, value: &[u8]) {
+        let text = |_| value.escape_ascii().to_string().into();
+        self.rest.push((field.name(), serde_json::from_slice(value).unwrap_or_else(text)));
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
@@ -64,12 +73,19 @@ impl Line {
     ) -> Line {
         let level = *metadata.level();
         let caller = caller(metadata.file().unwrap_or("unknown"), metadata.line().unwrap_or(0));
-        let text = render(format, now, level, &caller, fields);
+        let logger = (metadata.target() == RAFT).then_some(RAFT);
+        let text = render(format, now, level, (logger, &caller), fields);
         Line { level, caller, text }
     }
 }
 
-fn render(format: LogFormat, now: SystemTime, level: Level, caller: &str, fields: &Fields) -> String {
+fn render(
+    format: LogFormat,
+    now: SystemTime,
+    level: Level,
+    (logger, caller): (Option<&str>, &str),
+    fields: &Fields,
+) -> String {
     let level = match level {
         Level::ERROR => "error",
         Level::WARN => "warn",
@@ -77,32 +93,24 @@ fn render(format: LogFormat, now: SystemTime, level: Level, caller: &str, fields
         _ => "debug",
     };
     let ts = timestamp::for_line(now);
-    let mut rest = serde_json::Map::new();
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    // The fields keep their order, because scripts match etcd's lines as text.
+    let mut rest = String::new();
     for (name, value) in &fields.rest {
-        rest.insert(name.replace('_', "-"), value.clone());
+        let _ = write!(rest, ",{}:{value}", quoted(&name.replace('_', "-")));
     }
     match format {
         LogFormat::Json => {
-            let mut line = String::with_capacity(160);
-            let quoted = |text: &str| serde_json::Value::from(text).to_string();
-            let _ = write!(
-                line,
-                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",\"caller\":{},\"msg\":{}",
-                quoted(caller),
-                quoted(&fields.message)
-            );
-            for (name, value) in &rest {
-                let _ = write!(line, ",{}:{value}", quoted(name));
-            }
-            line.push_str("}\n");
-            line
+            let logger = logger.map(|name| format!("\"logger\":\"{name}\",")).unwrap_or_default();
+            let (caller, message) = (quoted(caller), quoted(&fields.message));
+            format!(
+                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",{logger}\"caller\":{caller},\"msg\":{message}{rest}}}\n"
+            )
         }
         LogFormat::Console => {
-            let tail = match rest.is_empty() {
-                true => String::new(),
-                false => format!("\t{}", serde_json::Value::Object(rest)),
-            };
-            format!("{ts}\t{level}\t{caller}\t{}{tail}\n", fields.message)
+            let logger = logger.map(|name| format!("{name}\t")).unwrap_or_default();
+            let tail = rest.strip_prefix(',').map(|rest| format!("\t{{{rest}}}")).unwrap_or_default();
+            format!("{ts}\t{level}\t{logger}{caller}\t{}{tail}\n", fields.message)
         }
     }
 }

@@ -13,6 +13,7 @@ use front::grpc::{CallId, Frame, STOPPED, Status};
 use front::loops::Completions;
 
 use super::events::{Event, Events};
+use crate::logging::events;
 use crate::metrics::Metrics;
 
 /// The queue of Defragment calls from the event loops to the driver.
@@ -102,29 +103,18 @@ impl DefragmentCalls {
     }
 
     pub(super) fn begun(run: DefragmentStarted) {
-        tracing::info!(
-            automatic = run.automatic,
-            "current-db-size-bytes" = run.before.file_bytes,
-            "current-db-size-in-use-bytes" = run.before.in_use_bytes,
-            "defragmenting"
-        );
+        events::storage::defragmenting(run);
     }
 
     /// Logs the end of a run, and responds to the waiting calls.
-    pub(super) fn ended(&mut self, DefragmentFinished { before, after, took }: DefragmentFinished) {
-        tracing::info!(
-            "current-db-size-bytes-diff" = after.file_bytes.cast_signed() - before.file_bytes.cast_signed(),
-            "current-db-size-bytes" = after.file_bytes,
-            "current-db-size-in-use-bytes" = after.in_use_bytes,
-            ?took,
-            "finished defragmenting directory"
-        );
+    pub(super) fn ended(&mut self, run: DefragmentFinished) {
+        events::storage::defragmented(&run);
         let calls = std::mem::take(&mut self.waiting);
         if calls.is_empty() {
             self.metrics.auto_defragments_total.inc();
             (self.events)(Event::AutoDefragmented);
         } else {
-            self.metrics.disk_backend_defrag_duration_seconds.observe(took.as_secs_f64());
+            self.metrics.disk_backend_defrag_duration_seconds.observe(run.took.as_secs_f64());
             self.metrics.disk_defrag_inflight.set(0);
         }
         for _ in &calls {

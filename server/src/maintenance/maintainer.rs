@@ -20,6 +20,7 @@ use super::priority;
 use super::scrub::{Corruption, ScrubParts, Scrubber};
 use crate::kv::{CompactionHashes, Quota, StoreSizes};
 use crate::lease::Clock;
+use crate::logging::events;
 use crate::metrics::Metrics;
 
 /// The components of a [`Maintainer`].
@@ -61,6 +62,7 @@ pub struct Maintainer {
     events: Events,
     long_views: LongViews,
     compacting_since: Option<Instant>,
+    compacted_records: u64,
     #[cfg(test)]
     pub(crate) inline: super::inline::Inline,
 }
@@ -116,6 +118,7 @@ impl Maintainer {
             metrics,
             gauge,
             compacting_since: None,
+            compacted_records: 0,
             #[cfg(test)]
             inline: Default::default(),
         })
@@ -233,7 +236,7 @@ impl Maintainer {
         }
         let timed = turn.slices.iter().find(|slice| slice.work == SliceKind::Compact);
         if let (Some(slice), Some(timed)) = (turn.compacted, timed) {
-            self.count_compaction(slice, timed, store);
+            self.count_compaction(slice, timed, store, sizes);
         }
         maintenance
     }
@@ -284,7 +287,8 @@ impl Maintainer {
         }
     }
 
-    fn count_compaction(&mut self, slice: Slice, timed: &TimedSlice, store: &Store) {
+    fn count_compaction(&mut self, slice: Slice, timed: &TimedSlice, store: &Store, sizes: &StoreSizes) {
+        self.compacted_records += slice.removed as u64;
         let since = *self.compacting_since.get_or_insert(timed.began);
         let milliseconds = |since: Instant| (timed.ended - since).as_millis() as f64;
         self.metrics.debugging_mvcc_db_compaction_keys_total.inc_by(slice.removed as u64);
@@ -296,7 +300,14 @@ impl Maintainer {
             let total = milliseconds(since);
             self.metrics.debugging_mvcc_db_compaction_total_duration_milliseconds.observe(total);
             self.metrics.compaction_ended();
-            tracing::info!(compact_revision = store.compact_revision(), "finished scheduled compaction");
+            let (took, removed) = (timed.ended - since, std::mem::take(&mut self.compacted_records));
+            events::storage::compaction_finished(
+                store.compact_revision(),
+                took,
+                removed,
+                sizes.file_bytes(),
+                sizes.in_use_bytes(),
+            );
         }
     }
 
@@ -306,8 +317,7 @@ impl Maintainer {
                 if *had_no_space {
                     tracing::info!("there is space to store the state again");
                 }
-                let durable = store.durable_applied();
-                tracing::info!(index = durable.index, term = durable.term, "saved snapshot");
+                events::storage::checkpoint_written(store.durable_applied());
             }
             BackgroundWriteOutcome::NoSpace { error, retry_in, is_first } => {
                 self.metrics.checkpoint_no_space_total.inc();

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Member;
 use super::peering::RETRY_INTERVAL;
+use crate::logging::events;
 
 /// Keeps leadership from circulating when all disks are slow.
 const STALL_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,19 +35,21 @@ impl Member {
     /// Transfers leadership before a shutdown, which saves the cluster an election timeout. Blocks for at most two
     /// election timeouts.
     pub fn transfer_leadership_before_stop(self: &Arc<Self>) {
-        let Some(to) = self.status.successor() else { return };
+        let Some(to) = self.status.successor() else {
+            return events::cluster::transfer_skipped(&self.status, self.members.get().voters().count());
+        };
         let (member, limit) = (Arc::clone(self), 2 * self.members.options().election);
         let task = async move {
             member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id).await
         };
         if let Some(Err(status)) = self.peering.wait_for(task) {
-            tracing::warn!(error = %status.message, "leadership transfer failed");
+            events::cluster::transfer_failed(&status.message);
         }
     }
 
     async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
         let started = Instant::now();
-        tracing::info!("transferee-member-id" = format!("{to:x}"), "leadership transfer starting");
+        events::cluster::transfer_starting(to);
         self.proposer.transfer_leader(to);
         while !is_done(self.status.leader()) {
             if started.elapsed() > limit {
@@ -54,7 +57,7 @@ impl Member {
             }
             sleep(RETRY_INTERVAL).await;
         }
-        tracing::info!(took = ?started.elapsed(), "leadership transfer finished");
+        events::cluster::transfer_finished(self.status.leader(), started.elapsed());
         Ok(())
     }
 

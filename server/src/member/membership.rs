@@ -12,6 +12,7 @@ use super::Member;
 use crate::cluster::{
     Connections, encode_member, is_caught_up, learner_context, members_from_json, promotion_context, validate,
 };
+use crate::logging::events;
 use crate::metrics;
 
 /// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
@@ -36,7 +37,7 @@ pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
 
 impl Member {
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
-        self.check_strict_reconfig("add", self.members.get().may_add(new, &self.connections()))?;
+        self.check_strict_reconfig("add", new.id, self.members.get().may_add(new, &self.connections()))?;
         if !new.is_learner {
             return self.change(MembershipKind::AddVoter, new.id, encode_member(new)).await;
         }
@@ -56,7 +57,7 @@ impl Member {
     }
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
-        self.check_strict_reconfig("remove", self.members.get().may_remove(id, &self.connections()))?;
+        self.check_strict_reconfig("remove", id, self.members.get().may_remove(id, &self.connections()))?;
         self.change(MembershipKind::Remove, id, Bytes::new()).await
     }
 
@@ -113,7 +114,7 @@ impl Member {
     }
 
     pub(crate) async fn propose_promotion(&self, id: u64) -> Result<(), Status> {
-        self.check_strict_reconfig("promote", self.members.get().may_promote())?;
+        self.check_strict_reconfig("promote", id, self.members.get().may_promote())?;
         self.change(MembershipKind::AddVoter, id, promotion_context(id)).await
     }
 
@@ -127,16 +128,17 @@ impl Member {
         let propose = |id, waiter| {
             self.proposer.propose_membership(MembershipChange { id, kind, member_id, context }, waiter)
         };
-        self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await
+        self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await?;
+        events::cluster::change_applied(kind, member_id);
+        Ok(())
     }
 
     /// Returns the result of a check if `--strict-reconfig-check` is on.
-    fn check_strict_reconfig(&self, what: &str, result: Result<(), Status>) -> Result<(), Status> {
+    fn check_strict_reconfig(&self, what: &str, id: u64, result: Result<(), Status>) -> Result<(), Status> {
         if !self.members.options().strict_reconfig_check {
             return Ok(());
         }
-        result
-            .inspect_err(|status| tracing::warn!(error = %status.message, "rejecting member {what} request"))
+        result.inspect_err(|status| events::cluster::change_rejected(what, id, status))
     }
 
     fn connections(&self) -> Connections {

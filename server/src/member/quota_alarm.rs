@@ -33,6 +33,7 @@ impl Member {
         tracing::warn!(
             "quota-size-bytes" = self.quota.bytes(),
             "quota-size" = text::byte_size(self.quota.bytes().unsigned_abs()),
+            error = %grpc::NO_SPACE.message,
             "current-db-size-bytes" = self.sizes.file_bytes(),
             "quota-used-bytes" = self.sizes.data_bytes(),
             "message exceeded backend quota; raising alarm"

@@ -15,7 +15,8 @@ use tokio::sync::oneshot;
 use super::Member;
 use super::continuation::resume;
 use crate::apply::rejection;
-use crate::kv::Describe;
+use crate::kv::request_log::{self, Measure, Phases, RequestStats};
+use crate::logging::events;
 use crate::metrics::{ReadTimes, Request};
 
 /// A read that waits this long for its read index counts as slow. etcd resends the request at this point.
@@ -46,34 +47,55 @@ impl Member {
         self.with_timeout(async { result.await.unwrap_or(Err(grpc::STOPPED)) }).await
     }
 
-    pub(crate) fn read<T, E>(
+    pub(crate) fn read(
         &self,
         caller: ReadCaller,
         laps: &CallTimer,
-        request: &impl Describe,
-        read: impl FnOnce() -> Result<T, E>,
-    ) -> Result<T, E> {
+        request: &impl Measure,
+        read: impl FnOnce() -> Result<Frame, Status>,
+    ) -> Result<Frame, Status> {
         let started = laps.begin();
         let response = read();
         if let Some(kind) = caller.kind {
             let times = ReadTimes { received_at: caller.received_at, started, ended: laps.end() };
-            if let Some(took) = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), times) {
-                let apply = times.ended.duration_since(started);
-                tracing::warn!(
-                    ?took,
-                    "expected-duration" = ?self.metrics.slow_apply(),
-                    queue = ?took.saturating_sub(apply),
-                    ?apply,
-                    prefix = if kind == Request::Range { "read-only range " } else { "read-only txn " },
-                    request = request.describe(),
-                    "apply request took too long"
-                );
+            let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), times);
+            if slow_apply.is_some()
+                || times.ended.duration_since(caller.received_at) > self.metrics.slow_request()
+            {
+                self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
             }
         }
         response
     }
 
-    pub(crate) fn read_now<Q: Describe>(
+    #[cold]
+    fn warn_of_read(
+        &self,
+        id: CallId,
+        kind: Request,
+        request: &impl Measure,
+        response: Result<&Frame, &Status>,
+        ReadTimes { received_at, started, ended }: ReadTimes,
+        slow_apply: Option<Duration>,
+    ) {
+        let (queue, apply) = (started.duration_since(received_at), ended.duration_since(started));
+        if let Some(took) = slow_apply {
+            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics.slow_apply());
+        }
+        if queue + apply > self.metrics.slow_request() {
+            let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
+            let client = self.completions.client_address(id, received_at);
+            RequestStats::of(request, response.ok()).warn(
+                kind,
+                client,
+                phases,
+                self.metrics.slow_request(),
+                1,
+            );
+        }
+    }
+
+    pub(crate) fn read_now<Q: Measure>(
         &self,
         call: Call<'_>,
         kind: Option<Request>,
@@ -85,7 +107,7 @@ impl Member {
     }
 
     /// Responds with a linearizable read, immediately or after a ReadIndex request.
-    pub(crate) fn read_linearizably<Q: Describe + Send + 'static>(
+    pub(crate) fn read_linearizably<Q: Measure + Send + 'static>(
         self: &Arc<Self>,
         call: Call<'_>,
         kind: Option<Request>,
@@ -129,11 +151,17 @@ impl Member {
     fn run_parked_read(&self, caller: ReadCaller, result: Result<(), Status>, read: Read) {
         if caller.received_at.elapsed() > SLOW_READ_INDEX {
             self.metrics.server_slow_read_indexes_total.inc();
+            events::health::read_index_slow(SLOW_READ_INDEX);
         }
         let response = match result {
             Ok(()) => read(self, &mut BytesMut::new()),
             Err(status) => {
                 self.metrics.server_read_indexes_failed_total.inc();
+                events::health::read_index_failed(
+                    &status,
+                    caller.received_at.elapsed(),
+                    self.limits.request_timeout,
+                );
                 // etcd counts a read-only transaction only after its ReadIndex request succeeds.
                 if caller.kind == Some(Request::Range) {
                     let cells = self.metrics.of_loop(caller.id.loop_id());

@@ -82,6 +82,7 @@ pub(super) fn assemble(
     sizes.set(&store);
     let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
     let (identity, hooks) = (opener.identity(), Hooks::production(config));
+    crate::logging::events::set_member(identity, &data_dir.engine_file());
     let components =
         Components::new(config, identity, store.reader(), (quota, sizes), (authorizer, metrics), hooks);
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb::AlarmType;
-use front::grpc::{CallId, CallTimer, Status};
+use front::grpc::{CallId, CallTimer, Frame, Status};
 use front::http::{HttpOutcome, HttpRequest, HttpResponse};
 
 use crate::alarm::AlarmName;
+use crate::logging::events;
 use crate::member::{Member, ReadCaller};
 use crate::metrics::{Metrics, Operations, Request};
 
@@ -99,7 +100,7 @@ impl Member {
         }
         let (member, id) = (Arc::clone(self), request.id);
         self.after_read_index(id, move |read_index| {
-            let read = read_index.map_err(|status| status.to_string()).and_then(|()| member.check_read(id));
+            let read = read_index.map_err(reason_of).and_then(|()| member.check_read(id));
             member.health(read.map_err(|reason| format!("RANGE ERROR:{reason}")))
         })
     }
@@ -112,7 +113,7 @@ impl Member {
         kept.retain(|check| !excluded.iter().any(|name| name == check.name()));
         for name in excluded.iter().filter(|name| !name.is_empty()) {
             if !checks.iter().any(|check| check.name() == name) {
-                tracing::warn!(name, "some health checks cannot be excluded");
+                tracing::warn!(missing_health_checks = name, name, "some health checks cannot be excluded");
             }
         }
         let verbose = request.query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
@@ -126,7 +127,7 @@ impl Member {
         }
         let (member, id) = (Arc::clone(self), request.id);
         self.after_read_index(id, move |read_index| {
-            member.run_checks(id, kind, &kept, read_index.map_err(|status| status.to_string()), verbose)
+            member.run_checks(id, kind, &kept, read_index.map_err(reason_of), verbose)
         })
     }
 
@@ -170,6 +171,9 @@ impl Member {
                 }
             }
         }
+        if !healthy {
+            events::health::checks_failed(kind, &lines);
+        }
         let (status, body) = match (healthy, verbose) {
             // Go appends its own newline to an error text.
             (false, _) => (503, lines + "\n"),
@@ -189,9 +193,9 @@ impl Member {
             }
             Err(reason) => {
                 self.metrics.server_health_failures.inc();
-                tracing::warn!(reason, "serving /health false");
-                let reason = serde_json::Value::from(reason);
-                let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
+                let quoted = serde_json::Value::from(reason.as_str());
+                let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
+                events::health::unhealthy(&reason, &body);
                 let mut response = HttpResponse::text(503, body);
                 response.headers.push(("X-Content-Type-Options", "nosniff".into()));
                 response
@@ -202,9 +206,11 @@ impl Member {
     fn check_read(&self, id: CallId) -> Result<(), String> {
         Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
         let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };
-        let read = || self.reader.view().get(b"health", 0).map(|_| ());
-        self.read(caller, &CallTimer::default(), &(), read)
-            .map_err(|error| self.status_of(error.into()).to_string())
+        let read = || match self.reader.view().get(b"health", 0) {
+            Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
+            Err(error) => Err(self.status_of(error.into())),
+        };
+        self.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
     }
 
     /// Calls `response` when a linearizable read may run, or with the error of the ReadIndex request.
@@ -220,6 +226,11 @@ impl Member {
             }
         }
     }
+}
+
+/// No gRPC call is involved, so the reason has no status code.
+fn reason_of(status: Status) -> String {
+    status.message.into_owned()
 }
 
 /// The checks for a path: all of one kind, or a single one.

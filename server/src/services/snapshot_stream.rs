@@ -26,6 +26,7 @@ use snapshot::SnapshotWriter;
 use super::admission::Handler;
 use crate::kv::Failure;
 use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT};
+use crate::logging::events;
 use crate::maintenance::priority;
 use crate::member::Member;
 
@@ -165,7 +166,7 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     let started = Instant::now();
     let saving = SnapshotWriter::for_client(view, || chunks.waiting.strong_count() > 0)?;
     let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
-    tracing::info!(total_bytes, revision, storage_version, "sending database snapshot to client");
+    events::snapshot::sending_to_client(total_bytes, storage_version, revision);
     let file = ChunkWriter {
         chunks,
         version: storage_version,
@@ -176,9 +177,7 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     let sent = saving.write(file).and_then(|file| Ok(file.end()?));
     let took = started.elapsed();
     match &sent {
-        Ok(()) => {
-            tracing::info!(total_bytes, revision, ?took, "successfully sent database snapshot to client")
-        }
+        Ok(()) => events::snapshot::sent_to_client(total_bytes, storage_version, revision, took),
         Err(error) => tracing::warn!(total_bytes, revision, ?took, %error, "database snapshot was not sent"),
     }
     sent

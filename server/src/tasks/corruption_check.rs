@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
 use crate::kv::{Operation, hash_kv};
+use crate::logging::events;
 use crate::member::Member;
 
 /// Why a member that has started must not serve clients.
@@ -92,7 +93,7 @@ impl Member {
             let body = response.map_or("no response".into(), |response| response.body);
             let body = serde_json::from_slice::<HashKvBody>(&body).inspect_err(|_| {
                 let error = String::from_utf8_lossy(body[..body.len().min(200)].trim_ascii());
-                tracing::warn!("remote-peer-id" = format!("{id:x}"), revision, %error, "failed hash kv request");
+                events::storage::hash_request_failed(id, revision, &error);
             });
             Some(body.ok()?.of(id))
         });
@@ -116,7 +117,7 @@ impl Member {
     /// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash
     /// was comparable.
     pub fn check_initial_hashes(self: &Arc<Self>, timeout: Duration) -> Result<bool, StartupCheckError> {
-        tracing::info!("starting initial corruption check");
+        events::storage::initial_check_starting(timeout);
         let member = Arc::clone(self);
         let hashes = self.peering.wait_for(async move { member.newest_hashes(timeout).await });
         let (own, peers) = hashes
@@ -126,7 +127,17 @@ impl Member {
             |peer: &&MemberHash| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
         let agreeing = peers.iter().flatten().filter(agrees).count();
         if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
-            tracing::warn!(?own, ?peer, "found different hash values from remote peer");
+            tracing::warn!(
+                local_member_id = format!("{:x}", own.member),
+                local_member_revision = own.revision,
+                local_member_compact_revision = own.compact_revision,
+                local_member_hash = own.hash,
+                remote_peer_id = format!("{:x}", peer.member),
+                remote_peer_revision = peer.revision,
+                remote_peer_compact_revision = peer.compact_revision,
+                remote_peer_hash = peer.hash,
+                "found different hash values from remote peer"
+            );
             // If the majority agrees with this member, the peer is the corrupt one.
             let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
             return if has_majority {
@@ -135,17 +146,18 @@ impl Member {
                 Err(StartupCheckError::Inconsistent(self.member_id))
             };
         }
-        tracing::info!(
-            "number-of-peers-checked" = agreeing,
-            "initial corruption checking passed; no corruption"
-        );
+        events::storage::initial_check_passed(agreeing);
         Ok(agreeing > 0)
     }
 
     /// `--corrupt-check-time`
     pub(super) async fn monitor_hashes(self: &Arc<Self>) {
+        let interval = self.members.options().corrupt_check;
+        if !interval.is_zero() {
+            events::storage::periodic_check_enabled(interval);
+        }
         loop {
-            self.next_leader_tick(self.members.options().corrupt_check).await;
+            self.next_leader_tick(interval).await;
             if let Err(status) = self.check_hashes().await {
                 tracing::warn!(error = %status.message, "failed to check hash KV");
             }
@@ -172,19 +184,36 @@ impl Member {
         let mut verified_revision = 0;
         loop {
             self.next_leader_tick(self.members.options().compact_hash_check).await;
+            events::storage::compaction_check_starting(self.limits.request_timeout);
             let mut checked = 0;
             for engine::HashKv { hash, revision, compact_revision } in self.hashes.after(verified_revision) {
                 checked += 1;
                 let own = MemberHash { member: self.member_id, hash, compact_revision, revision };
                 let peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
+                let comparable =
+                    peers.iter().flatten().filter(|peer| peer.compact_revision == compact_revision).count();
+                let log = || {
+                    events::storage::compaction_checked(comparable, peers.len(), revision, compact_revision)
+                };
                 match compare_compaction(&own, &peers) {
-                    Comparison::Incomplete => continue,
+                    Comparison::Incomplete => {
+                        log();
+                        continue;
+                    }
                     Comparison::Equal => {
-                        tracing::info!(revision, "successfully checked hash on whole cluster");
+                        log();
                         verified_revision = revision;
                     }
                     Comparison::Corrupt(offenders) => {
-                        tracing::error!(?own, ?peers, "Detected compaction hash mismatch");
+                        tracing::error!(
+                            leader_id = format!("{:x}", self.member_id),
+                            leader_revision = revision,
+                            leader_compact_revision = compact_revision,
+                            leader_hash = hash,
+                            ?own,
+                            ?peers,
+                            "Detected compaction hash mismatch"
+                        );
                         for offender in offenders {
                             self.raise_corrupt(offender).await;
                         }

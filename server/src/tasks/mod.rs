@@ -9,6 +9,7 @@
 
 mod auto_compaction;
 mod corruption_check;
+mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
 mod publish;
@@ -105,6 +106,7 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         member.monitor_hashes(),
         member.monitor_compaction_hashes(),
         member.monitor_leader(),
+        descriptor_usage::monitor(),
     );
 }
 

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::StartupCheckError;
 use crate::cluster::{EtcdRelease, GRAVEN_HEADER, Version};
 use crate::kv::Operation;
+use crate::logging::events;
 use crate::member::Member;
 
 /// The polling interval, as in etcd.
@@ -80,12 +81,11 @@ impl Member {
         // A member that was added meanwhile may have a lower version.
         let next = self.members.get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
         let Some(next) = next else { return Ok(()) };
-        self.propose_and_wait(
-            Operation::ClusterVersionSet,
-            &ClusterVersionSetRequest { ver: next.with_patch() },
-            term,
-        )
-        .await
+        events::cluster::version_proposed(self.members.get().version(), next);
+        let request = ClusterVersionSetRequest { ver: next.with_patch() };
+        self.propose_and_wait(Operation::ClusterVersionSet, &request, term).await?;
+        events::cluster::version_accepted(next);
+        Ok(())
     }
 
     pub(super) async fn monitor_downgrade(&self, peer_kinds: &PeerKinds) {
@@ -114,10 +114,19 @@ impl Member {
         let responses = self
             .request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election)
             .await;
+        // A new cluster polls often, and its members are still starting.
+        let warns = self.status.is_leader() && self.members.get().version() > Some(Version::PROVISIONAL);
         let of_peers = responses.into_iter().map(|(id, response)| {
+            if warns && response.is_none() {
+                events::cluster::version_unknown(id);
+            }
             let response = response?;
             let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-            let version = Version::parse(body["etcdserver"].as_str()?)?;
+            let reported = body["etcdserver"].as_str()?;
+            let version = Version::parse(reported)?;
+            if warns && Some(version) > Version::parse(&options.version) {
+                events::cluster::higher_version_found(&options.version, id, reported);
+            }
             peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
             self.members.set_release(id, EtcdRelease::of_peer(&response));
             Some(version)

@@ -9,12 +9,13 @@ use std::time::Instant;
 use engine::{Reader, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{Message, Snapshot, SnapshotDelivery, Transport};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::snapshot_receive::receive;
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
 use crate::apply::{FailStop, Received};
+use crate::logging::events;
 use crate::metrics::Metrics;
 
 #[derive(Clone)]
@@ -52,15 +53,15 @@ impl RaftTransport {
     }
 
     fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
-        let (remote_peer_id, snapshot_index, began) = (format!("{to:x}"), snapshot.at.index, Instant::now());
-        info!(remote_peer_id, snapshot_index, "sending database snapshot");
+        let (index, began) = (snapshot.at.index, Instant::now());
+        events::snapshot::sending(to, index);
         match send(&self.0.peers, to, term, snapshot) {
             Ok(bytes) => {
-                info!(remote_peer_id, snapshot_index, bytes, took = ?began.elapsed(), "sent database snapshot");
+                events::snapshot::sent(to, index, bytes, began.elapsed());
                 return SnapshotDelivery::Arrived;
             }
             Err(SendError::State(snapshot::Error::Store(corruption))) => (self.0.fail_stop)(&corruption),
-            Err(error) => warn!(remote_peer_id, snapshot_index, %error, "failed to send database snapshot"),
+            Err(error) => events::snapshot::sending_failed(to, index, error),
         }
         SnapshotDelivery::Failed
     }
@@ -97,19 +98,15 @@ impl peers::Raft for RaftTransport {
 
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let (driver, own) = self.0.member.wait();
-        let (remote_snapshot_sender_id, incoming_snapshot_index) =
-            (format!("{:x}", head.from), head.at.index);
-        info!(remote_snapshot_sender_id, incoming_snapshot_index, "receiving database snapshot");
-        let began = Instant::now();
-        let snapshot = receive(&self.0.staging, &head, database, own).map_err(io::Error::other)?;
+        events::snapshot::receiving(head.from, head.at.index);
+        // The limit is never reached; it counts the bytes.
+        let (began, mut database) = (Instant::now(), database.take(u64::MAX));
+        let snapshot = receive(&self.0.staging, &head, &mut database, own)
+            .inspect_err(|error| events::snapshot::receiving_failed(head.from, head.at.index, error))
+            .map_err(io::Error::other)?;
         let took = began.elapsed();
         self.0.metrics.snap_db_save_total_duration_seconds.observe(took.as_secs_f64());
-        info!(
-            remote_snapshot_sender_id,
-            incoming_snapshot_index,
-            ?took,
-            "received and saved database snapshot"
-        );
+        events::snapshot::received(head.from, head.at.index, u64::MAX - database.limit(), took);
         driver.snapshot_received(head.from, head.term, snapshot);
         Ok(())
     }

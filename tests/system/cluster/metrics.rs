@@ -28,7 +28,8 @@ async fn a_leader_that_stalls_counts_late_heartbeats() -> Result<()> {
         tokio::time::sleep(STALL).await;
         cluster[leader].resume()?;
         cluster.put("key", "value").await?;
-        Ok(counter(&cluster[leader], LATE)? > before)
+        let is_logged = cluster[leader].log().contains("leader failed to send out heartbeat on time");
+        Ok(counter(&cluster[leader], LATE)? > before && is_logged)
     })
     .await
 }
@@ -44,5 +45,27 @@ async fn a_read_without_a_quorum_counts_as_slow_and_as_failed() -> Result<()> {
         assert!(cluster[0].client().get("key").await.is_err());
         Ok(counter(&cluster[0], SLOW)? > slow && counter(&cluster[0], FAILED)? > failed)
     })
-    .await
+    .await?;
+    let probe = http::get(cluster[0].endpoint(), "/readyz")?.body;
+    assert!(probe.contains("[-]linearizable_read failed: ") && !probe.contains("rpc error"), "{probe}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_existing_peers_have_series() -> Result<()> {
+    let cluster = Plan::of(3).flags(&["--strict-reconfig-check=false"]).start().await?;
+    let (stays, leaves) = (cluster[1].id().await?, cluster[2].id().await?);
+    let page = || anyhow::Ok(http::get(cluster[0].endpoint(), "/metrics")?.body);
+    let has_active_peers = |peers: &[u64]| {
+        let page = page()?;
+        let series: Vec<_> =
+            page.lines().filter(|line| line.starts_with("etcd_network_active_peers{")).collect();
+        let is_active = |id: &u64| series.iter().any(|line| line.ends_with(&format!("\"{id:x}\"}} 1")));
+        Ok(series.len() == peers.len() && peers.iter().all(is_active))
+    };
+    until("both peers are active", async || has_active_peers(&[stays, leaves])).await?;
+    assert!(!page()?.contains("Remote=\"0\"") && !page()?.contains("To=\"0\""));
+    cluster.move_leader(0).await?;
+    cluster.remove(2).await?;
+    until("the removed peer has no series", async || has_active_peers(&[stays])).await
 }

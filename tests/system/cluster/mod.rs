@@ -5,6 +5,7 @@ mod bootstrap;
 mod corruption;
 mod leader_transfer;
 mod leases;
+mod log_lines;
 mod manual;
 mod metrics;
 mod offline_check;

@@ -16,6 +16,7 @@ use super::service::{CallId, Services};
 use super::single_client::SingleClientDetector;
 use super::wakers::ConnectionWaker;
 use crate::listener::IncomingConnection;
+use crate::net::Origin;
 
 /// The size of the response arena. Small, because one frame that a slow client does not read keeps the whole chunk
 /// alive.
@@ -140,12 +141,13 @@ impl EventLoop {
     }
 
     /// Gives a connection a mailbox for completions and wakes.
-    pub(crate) fn register(&self, waker: Arc<ConnectionWaker>) -> Rc<Mailbox> {
+    pub(crate) fn register(&self, waker: Arc<ConnectionWaker>, origin: &Origin) -> Rc<Mailbox> {
         let mut mailboxes = self.mailboxes.borrow_mut();
         let index = self.vacant.borrow_mut().pop().unwrap_or_else(|| {
             mailboxes.push(None);
             (mailboxes.len() - 1) as u32
         });
+        self.inbox.clients.record(index, origin.address, Instant::now());
         let mailbox =
             Rc::new(Mailbox { index, completions: RefCell::default(), wakes: RefCell::default(), waker });
         mailboxes[index as usize] = Some(mailbox.clone());

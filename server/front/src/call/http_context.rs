@@ -27,7 +27,7 @@ pub(crate) struct HttpContext {
 impl HttpContext {
     pub(crate) fn new(event_loop: Rc<EventLoop>, origin: Origin) -> HttpContext {
         let waker = Arc::new(ConnectionWaker::default());
-        HttpContext { mailbox: event_loop.register(Arc::clone(&waker)), event_loop, waker, origin }
+        HttpContext { mailbox: event_loop.register(Arc::clone(&waker), &origin), event_loop, waker, origin }
     }
 
     pub(super) fn next_id(&self) -> CallId {

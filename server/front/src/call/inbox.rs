@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
+use super::client_addresses::ClientAddresses;
 use super::frame::Frame;
 use super::service::CallId;
 use super::status::Status;
@@ -56,6 +57,7 @@ pub(crate) struct Inbox {
     /// The loop is parked or about to park, so a sender must wake it.
     parked: AtomicBool,
     notify: Notify,
+    pub(crate) clients: ClientAddresses,
 }
 
 impl Inbox {

@@ -118,7 +118,8 @@ impl Dispatch<'_> {
     #[inline]
     fn with_call<R>(&self, alone: bool, timer: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
         let Dispatch { event_loop, origin, method, id, metadata, now } = *self;
-        let (common_name, address) = (origin.common_name.as_deref(), origin.address);
+        let (common_name, address) =
+            (origin.common_name.as_deref(), origin.address.map(|client| client.ip()));
         let buffer = &mut *event_loop.arena.borrow_mut();
         run(Call { method, id, metadata, common_name, address, now, alone, laps: timer, buffer })
     }

@@ -13,6 +13,7 @@
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
+mod client_addresses;
 mod counters;
 mod date;
 pub(crate) mod errors;

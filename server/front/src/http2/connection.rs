@@ -152,7 +152,7 @@ impl Connection {
         let now = Instant::now();
         let unsent = Rc::new(UnsentBytes::for_loop(&event_loop));
         let mut connection = Connection {
-            mailbox: event_loop.register(waker.clone()),
+            mailbox: event_loop.register(waker.clone(), &origin),
             slots: Slots::default(),
             response_headers: ResponseHeaders::default(),
             draining: DrainingRequests::default(),

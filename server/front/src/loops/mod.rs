@@ -135,6 +135,12 @@ impl Completions {
         }
     }
 
+    /// The address of the client whose call arrived at that time ([`Call::now`](crate::grpc::Call::now)). `None` on a
+    /// Unix socket, or if the client left long ago. Takes a lock, so use it only for log lines.
+    pub fn client_address(&self, id: CallId, arrived: std::time::Instant) -> Option<std::net::SocketAddr> {
+        self.inboxes.get(id.loop_id.index())?.clients.find(id.connection, arrived)
+    }
+
     /// Sends a single result.
     pub fn complete(&self, id: CallId, result: Result<Frame, Status>) {
         if let Some(inbox) = self.inboxes.get(id.loop_id.index()) {

@@ -32,7 +32,7 @@ pub(crate) async fn serve(event_loop: Rc<EventLoop>, incoming: IncomingConnectio
         Ok(Err(error)) => return tracing::debug!(%error, "connection closed before its first request"),
         Err(_) => return tracing::debug!("timed out waiting for the first bytes of a connection"),
     };
-    let address = stream.peer_addr().map(|peer| peer.ip().to_canonical());
+    let address = stream.peer_addr().map(|peer| (peer.ip().to_canonical(), peer.port()).into());
     let local_address = event_loop.options.tracer.as_ref().and_then(|_| stream.local_address());
     let origin =
         Origin { serves, secure: matches!(stream, NetStream::Tls(_)), common_name, address, local_address };

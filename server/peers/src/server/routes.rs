@@ -71,8 +71,8 @@ impl Server {
     }
 
     fn record_rejection(&self, head: &Parts, rejection: &Rejection) {
-        self.shared
-            .record_rejection(headers::id(&head.headers, headers::FROM).unwrap_or_default(), rejection);
+        let from = headers::id(&head.headers, headers::FROM).unwrap_or_default();
+        self.shared.record_rejected_request(from, rejection, Some(&head.headers));
     }
 
     /// Endpoints outside `/raft` accept callers that send no cluster ID.

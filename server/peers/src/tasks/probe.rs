@@ -22,6 +22,9 @@ const INTERVAL: Duration = client::IDLE_TIMEOUT.saturating_sub(Duration::from_se
 /// As in etcd.
 const MAX_CLOCK_DRIFT: Duration = Duration::from_secs(1);
 
+/// etcd's name for the probe of the connections that carry raft messages.
+const ROUND_TRIPPER: &str = "ROUND_TRIPPER_RAFT_MESSAGE";
+
 pub(crate) fn response() -> HttpResponse {
     let now = DateTime::<Utc>::from(SystemTime::now()).to_rfc3339_opts(SecondsFormat::Nanos, true);
     HttpResponse::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
@@ -29,18 +32,20 @@ pub(crate) fn response() -> HttpResponse {
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     let round_trips = shared.metrics.round_trip.with_label_values(&[&peer.label]);
+    let mut last_round_trip = Duration::ZERO;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let is_due = || shared.log_limiter.is_due(Topic::Probe, peer.id);
         match peer.at_url(|url| probe(&shared, url)).await {
             Ok((round_trip, drift)) => {
+                last_round_trip = round_trip;
                 round_trips.observe(round_trip.as_secs_f64());
                 if drift > MAX_CLOCK_DRIFT + round_trip && is_due() {
-                    warn!(remote_peer_id = peer.label, clock_drift = ?drift, "prober found high clock drift");
+                    warn!(round_tripper_name = ROUND_TRIPPER, remote_peer_id = peer.label, clock_drift = ?drift, rtt = ?round_trip, "prober found high clock drift");
                 }
             }
             Err(error) if is_due() => {
-                warn!(remote_peer_id = peer.label, %error, "prober detected unhealthy status")
+                warn!(round_tripper_name = ROUND_TRIPPER, remote_peer_id = peer.label, rtt = ?last_round_trip, %error, "prober detected unhealthy status")
             }
             Err(_) => {}
         }

@@ -11,8 +11,9 @@ use crate::codec::{DecodeError, Decoder, StreamKind};
 use crate::dial::Connection;
 use crate::error::Error;
 use crate::handlers::Raft;
+use crate::log::{self, StreamEnd};
 use crate::peer::Peer;
-use crate::rejection::{Rejection, Topic};
+use crate::rejection::Rejection;
 use crate::shared::Shared;
 use crate::url::Url;
 use crate::{admission, body, headers};
@@ -26,10 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
     loop {
         match peer.at_url(|url| reader.open(url)).await {
             Ok((_connection, stream)) => reader.read_stream(stream).await,
-            Err(error) if shared.log_limiter.is_due(Topic::Unreachable, peer.id) => {
-                tracing::warn!(remote_peer_id = peer.label, %error, "failed to reach remote peer");
-            }
-            Err(_) => {}
+            Err(error) => log::unreachable(&shared, &peer, &error),
         }
         // Always back off a little, or two members whose streams keep failing would wake each other in a tight loop.
         tokio::time::sleep(RETRY_INTERVAL / 10).await;
@@ -57,10 +55,12 @@ impl Reader<'_> {
         let mut connection = shared.client.dial(&url).await?;
         let response = timeout(options.read_timeout, connection.requests.send_request(request)).await??;
         if response.status() != 200 {
-            return Err(shared.error_from(&Response::read(response, options.read_timeout).await?));
+            let response = Response::read(response, options.read_timeout).await?;
+            log::stream_refused(shared, peer, &response);
+            return Err(shared.error_from(&response));
         }
         if let Err(rejection) = admission::check_cluster(response.headers(), options) {
-            shared.record_rejection(peer.id, &rejection);
+            shared.record_rejected_request(peer.id, &rejection, Some(response.headers()));
             return Err(Error::Broken(rejection.to_string()));
         }
         peer.set_version(headers::text(response.headers(), headers::VERSION));
@@ -71,6 +71,7 @@ impl Reader<'_> {
         let options = &self.shared.options;
         let mut decoder = Decoder::new(self.kind, options.max_message_bytes());
         let mut active = false;
+        log::stream_established(self.peer, StreamEnd::Reader(self.kind));
         let error = loop {
             if self.kind == StreamKind::Messages && !active && !self.was_malformed {
                 active = true;
@@ -86,6 +87,7 @@ impl Reader<'_> {
                 Err(error) => break error,
             }
         };
+        log::stream_ended(self.peer, StreamEnd::Reader(self.kind), &error);
         if active {
             self.peer.deactivate(&error);
         }

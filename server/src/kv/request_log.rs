@@ -1,0 +1,326 @@
+//! etcd's warnings about slow and failed requests: who sent the request, what it was, and how large its response is.
+//!
+//! Counts and sizes are taken from the encoded messages when a line is logged, so other requests pay nothing for them.
+
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
+
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use bytes::Bytes;
+use front::LogRateLimiter;
+use front::grpc::{Frame, Method, Status};
+use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
+use tracing::warn;
+
+use super::describe::{Describe, describe};
+use super::flat_txn::{Op, Txn};
+use super::proposal::Operation;
+use super::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
+use crate::logging::events;
+use crate::metrics::Request;
+
+// Fields of RangeResponse and DeleteRangeResponse.
+const KVS: u32 = 2;
+const COUNT: u32 = 4;
+const DELETED: u32 = 2;
+
+/// etcd's value of a count or size that it does not report.
+const UNKNOWN: i64 = -1;
+
+/// A request that can appear in `request stats`.
+pub(crate) trait Measure: Describe {
+    /// `response` is the encoded response, and empty after an error.
+    fn measure(&self, response: &[u8]) -> Sizes;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sizes {
+    request_count: i64,
+    request_size: i64,
+    response_count: i64,
+    response_size: i64,
+}
+
+impl Sizes {
+    const UNKNOWN: Sizes = Sizes {
+        request_count: UNKNOWN,
+        request_size: UNKNOWN,
+        response_count: UNKNOWN,
+        response_size: UNKNOWN,
+    };
+
+    fn new(request_count: usize, request_size: usize, response_count: u64, response: &[u8]) -> Sizes {
+        Sizes {
+            request_count: request_count as i64,
+            request_size: request_size as i64,
+            response_count: response_count.cast_signed(),
+            response_size: response.len() as i64,
+        }
+    }
+}
+
+/// For reads without a request.
+impl Measure for () {
+    fn measure(&self, _: &[u8]) -> Sizes {
+        Sizes::UNKNOWN
+    }
+}
+
+impl Measure for RangeRequest {
+    fn measure(&self, response: &[u8]) -> Sizes {
+        Sizes::new(0, self.encoded_len(), number(response, COUNT), response)
+    }
+}
+
+impl Measure for PutRequest {
+    fn measure(&self, response: &[u8]) -> Sizes {
+        Sizes::new(1, self.encoded_len(), 0, response)
+    }
+}
+
+impl Measure for DeleteRangeRequest {
+    fn measure(&self, response: &[u8]) -> Sizes {
+        Sizes::new(0, self.encoded_len(), number(response, DELETED), response)
+    }
+}
+
+/// Only the branch that was executed counts.
+impl Measure for Txn {
+    fn measure(&self, response: &[u8]) -> Sizes {
+        let field = |length: usize| 1 + encoded_len_varint(length as u64) + length;
+        let op_size = |op: &Op, sizes: &[usize]| match op {
+            Op::Range(range) => field(range.encoded_len()),
+            Op::Put(put) => field(put.encoded_len()),
+            Op::DeleteRange(delete) => field(delete.encoded_len()),
+            Op::Txn(part) => field(sizes[*part]),
+            Op::Unknown => 0,
+        };
+        let mut sizes = vec![0; self.parts().len()];
+        for (index, part) in self.parts().iter().enumerate().skip(1).rev() {
+            let ops = part.success.iter().chain(&part.failure).map(|op| op_size(op, &sizes));
+            sizes[index] = part.compare.iter().map(Message::encoded_len).chain(ops).map(field).sum();
+        }
+        let part = self.outermost();
+        let branch = if number(response, SUCCEEDED) != 0 { &part.success } else { &part.failure };
+        Sizes::new(branch.len(), branch.iter().map(|op| op_size(op, &sizes)).sum(), 0, response)
+    }
+}
+
+/// The request and response of a `request stats` line.
+pub(crate) struct RequestStats {
+    content: String,
+    sizes: Sizes,
+}
+
+/// Where a slow request spent its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Phases {
+    /// Waiting for the log write to start, or for the read index.
+    pub(crate) queue: Duration,
+    /// The log write.
+    pub(crate) sync: Duration,
+    /// Applying the request and the earlier ones of its batch, or reading.
+    pub(crate) apply: Duration,
+    /// Applying the rest of the batch, publishing it, and passing on the response.
+    pub(crate) send: Duration,
+}
+
+impl RequestStats {
+    pub(crate) fn of(request: &impl Measure, response: Option<&Frame>) -> RequestStats {
+        RequestStats { content: request.describe(), sizes: request.measure(&message_of(response)) }
+    }
+
+    pub(crate) fn of_proposal(operation: Operation, body: Bytes, response: Option<&Frame>) -> RequestStats {
+        let (request, response) = (body.clone(), message_of(response));
+        let sizes = match operation {
+            Operation::Put => PutRequest::decode(request).ok().map(|put| put.measure(&response)),
+            Operation::DeleteRange => {
+                DeleteRangeRequest::decode(request).ok().map(|delete| delete.measure(&response))
+            }
+            Operation::Txn => Txn::decode_committed(request).ok().map(|txn| txn.measure(&response)),
+            _ => None,
+        };
+        RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN) }
+    }
+
+    /// For a request that was dropped before it turned out to be slow.
+    pub(crate) fn unknown() -> RequestStats {
+        RequestStats::of(&(), None)
+    }
+
+    /// `slow_requests` counts the requests that this line stands for.
+    pub(crate) fn warn(
+        &self,
+        kind: Request,
+        client: Option<SocketAddr>,
+        phases: Phases,
+        expected: Duration,
+        slow_requests: u64,
+    ) {
+        let Phases { queue, sync, apply, send } = phases;
+        let (spent, now) = (queue + sync + apply + send, SystemTime::now());
+        warn!(
+            "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
+            "time spent" = ?spent,
+            remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
+            "response type" = method_path(kind),
+            "request count" = self.sizes.request_count,
+            "request size" = self.sizes.request_size,
+            "response count" = self.sizes.response_count,
+            "response size" = self.sizes.response_size,
+            "request content" = self.content,
+            expected_duration = ?expected,
+            ?queue,
+            ?sync,
+            ?apply,
+            ?send,
+            slow_requests,
+            "request stats"
+        );
+    }
+}
+
+/// A read took longer than `--warning-apply-duration`, of which it spent `apply` in the store.
+pub(crate) fn warn_slow_read(
+    kind: Request,
+    request: &impl Describe,
+    response: Result<&Frame, &Status>,
+    (took, apply): (Duration, Duration),
+    expected: Duration,
+) {
+    let count = |range: &[u8]| format!("range_response_count:{}", nested(range, KVS).count());
+    let summary = response.ok().map(Frame::message).map(|message| match kind {
+        Request::Range => format!("{} size:{}", count(&message), message.len()),
+        _ => {
+            let ranges = nested(&message, RESPONSES).flat_map(|op| nested(op, RESPONSE_RANGE));
+            format!("responses:<{}> size:{}", ranges.map(count).collect::<Vec<_>>().join(" "), message.len())
+        }
+    });
+    warn!(
+        ?took,
+        expected_duration = ?expected,
+        prefix = if kind == Request::Range { "read-only range " } else { "read-only txn " },
+        request = request.describe(),
+        response = summary.unwrap_or_default(),
+        error = response.err().map(|status| &*status.message),
+        queue = ?took.saturating_sub(apply),
+        ?apply,
+        "apply request took too long"
+    );
+}
+
+/// Applying an entry took longer than `--warning-apply-duration`. Only the member with the caller has a response.
+pub(crate) fn warn_slow_apply(
+    request: &str,
+    response: Result<Option<&Frame>, &Status>,
+    took: Duration,
+    expected: Duration,
+) {
+    let size = response.ok().flatten().map(|frame| format!("size:{}", frame.message().len()));
+    warn!(
+        ?took,
+        expected_duration = ?expected,
+        prefix = "",
+        request,
+        response = size.unwrap_or_default(),
+        error = response.err().map(|status| &*status.message),
+        "apply request took too long"
+    );
+}
+
+/// Apply rejected an entry.
+pub(crate) fn warn_failed_apply(
+    operation: Operation,
+    body: &Bytes,
+    status: &Status,
+    took: Duration,
+    now: Instant,
+) {
+    static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    if LIMIT.allow_line(now).is_some() {
+        let request = describe(operation, body.clone());
+        warn!(?took, request, response = "", error = %status.message, "failed to apply request");
+    }
+}
+
+/// The path of the RPC that makes this kind of request. Empty for the member's own requests.
+fn method_path(kind: Request) -> String {
+    let kind = format!("{kind:?}");
+    let name = match kind.as_str() {
+        "ReadonlyTxn" => "Txn",
+        "Compaction" => "Compact",
+        name if name.starts_with("AuthUser") || name.starts_with("AuthRole") => &name["Auth".len()..],
+        name => name,
+    };
+    let method = Method::ALL.iter().find(|method| method.name() == name);
+    method.map(|method| format!("/{}/{name}", method.service())).unwrap_or_default()
+}
+
+fn message_of(response: Option<&Frame>) -> Bytes {
+    response.map(Frame::message).unwrap_or_default()
+}
+
+/// The fields of a response: the tag, and a number or the bytes of a nested message. Decoding the response instead would
+/// allocate for each of its keys.
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, &[u8])> {
+    std::iter::from_fn(move || {
+        let (tag, wire_type) = decode_key(&mut message).ok()?;
+        let number = decode_varint(&mut message).ok()?;
+        let length = if wire_type == WireType::LengthDelimited { usize::try_from(number).ok()? } else { 0 };
+        Some((tag, number, message.split_off(..length)?))
+    })
+}
+
+fn number(message: &[u8], tag: u32) -> u64 {
+    fields(message).find(|field| field.0 == tag).map_or(0, |field| field.1)
+}
+
+fn nested(message: &[u8], tag: u32) -> impl Iterator<Item = &[u8]> {
+    fields(message).filter(move |field| field.0 == tag).map(|field| field.2)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::{Compare, RangeResponse, RequestOp, TxnRequest, TxnResponse, request_op};
+    use api::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_range_is_measured_by_its_count_and_encoded_size() {
+        let request = RangeRequest { key: "abc".into(), ..RangeRequest::default() };
+        let kvs = vec![KeyValue { value: vec![7; 300].into(), ..KeyValue::default() }; 2];
+        let response = RangeResponse { kvs, count: 900, more: true, header: None }.encode_to_vec();
+        assert_eq!(request.measure(&response), Sizes::new(0, 5, 900, &response));
+        assert_eq!(nested(&response, KVS).count(), 2);
+    }
+
+    #[test]
+    fn a_txn_is_measured_by_the_executed_branch() {
+        let op = |request| RequestOp { request: Some(request) };
+        let put = op(request_op::Request::RequestPut(PutRequest {
+            value: vec![7; 200].into(),
+            ..PutRequest::default()
+        }));
+        let compare = vec![Compare { key: "c".into(), ..Compare::default() }];
+        let inner = TxnRequest { compare, success: vec![put.clone()], failure: vec![put.clone()] };
+        let success = vec![put.clone(), op(request_op::Request::RequestTxn(inner))];
+        let request = TxnRequest { compare: Vec::new(), success, failure: vec![put] };
+        let txn = Txn::decode_committed(request.encode_to_vec().into()).unwrap();
+        for (succeeded, branch) in [(true, &request.success), (false, &request.failure)] {
+            let response = TxnResponse { succeeded, ..TxnResponse::default() }.encode_to_vec();
+            let size = branch.iter().map(Message::encoded_len).sum();
+            assert_eq!(txn.measure(&response), Sizes::new(branch.len(), size, 0, &response));
+        }
+    }
+
+    #[test]
+    fn kinds_of_requests_have_the_paths_of_their_rpcs() {
+        let kinds =
+            [Request::ReadonlyTxn, Request::Compaction, Request::AuthUserAdd, Request::LeaseCheckpoint];
+        let paths = ["/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Compact", "/etcdserverpb.Auth/UserAdd", ""];
+        assert_eq!(kinds.map(method_path), paths);
+    }
+}

@@ -1,0 +1,57 @@
+//! Failed probes and reads, and resources that run low.
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use front::LogRateLimiter;
+use front::grpc::{self, Status};
+use tracing::{error, warn};
+
+const UNAVAILABLE: u16 = 503;
+
+/// `/health` responds with this reason.
+pub(crate) fn unhealthy(reason: &str, body: &str) {
+    if let Some(alarm) = reason.strip_prefix("ALARM ") {
+        warn!(alarm, reason, "serving /health false due to an alarm");
+    } else if reason == "RAFT NO LEADER" {
+        warn!(reason, "serving /health false; no leader");
+    } else if let Some(error) = reason.strip_prefix("RANGE ERROR:") {
+        warn!(error, reason, "serving /health false; Range fails");
+    } else {
+        warn!(reason, "serving /health false");
+    }
+    warn!(output = body.trim_end(), status_code = UNAVAILABLE, "/health error");
+}
+
+/// `kind` is `livez` or `readyz`, and `reason` has a line for each check.
+pub(crate) fn checks_failed(kind: &str, reason: &str) {
+    error!(path = format!("/{kind}"), reason, status_code = UNAVAILABLE, "Health check error");
+}
+
+/// A read waited longer than `limit` for its read index.
+pub(crate) fn read_index_slow(limit: Duration) {
+    static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    if LIMIT.allow_line(Instant::now()).is_some() {
+        warn!(retry_timeout = ?limit, "waiting for ReadIndex response took too long, retrying");
+    }
+}
+
+/// A read got no read index. `timeout` is the member's request timeout.
+pub(crate) fn read_index_failed(status: &Status, waited: Duration, timeout: Duration) {
+    static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    if LIMIT.allow_line(Instant::now()).is_none() {
+        return;
+    }
+    if *status == grpc::TIMEOUT || waited >= timeout {
+        warn!(?timeout, "timed out waiting for read index response (local node might have slow network)");
+    } else {
+        warn!(error = %status.message, "failed to get read index from Raft");
+    }
+}
+
+/// Warns if the process is close to its limit of open files.
+pub(crate) fn descriptors_counted(used: u64, limit: u64) {
+    if used >= limit / 5 * 4 {
+        warn!(used, limit, "80% of file descriptors are used");
+    }
+}
