@@ -331,7 +331,7 @@ impl Applier {
 
     fn finish_internal(&mut self, internal: InternalProposal, outcome: Result<(), Status>) {
         match internal {
-            InternalProposal::ExpireLease => self.lessor.revocation_ended(),
+            InternalProposal::ExpireLease => self.lessor.revocation_ended(outcome),
             InternalProposal::Compact => self.compactions.set(outcome),
             InternalProposal::Awaited(id) => self.results.push((id, outcome)),
             InternalProposal::NoSpace => {}

@@ -332,24 +332,19 @@ fn only_the_leader_of_the_term_expires_leases() {
 }
 
 #[test]
-fn revocations_in_flight_are_bounded_and_all_complete() {
+fn an_applied_revocation_is_not_in_flight() {
     let mut rig = Rig::new();
     for id in 1..=40 {
         rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 2, id });
     }
     rig.pass(Duration::from_secs(2));
-    let mut in_flight = rig.lessor.scan();
-    assert_eq!(in_flight.len(), 16);
-    let mut revoked = 0;
-    while let Some(lease) = in_flight.pop() {
+    for (applied, lease) in rig.lessor.scan().into_iter().enumerate() {
+        assert_eq!(rig.lessor.revocations_in_flight(), 40 - applied);
         let request = LeaseRevokeRequest { id: lease.id }.encode_to_vec();
         rig.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(InternalProposal::ExpireLease)));
         rig.end_batch();
-        revoked += 1;
-        in_flight.extend(rig.lessor.wait(Duration::ZERO).unwrap());
-        assert!(in_flight.len() <= 16);
     }
-    assert_eq!(revoked, 40);
+    assert_eq!((rig.lessor.count(), rig.lessor.revocations_in_flight()), (0, 0));
 }
 
 /// Other members may understand the entry.

@@ -15,11 +15,9 @@ use super::checkpoint::{Checkpoint, CheckpointMode};
 /// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// With at least this many leases, a new leader spreads out their deadlines.
-const SPREAD_THRESHOLD: usize = 1000;
-
-/// The rate to which they are spread.
-const MAX_EXPIRIES_PER_SECOND: usize = 750;
+/// A new leader spreads the deadlines to this rate, at which it can revoke them (`pacer.rs`). So a lease can be renewed
+/// until shortly before its revocation.
+const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
@@ -103,7 +101,7 @@ impl Deadlines {
         let left = |lease: &Lease| seconds(lease.checkpoint.remaining_ttl(lease.ttl));
         let mut due: Vec<(Instant, i64)> =
             self.leases.iter().map(|(&id, lease)| (now + left(lease) + extend, id)).collect();
-        if due.len() >= SPREAD_THRESHOLD {
+        if due.len() > MAX_EXPIRIES_PER_SECOND {
             due.sort_unstable();
             spread(&mut due);
         }
@@ -349,7 +347,7 @@ mod tests {
     fn a_new_leader_spreads_many_expiries() {
         let start = Instant::now();
         let mut d = Deadlines::default();
-        for id in 0..5000 {
+        for id in 0..50_000 {
             d.granted(id, 10 + id % 2, start);
         }
         d.promote(1, Duration::ZERO, start);
@@ -358,7 +356,7 @@ mod tests {
         for (at, limit) in due.iter().zip(due.iter().skip(MAX_EXPIRIES_PER_SECOND)) {
             assert!(*limit - *at >= SECOND, "{at:?} {limit:?}");
         }
-        assert!(due[0] >= 10 * SECOND && due[4999] < 20 * SECOND);
+        assert!(due[0] >= 10 * SECOND && due[49_999] <= 12 * SECOND);
     }
 
     #[test]

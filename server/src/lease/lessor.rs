@@ -1,23 +1,20 @@
 //! The lessor shares lease deadlines between the driver thread, the event loops and the expiry task.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
+use front::grpc::Status;
 use mutants::fault;
 
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
+use crate::logging::events;
 
 /// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
-
-const MAX_EXPIRED_PER_SCAN: usize = 500;
-
-/// The maximum number of proposed revocations that are not applied yet.
-const MAX_IN_FLIGHT: usize = 16;
 
 /// An expired lease. It is revoked only in the term of the leader that detected the expiry, because a paused leader
 /// must not revoke a lease that its successor has renewed. Logs of format 1 contain this message.
@@ -37,16 +34,19 @@ pub struct Lessor {
     /// The time that a new leader adds to every lease.
     extend: Duration,
     state: Mutex<State>,
-    /// Notified when a revocation finishes while more are due, and on close.
+    /// Notified on close.
     wakeup: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     deadlines: Deadlines,
-    /// Expired leases whose revocation is not proposed yet.
-    due: VecDeque<i64>,
+    /// The number of proposed revocations that have not ended.
     in_flight: usize,
+    /// The leases of those revocations, and of failed ones that are not logged yet.
+    revoking: BTreeSet<i64>,
+    /// Why the last of them failed.
+    failure: Option<Status>,
     closed: bool,
 }
 
@@ -77,16 +77,13 @@ impl Lessor {
     /// Replaces all leases, at startup or after a snapshot.
     pub(crate) fn replace(&self, leases: Vec<leasepb::Lease>) {
         let now = (self.clock)();
-        let mut state = self.state();
-        state.deadlines.replace(leases, now);
-        state.due.clear();
+        self.state().deadlines.replace(leases, now);
     }
 
     pub(crate) fn revoked(&self, id: i64) {
         let mut state = self.state();
         state.deadlines.revoked(id);
-        // Its id may be granted again.
-        state.due.retain(|due| *due != id);
+        state.revoking.remove(&id);
     }
 
     pub(crate) fn checkpointed(&self, id: i64, seconds: i64) {
@@ -102,9 +99,7 @@ impl Lessor {
     /// This member is no longer leader.
     pub(crate) fn demote(&self) {
         fault!(Mutant::FormerLeaderKeepsLeases, return);
-        let mut state = self.state();
-        state.deadlines.demote();
-        state.due.clear();
+        self.state().deadlines.demote();
     }
 
     /// The term in which this member is primary.
@@ -154,37 +149,40 @@ impl Lessor {
         self.state().deadlines.by_deadline()
     }
 
-    /// Finds expired leases, and returns those to revoke now. Call it every 500 ms.
-    pub(crate) fn scan(&self) -> Vec<ExpiredLease> {
+    /// Returns an expired lease. The caller proposes its revocation, and reports the outcome to `revocation_ended`. A
+    /// lease that still exists after three seconds is returned again.
+    pub(crate) fn next_expired(&self) -> Option<ExpiredLease> {
         let now = (self.clock)();
         let mut state = self.state();
-        // As in etcd, a scan finds nothing new until all leases of the previous scan are proposed.
-        if state.due.is_empty() {
-            let found = state.deadlines.expired(MAX_EXPIRED_PER_SCAN, now);
-            state.due.extend(found);
-        }
-        state.take_due()
+        let (term, id) = (state.deadlines.term()?, state.deadlines.expired(1, now).pop()?);
+        state.in_flight += 1;
+        state.revoking.insert(id);
+        Some(ExpiredLease { id, term })
+    }
+
+    /// Calls `next_expired` for all expired leases.
+    #[cfg(test)]
+    pub(crate) fn scan(&self) -> Vec<ExpiredLease> {
+        std::iter::from_fn(|| self.next_expired()).collect()
+    }
+
+    pub(crate) fn revocations_in_flight(&self) -> usize {
+        self.state().in_flight
     }
 
     /// One proposed revocation was applied or rejected.
-    pub(crate) fn revocation_ended(&self) {
-        let mut state = self.state();
-        state.in_flight = state.in_flight.saturating_sub(1);
-        if !state.due.is_empty() {
-            self.wakeup.notify_all();
-        }
+    pub(crate) fn revocation_ended(&self, outcome: Result<(), Status>) {
+        let Some((leases, status)) = self.state().end_revocation(outcome) else { return };
+        events::storage::revocations_failed(leases, &status);
     }
 
-    /// Waits at most `limit` for more leases to revoke, and returns them. `None` after `close`.
-    pub(crate) fn wait(&self, limit: Duration) -> Option<Vec<ExpiredLease>> {
-        let idle =
-            |state: &mut State| !state.closed && (state.due.is_empty() || state.in_flight >= MAX_IN_FLIGHT);
-        let waited = self.wakeup.wait_timeout_while(self.state(), limit, idle);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        if state.closed { None } else { Some(state.take_due()) }
+    /// Sleeps for `limit`. Returns false after `close`, at once.
+    pub(crate) fn wait(&self, limit: Duration) -> bool {
+        let waited = self.wakeup.wait_timeout_while(self.state(), limit, |state| !state.closed);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.closed
     }
 
-    /// Makes `wait` return `None`.
+    /// Makes `wait` return false.
     pub(crate) fn close(&self) {
         self.state().closed = true;
         self.wakeup.notify_all();
@@ -192,11 +190,15 @@ impl Lessor {
 }
 
 impl State {
-    fn take_due(&mut self) -> Vec<ExpiredLease> {
-        let free = MAX_IN_FLIGHT.saturating_sub(self.in_flight).min(self.due.len());
-        self.in_flight += free;
-        let term = self.deadlines.term().unwrap_or_default();
-        self.due.drain(..free).map(|id| ExpiredLease { id, term }).collect()
+    /// Returns the leases whose revocation failed, with the last error. An outcome does not name its lease and may
+    /// overtake earlier ones, so these leases are known only when no revocation is in flight.
+    fn end_revocation(&mut self, outcome: Result<(), Status>) -> Option<(BTreeSet<i64>, Status)> {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.failure = outcome.err().or(self.failure.take());
+        if self.in_flight > 0 {
+            return None;
+        }
+        Some(std::mem::take(&mut self.revoking)).zip(self.failure.take())
     }
 }
 
@@ -241,10 +243,25 @@ mod tests {
     }
 
     #[test]
-    fn wait_returns_none_after_close() {
+    fn wait_returns_false_after_close() {
         let (lessor, _) = lessor();
-        assert_eq!(lessor.wait(Duration::ZERO), Some(Vec::new()));
+        assert!(lessor.wait(Duration::ZERO));
         lessor.close();
-        assert_eq!(lessor.wait(Duration::from_secs(60)), None);
+        assert!(!lessor.wait(Duration::from_secs(60)));
+    }
+
+    #[test]
+    fn failed_revocations_are_reported_by_lease_when_all_have_ended() {
+        let (lessor, clock) = lessor();
+        (1..=3).for_each(|id| lessor.granted(id, 2));
+        *clock.lock().unwrap() += Duration::from_secs(2);
+        assert_eq!(lessor.scan().len(), 3);
+        let end = |outcome| lessor.state().end_revocation(outcome);
+        // The newest proposal is rejected before the older ones are applied.
+        assert_eq!(end(Err(front::grpc::NO_SPACE)), None);
+        lessor.revoked(1);
+        assert_eq!(end(Ok(())), None);
+        lessor.revoked(2);
+        assert_eq!(end(Ok(())), Some(([3].into(), front::grpc::NO_SPACE)));
     }
 }

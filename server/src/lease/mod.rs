@@ -8,11 +8,13 @@ mod checkpoint;
 mod deadlines;
 mod grant;
 mod lessor;
+mod pacer;
 
 pub(crate) use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::Renewal;
 pub(crate) use grant::{Grant, min_ttl_seconds};
 pub use lessor::{Clock, ExpiredLease, Lessor};
+pub(crate) use pacer::RevocationPacer;
 
 /// The maximum TTL in seconds: 285 years.
 pub(crate) const MAX_TTL_SECONDS: i64 = 9_000_000_000;

@@ -219,7 +219,7 @@ impl World {
             return;
         }
         match request {
-            Request::Expire(..) => process.shared.lessor.revocation_ended(),
+            Request::Expire(..) => process.shared.lessor.revocation_ended(Ok(())),
             Request::Checkpoint { left, .. } => {
                 process.shared.lessor.end_checkpoints(&left.iter().map(|(id, _)| *id).collect::<Vec<_>>())
             }

@@ -4,36 +4,58 @@
 //! leader restarts the TTL, or continues from a lease checkpoint. The keys are deleted when the revocation is applied,
 //! which `etcd_debugging_server_lease_expired_total` counts.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseRevokeRequest;
 use prost::Message;
 
 use super::auto_compaction::AutoCompactor;
-use crate::apply::{InternalProposal, Ticket};
+use crate::apply::{InternalProposal, Ticket, rejection};
 use crate::kv::{Operation, Proposal};
-use crate::lease::ExpiredLease;
+use crate::lease::{ExpiredLease, RevocationPacer};
 use crate::member::Member;
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The interval between two groups of revocations while more leases wait.
+const PACE_INTERVAL: Duration = Duration::from_millis(1);
+
 pub(super) fn run(member: &Member, mut compactions: AutoCompactor) {
-    let mut next_scan = member.lessor.now();
-    let mut limit = Duration::ZERO;
-    while let Some(mut expired) = member.lessor.wait(limit) {
+    let (mut next_scan, mut limit) = (member.lessor.now(), Duration::ZERO);
+    let (mut pacer, mut has_backlog) = (RevocationPacer::default(), false);
+    while member.lessor.wait(limit) {
         let now = member.lessor.now();
         if now >= next_scan {
             next_scan = now + SCAN_INTERVAL;
             member.rights.sweep();
-            expired.extend(member.lessor.scan());
+            has_backlog = true;
         }
-        expired.into_iter().for_each(|lease| revoke(member, lease));
+        has_backlog = has_backlog && revoke_expired(member, &mut pacer);
         if member.quota.take_exceeded() {
             member.raise_no_space();
         }
         let next_compaction_check = compactions.tick(member, now);
-        limit = next_scan.saturating_duration_since(now).min(next_compaction_check);
+        let next_revocation =
+            if has_backlog { PACE_INTERVAL } else { next_scan.saturating_duration_since(now) };
+        limit = next_revocation.min(next_compaction_check);
     }
+}
+
+/// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
+fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
+    // The pace shares the driver's real time, whatever the lessor's clock says.
+    let now = Instant::now();
+    while pacer.admits(now, member.lessor.revocations_in_flight()) {
+        let Some(expired) = member.lessor.next_expired() else {
+            pacer.idle();
+            return false;
+        };
+        // Apply reads the same pages, and handles an error.
+        let keys = member.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
+        pacer.proposed(now, keys);
+        revoke(member, expired);
+    }
+    true
 }
 
 /// Proposes an ordinary revocation, but only in the term that detected the expiry: the next leader extends every lease.
@@ -45,7 +67,6 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     let (ticket, space_effect) =
         (member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation), operation.space_effect());
     if let Err(rejected) = member.proposer.propose_in_term(proposal, ticket, space_effect, expired.term) {
-        tracing::debug!(lease = expired.id, why = %rejected.why, "revocation of an expired lease refused");
-        member.lessor.revocation_ended();
+        member.lessor.revocation_ended(Err(rejection(rejected.why)));
     }
 }

@@ -10,6 +10,7 @@ mod gateway_permissions;
 mod logins;
 mod long_keys;
 mod maintenance;
+mod mass_expiry;
 mod member;
 mod monitoring;
 mod permissions;
