@@ -101,10 +101,9 @@ fn format_value(value: &str, format: &str) -> String {
             .replace("Append", "App")
             .replace("Snapshot", "Snap"),
         "rejection" => if value == "true" { "" } else { "rejection " }.to_owned(),
-        "voters" => ids(value, "voters: {").iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
-        // etcd writes these IDs in decimal.
+        "voters" => ids(value, "voters: {").join(","),
         "config" => {
-            let list = |name| ids(value, name).iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
+            let list = |name| ids(value, name).join(" ");
             match (list("voters: {"), list("learners: {")) {
                 (voters, learners) if learners.is_empty() => format!("voters=({voters})"),
                 (voters, learners) => format!("voters=({voters}) learners=({learners})"),
@@ -118,12 +117,12 @@ fn hex(decimal: &str) -> String {
     decimal.parse::<u64>().map_or_else(|_| decimal.to_owned(), |id| format!("{id:x}"))
 }
 
-/// The sorted IDs of the first set that follows `start` in the debug form of a configuration.
-fn ids(config: &str, start: &str) -> Vec<u64> {
+/// The sorted hexadecimal IDs of the first set that follows `start` in the debug form of a configuration.
+fn ids(config: &str, start: &str) -> Vec<String> {
     let set = config.split_once(start).and_then(|(_, rest)| rest.split_once('}')).map_or("", |(set, _)| set);
     let mut ids: Vec<u64> = set.split(", ").filter_map(|id| id.parse().ok()).collect();
     ids.sort_unstable();
-    ids
+    ids.iter().map(|id| format!("{id:x}")).collect()
 }
 
 #[cfg(test)]
@@ -179,7 +178,7 @@ mod tests {
                       Configuration { voters: {} } }, learners: {11}, learners_next: {}, auto_leave: false }";
         assert_eq!(
             lines("switched to configuration", &[("config", config)]),
-            ["ff switched to configuration voters=(10 255) learners=(11)"]
+            ["ff switched to configuration voters=(a ff) learners=(b)"]
         );
     }
 }

@@ -38,6 +38,11 @@ impl StreamEnd {
 pub(crate) fn peer_added(peer: &Peer, urls: &[String]) {
     let (local_member_id, remote_peer_id) = (&peer.local_label, &peer.label);
     info!(remote_peer_id, "starting remote peer");
+    info!(local_member_id, remote_peer_id, "started HTTP pipelining with remote peer");
+    for (stream_reader_type, _) in StreamKind::ALL.map(|kind| StreamEnd::Reader(kind).types()) {
+        info!(local_member_id, remote_peer_id, "started stream writer with remote peer");
+        info!(stream_reader_type, local_member_id, remote_peer_id, "started stream reader with remote peer");
+    }
     info!(remote_peer_id, "started remote peer");
     info!(local_member_id, remote_peer_id, remote_peer_urls = list(urls), "added remote peer");
 }
@@ -53,8 +58,13 @@ pub(crate) fn peer_updated(peer: &Peer, urls: &[String]) {
 }
 
 pub(crate) fn peer_stopped(peer: &Peer) {
-    info!(remote_peer_id = peer.label, "stopping remote peer");
-    info!(remote_peer_id = peer.label, "stopped remote peer");
+    let (local_member_id, remote_peer_id) = (&peer.local_label, &peer.label);
+    info!(remote_peer_id, "stopping remote peer");
+    info!(local_member_id, remote_peer_id, "stopped HTTP pipelining with remote peer");
+    for (stream_reader_type, _) in StreamKind::ALL.map(|kind| StreamEnd::Reader(kind).types()) {
+        info!(stream_reader_type, local_member_id, remote_peer_id, "stopped stream reader with remote peer");
+    }
+    info!(remote_peer_id, "stopped remote peer");
 }
 
 pub(crate) fn peer_removed(peer: &Peer) {

@@ -117,8 +117,11 @@ impl Member {
         // A new cluster polls often, and its members are still starting.
         let warns = self.status.is_leader() && self.members.get().version() > Some(Version::PROVISIONAL);
         let of_peers = responses.into_iter().map(|(id, response)| {
-            if warns && response.is_none() {
-                events::cluster::version_unknown(id);
+            if warns
+                && response.is_none()
+                && let Some(member) = self.members.get().member(id)
+            {
+                events::cluster::version_unknown(member);
             }
             let response = response?;
             let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;

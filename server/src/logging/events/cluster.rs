@@ -122,8 +122,13 @@ pub(crate) fn version_changed<V: Display + Ord>(before: Option<V>, after: Option
     }
 }
 
-pub(crate) fn version_unknown(member: u64) {
-    warn!(remote_member_id = hex(member), error = "the member does not respond", "failed to get version");
+pub(crate) fn version_unknown(member: &MemberRecord) {
+    let (remote_member_id, error) = (hex(member.id), "the member does not respond");
+    for url in &member.peer_urls {
+        let address = format!("{}/version", discovery::redact_passwords(url));
+        warn!(address, remote_member_id, error, "failed to reach the peer URL");
+    }
+    warn!(remote_member_id, error, "failed to get version");
 }
 
 pub(crate) fn higher_version_found(own: &str, member: u64, version: &str) {
