@@ -9,6 +9,7 @@
 
 mod auto_compaction;
 mod corruption_check;
+mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
 mod publish;
@@ -106,6 +107,7 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         member.monitor_compaction_hashes(),
         member.monitor_leader(),
         member.monitor_availability(),
+        descriptor_usage::monitor(),
     );
 }
 

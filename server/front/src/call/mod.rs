@@ -13,6 +13,7 @@
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
+mod client_addresses;
 mod counters;
 mod date;
 pub(crate) mod errors;
@@ -28,6 +29,7 @@ mod metadata;
 mod method;
 mod nested_stream;
 mod options;
+mod redirect;
 mod service;
 mod single_client;
 mod status;
