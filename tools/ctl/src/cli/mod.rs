@@ -6,6 +6,7 @@ pub(crate) mod exit;
 pub(crate) mod flags;
 pub(crate) mod help;
 pub(crate) mod output;
+pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;
 
@@ -54,10 +55,15 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     };
     let (path, rest) = Path::find(program, root, typed);
     let command = path.command();
-    if path.commands.len() == 1
+    // Below the root, etcd's tools answer an unknown command with their help and exit code 0.
+    let needs_subcommand = program.mode == Mode::Native && matches!(command.action, Action::Overview);
+    if (path.commands.len() == 1 || needs_subcommand)
         && let Some(&unknown) = path.positionals(&rest).first()
     {
-        return Err(unknown_command(program, root, &String::from_utf8_lossy(&rest[unknown])));
+        // An unknown flag is assumed to have a value, which may be the name of a removed command.
+        let is_removed = |word: &&Vec<u8>| removed::command_advice(&path, word).is_some();
+        let name = rest[..unknown].iter().find(is_removed).unwrap_or(&rest[unknown]);
+        return Err(unknown_command(&path, name, &removed::flag_advice(&path, &rest)));
     }
     let mut flags = path.flags();
     let args = match flags.parse(&rest) {
@@ -66,7 +72,9 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
             write_out(help::help(&path).as_bytes());
             return Ok(());
         }
-        Err(FlagError::Bad(why)) => return Err(usage_error(&path, &why)),
+        Err(FlagError::Bad(why)) => {
+            return Err(usage_error(&path, &(why + &removed::flag_advice(&path, &rest))));
+        }
     };
     if command.arguments == Arguments::Rejected
         && program.mode == Mode::Native
@@ -89,13 +97,16 @@ pub(crate) fn usage_error(path: &Path, why: &str) -> Exit {
     usage_exit(path.program, path.command(), why, &help::usage(path))
 }
 
-fn unknown_command(program: Program, root: &'static Command, name: &str) -> Exit {
-    let mut why = format!("unknown command {} for {:?}", text::quote(name.as_bytes()), program.name);
-    let suggestions = tree::suggestions(root, name);
-    if !suggestions.is_empty() {
-        why += &format!("\n\nDid you mean this?\n\t{}\n", suggestions.join("\n\t"));
-    }
-    usage_exit(program, root, &why, &format!("Run '{} --help' for usage.", program.name))
+fn unknown_command(path: &Path, name: &[u8], flag_advice: &str) -> Exit {
+    let (command, names) = (path.command(), path.names());
+    let why = removed::command_advice(path, name).unwrap_or_else(|| {
+        let why = format!("unknown command {} for {names:?}", text::quote(name));
+        match &tree::suggestions(command, &String::from_utf8_lossy(name))[..] {
+            [] => why,
+            similar => format!("{why}\n\nDid you mean this?\n\t{}\n", similar.join("\n\t")),
+        }
+    });
+    usage_exit(path.program, command, &(why + flag_advice), &format!("Run '{names} --help' for usage."))
 }
 
 fn usage_exit(program: Program, command: &Command, why: &str, hint: &str) -> Exit {
@@ -109,4 +120,53 @@ fn usage_exit(program: Program, command: &Command, why: &str, hint: &str) -> Exi
 /// Formats an OS error as Go does.
 pub(crate) fn os_error(error: &std::io::Error) -> String {
     error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ctl::ROOT;
+
+    fn run_as(mode: Mode, line: &str) -> Result<(), Exit> {
+        let args: Vec<_> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        run(Program { name: "ctl", mode }, &ROOT, &args)
+    }
+
+    #[test]
+    fn removed_commands_and_flags_fail_and_name_their_replacement() {
+        for (line, expected) in [
+            ("snapshot status f", "use `gravenutl snapshot status`"),
+            ("-w table snapshot status f", "use `gravenutl snapshot status`"),
+            ("snapshot --data-dir d restore f", "use `gravenutl snapshot restore`"),
+            ("snapshot restore f --skip-hash-check", "use `gravenutl snapshot restore`"),
+            ("snapshot --skip-hash-check restore f", "use `gravenutl snapshot restore`"),
+            ("defrag --data-dir=d", "use `gravenutl defrag --data-dir`"),
+            (
+                "--ca-file c cluster-health",
+                "--cluster`\n--ca-file does not exist in this version; use --cacert",
+            ),
+            ("--no-sync member list", "--no-sync does not exist in this version"),
+            ("member list -C h:1", "use --endpoints"),
+            ("user grant u --roles r", "use `gravenctl user grant-role USER ROLE`"),
+            (
+                "lease revok3 1",
+                "unknown command \"revok3\" for \"ctl lease\"\n\nDid you mean this?\n\trevoke",
+            ),
+        ] {
+            let exit = run_as(Mode::Native, line).unwrap_err();
+            assert!(exit.code.number() != 0 && exit.text.contains(expected), "{line}: {}", exit.text);
+        }
+        assert!(!run_as(Mode::Etcd, "ls --ca-file c").unwrap_err().text.contains("use"));
+    }
+
+    #[test]
+    fn no_removed_name_hides_an_existing_one() {
+        for removed in ROOT.removed {
+            for name in removed.names {
+                let exit =
+                    run_as(Mode::Native, format!("{} {name}", removed.parent).trim_start()).unwrap_err();
+                assert!(exit.text.contains(removed.replacement), "{name}: {}", exit.text);
+            }
+        }
+    }
 }

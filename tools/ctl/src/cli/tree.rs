@@ -2,6 +2,7 @@
 
 use super::exit::{Code, Exit};
 use super::flags::{Flag, Flags, Kind};
+use super::removed::Removed;
 
 /// The headings under which the help lists commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +84,8 @@ pub(crate) struct Command {
     pub(crate) etcd_variant: Option<&'static Command>,
     /// Root only: pairs of a mistake in etcd's help and its replacement in native mode.
     pub(crate) corrections: &'static [(&'static str, &'static str)],
+    /// Root only: the commands and flags of earlier versions.
+    pub(crate) removed: &'static [Removed],
 }
 
 impl Command {
@@ -101,6 +104,7 @@ impl Command {
         usage_error: Code::Error,
         etcd_variant: None,
         corrections: &[],
+        removed: &[],
     };
 
     pub(crate) fn name(&self) -> &'static str {

@@ -14,6 +14,7 @@ mod log;
 mod password;
 mod print;
 mod range;
+mod removed;
 mod security;
 mod session;
 mod settings;

@@ -37,6 +37,7 @@ pub(crate) fn read_script(text: &[u8]) {
     text.split(|byte| *byte == b'\n').for_each(watch::read);
 }
 
+use super::removed::REMOVED;
 use super::settings::GLOBAL;
 use super::tree::{Action, Command};
 use crate::cli::completion::COMPLETION;
@@ -108,5 +109,6 @@ pub(crate) static ROOT: Command = Command {
     ],
     action: Action::Overview,
     corrections: CORRECTIONS,
+    removed: REMOVED,
     ..Command::EMPTY
 };
