@@ -1,10 +1,15 @@
 //! Rate-limits failed logins.
 //!
 //! A password that is not cached (`password_cache.rs`) is compared with a slow hash, which costs CPU time and gives an
-//! attacker one guess. So failures are counted for each user and each source address, and expire over time. While a
-//! budget is exhausted, logins are rejected immediately. An address refills more slowly than a user, so that one
-//! address cannot block a user's first login from elsewhere.
+//! attacker one guess. So failures are counted for each user, and for each user at each source address, and expire over
+//! time. While a budget is exhausted, logins are rejected immediately. The budget at one address refills more slowly
+//! than the user's, so that one address cannot block the user's first login from elsewhere.
 //!
+//! Many clients may share an address, for example behind a load balancer, so the failures of one user never count
+//! against another. An address at which many users fail is limited only in its concurrent comparisons, so that it
+//! cannot fill their queue.
+//!
+//! A repeated wrong password is not a new guess, so a client with an outdated password uses the budget only once.
 //! Concurrent logins with the same user and password share one comparison, and a successful login uses no budget.
 
 use std::collections::HashMap;
@@ -49,7 +54,16 @@ struct RateLimit {
 }
 
 const PER_USER: RateLimit = RateLimit { max: 10, each: Duration::from_millis(100) };
-const PER_ADDRESS: RateLimit = RateLimit { max: 20, each: Duration::from_millis(200) };
+const PER_USER_AT_ADDRESS: RateLimit = RateLimit { max: 20, each: Duration::from_millis(200) };
+/// Counts the users that fail at an address.
+const PER_ADDRESS: RateLimit = RateLimit { max: 20, each: Duration::from_millis(500) };
+/// The limit of concurrent comparisons for an address that has exhausted `PER_ADDRESS`.
+const MAX_IN_FLIGHT_PER_ADDRESS: u32 = 32;
+
+/// A wrong password is forgotten if no client repeats it for this long.
+const WRONG_PASSWORD_TTL: Duration = Duration::from_secs(600);
+/// With more wrong passwords than this, the list is cleared.
+const MAX_WRONG_PASSWORDS: usize = 16_384;
 
 #[derive(Clone, Copy)]
 struct Record {
@@ -93,7 +107,8 @@ impl<K: Eq + Hash> Records<K> {
         let record = self.known.get_mut(key).expect("the entry stays while a login is in flight");
         record.in_flight -= 1;
         if let Some(now) = wrong_at {
-            record.refilled_at = record.refilled_at.max(now) + self.limit.each;
+            let RateLimit { max, each } = self.limit;
+            record.refilled_at = (record.refilled_at.max(now) + each).min(now + each * 2 * max);
         }
     }
 
@@ -106,16 +121,34 @@ pub(super) struct LoginLimiter(Mutex<State>);
 
 struct State {
     users: Records<Arc<str>>,
+    users_at_addresses: Records<(Arc<str>, Option<IpAddr>)>,
     addresses: Records<Option<IpAddr>>,
     in_flight: HashMap<[u8; 32], Vec<LoginWaiter>>,
+    /// The fingerprints of wrong passwords, and when each was last tried.
+    wrong_passwords: HashMap<[u8; 32], Instant>,
+}
+
+impl State {
+    fn admits(&self, attempt: &LoginAttempt, now: Instant) -> bool {
+        self.users.admits(&attempt.user, now)
+            && self.users_at_addresses.admits(&attempt.user_at_address(), now)
+            && !self.is_address_over(MAX_IN_FLIGHT_PER_ADDRESS - 1, attempt, now)
+    }
+
+    fn is_address_over(&self, max_in_flight: u32, attempt: &LoginAttempt, now: Instant) -> bool {
+        let (failed_users, in_flight) = self.addresses.count(&attempt.source(), now);
+        failed_users >= PER_ADDRESS.max && in_flight > max_in_flight
+    }
 }
 
 impl Default for LoginLimiter {
     fn default() -> LoginLimiter {
         LoginLimiter(Mutex::new(State {
             users: Records::new(PER_USER),
+            users_at_addresses: Records::new(PER_USER_AT_ADDRESS),
             addresses: Records::new(PER_ADDRESS),
             in_flight: HashMap::new(),
+            wrong_passwords: HashMap::new(),
         }))
     }
 }
@@ -125,46 +158,71 @@ impl LoginLimiter {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether this password has failed before. False while a budget is exhausted, because an old or mistyped password
+    /// could otherwise be guessed at full speed.
+    pub(super) fn is_repeated_failure(&self, attempt: &LoginAttempt, now: Instant) -> bool {
+        let mut state = self.state();
+        let last_tried = state.wrong_passwords.get_mut(&attempt.fingerprint);
+        last_tried.map(|last_tried| *last_tried = now).is_some() && state.admits(attempt, now)
+    }
+
     /// Starts an attempt. Unless it is rejected, `end` returns the waiter.
     pub(super) fn begin(&self, attempt: &LoginAttempt, waiting: LoginWaiter, now: Instant) -> LoginDecision {
-        let (LoginAttempt { user, fingerprint, .. }, from) = (attempt, attempt.source());
-        let State { users, addresses, in_flight } = &mut *self.state();
-        if let Some(others) = in_flight.get_mut(fingerprint) {
+        let mut state = self.state();
+        if let Some(others) = state.in_flight.get_mut(&attempt.fingerprint) {
             others.push(waiting);
             return LoginDecision::Joined;
         }
-        if !users.admits(user, now) || !addresses.admits(&from, now) {
+        if !state.admits(attempt, now) {
             return LoginDecision::Rejected;
         }
-        users.begin(Arc::clone(user), now);
-        addresses.begin(from, now);
-        in_flight.insert(*fingerprint, vec![waiting]);
+        state.users.begin(Arc::clone(&attempt.user), now);
+        state.users_at_addresses.begin(attempt.user_at_address(), now);
+        state.addresses.begin(attempt.source(), now);
+        state.in_flight.insert(attempt.fingerprint, vec![waiting]);
         LoginDecision::First
     }
 
     /// Whether failures since `begin` have exhausted a budget.
     pub(super) fn is_exhausted(&self, attempt: &LoginAttempt, now: Instant) -> bool {
         let state = self.state();
-        state.users.is_exhausted(&attempt.user, now) || state.addresses.is_exhausted(&attempt.source(), now)
+        state.users.is_exhausted(&attempt.user, now)
+            || state.users_at_addresses.is_exhausted(&attempt.user_at_address(), now)
+            || state.is_address_over(MAX_IN_FLIGHT_PER_ADDRESS, attempt, now)
     }
 
     /// Ends an attempt, with the time of its failure if it failed. Returns all its waiters.
     pub(super) fn end(&self, attempt: &LoginAttempt, wrong_at: Option<Instant>) -> Vec<LoginWaiter> {
-        let State { users, addresses, in_flight } = &mut *self.state();
+        let State { users, users_at_addresses, addresses, in_flight, wrong_passwords } = &mut *self.state();
+        let user_at_address = attempt.user_at_address();
+        let first_wrong_at = wrong_at.filter(|now| users_at_addresses.count(&user_at_address, *now).0 == 0);
         users.end(&attempt.user, wrong_at);
-        addresses.end(&attempt.source(), wrong_at);
+        users_at_addresses.end(&user_at_address, wrong_at);
+        addresses.end(&attempt.source(), first_wrong_at);
+        if let Some(now) = wrong_at {
+            if wrong_passwords.len() == MAX_WRONG_PASSWORDS {
+                wrong_passwords.clear();
+            }
+            wrong_passwords.insert(attempt.fingerprint, now);
+        }
         in_flight.remove(&attempt.fingerprint).unwrap_or_default()
     }
 
     /// Removes expired records. Call it periodically.
     pub(super) fn sweep(&self, now: Instant) {
-        let State { users, addresses, .. } = &mut *self.state();
+        let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &mut *self.state();
         users.forget(now);
+        users_at_addresses.forget(now);
         addresses.forget(now);
+        wrong_passwords.retain(|_, last_tried| *last_tried + WRONG_PASSWORD_TTL > now);
     }
 }
 
 impl LoginAttempt {
+    fn user_at_address(&self) -> (Arc<str>, Option<IpAddr>) {
+        (Arc::clone(&self.user), self.source())
+    }
+
     /// An IPv6 host controls its whole /64 network.
     pub(super) fn source(&self) -> Option<IpAddr> {
         self.from.map(|from| match from {
@@ -214,9 +272,10 @@ mod tests {
             assert!((max - 2..=max).contains(&compared), "{compared} of {max} from {addresses}");
             // Other users are not limited, and the records expire.
             assert!(is_compared(&limiter, &attempt("alice", 200, 0), started + 10 * SECOND));
-            limiter.sweep(started + 20 * SECOND);
-            let state = limiter.state();
-            assert_eq!((state.users.known.len(), state.addresses.known.len()), (0, 0));
+            limiter.sweep(started + 20 * SECOND + WRONG_PASSWORD_TTL);
+            let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &*limiter.state();
+            let known = [users.known.len(), users_at_addresses.known.len(), addresses.known.len()];
+            assert_eq!((known, wrong_passwords.len()), ([0; 3], 0));
         }
     }
 
@@ -229,6 +288,46 @@ mod tests {
         let now = started + SECOND / 1000 * 9_999;
         assert!(!is_compared(&limiter, &attempt("root", 1, 10_001), now));
         assert!(is_compared(&limiter, &attempt("root", 2, 10_002), now));
+    }
+
+    #[test]
+    fn failures_of_other_users_at_the_same_address_do_not_count() {
+        let (limiter, now) = (LoginLimiter::default(), Instant::now());
+        for number in 0..1000 {
+            is_compared(&limiter, &attempt("root", 1, number), now);
+            assert!(is_compared(&limiter, &attempt(&format!("user{number}"), 1, 0), now));
+        }
+        assert!(!is_compared(&limiter, &attempt("root", 1, 1000), now));
+        assert_eq!(limiter.begin(&attempt("alice", 1, 0), waiting(now), now), LoginDecision::First);
+    }
+
+    #[test]
+    fn an_address_at_which_many_users_fail_cannot_fill_the_queue() {
+        let (limiter, now) = (LoginLimiter::default(), Instant::now());
+        let burst = |name: &str, from| -> Vec<LoginAttempt> {
+            let all = (0..1000).map(|number| attempt(&format!("{name}{number}"), from, 0));
+            all.filter(|attempt| limiter.begin(attempt, waiting(now), now) == LoginDecision::First).collect()
+        };
+        let compared = burst("a", 1).into_iter().filter(|attempt| {
+            let late = limiter.is_exhausted(attempt, now);
+            limiter.end(attempt, (!late).then_some(now));
+            !late
+        });
+        assert_eq!(compared.count() as u32, PER_ADDRESS.max + MAX_IN_FLIGHT_PER_ADDRESS);
+        assert_eq!(burst("b", 1).len() as u32, MAX_IN_FLIGHT_PER_ADDRESS);
+        assert_eq!(burst("c", 2).len(), 1000);
+    }
+
+    #[test]
+    fn a_repeated_wrong_password_is_recognized_only_within_the_budget() {
+        let (limiter, now) = (LoginLimiter::default(), Instant::now());
+        let outdated = attempt("root", 1, 0);
+        assert!(!limiter.is_repeated_failure(&outdated, now));
+        is_compared(&limiter, &outdated, now);
+        assert!(limiter.is_repeated_failure(&outdated, now));
+        (1..10).for_each(|number| assert!(is_compared(&limiter, &attempt("root", 1, number), now)));
+        assert!(!limiter.is_repeated_failure(&outdated, now));
+        assert!(limiter.is_repeated_failure(&outdated, now + SECOND));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bcrypt::{BcryptError, Version};
+use front::LogRateLimiter;
 use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
@@ -75,12 +76,31 @@ impl LoginRequest {
     pub(crate) fn password_id(&self) -> u64 {
         self.user.as_ref().map_or(0, |user| user.password_id())
     }
+
+    /// The error for a wrong password.
+    fn failure(&self) -> Status {
+        let has_none = self.user.as_ref().is_some_and(|user| user.has_no_password());
+        if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED }
+    }
+
+    fn log_failure(&self, suppressed: Option<u32>) {
+        let LoginAttempt { user, from, .. } = &self.attempt;
+        let from = from.map(|from| from.to_string()).unwrap_or_default();
+        tracing::warn!(
+            user = &**user,
+            error = %self.failure().message,
+            "remote-addr" = from,
+            untold = suppressed,
+            "invalid authentication was requested"
+        );
+    }
 }
 
 pub(crate) struct Passwords {
     cost: u32,
     clock: Clock,
     limiter: LoginLimiter,
+    repeated_failures: LogRateLimiter,
     key: hmac::Key,
     /// The hash to compare with if the user does not exist.
     dummy_hash: OnceLock<String>,
@@ -97,6 +117,7 @@ impl Passwords {
             cost,
             clock,
             limiter: LoginLimiter::default(),
+            repeated_failures: LogRateLimiter::default(),
             key: key.expect("the system provides random bytes"),
             dummy_hash: OnceLock::new(),
             threads: ThreadPool::default(),
@@ -152,6 +173,18 @@ impl Passwords {
         }
     }
 
+    /// Rejects a password that has failed before, without a comparison and without using the budget of failures.
+    pub(crate) fn reject_repeated_failure(&self, login: &LoginRequest) -> Result<(), Status> {
+        let now = (self.clock)();
+        if !self.limiter.is_repeated_failure(&login.attempt, now) {
+            return Ok(());
+        }
+        if let Some(suppressed) = self.repeated_failures.allow_line(now) {
+            login.log_failure(Some(suppressed).filter(|suppressed| *suppressed > 0));
+        }
+        Err(login.failure())
+    }
+
     /// Whether this password was verified before, and the cache is enabled for the source address.
     pub(crate) fn is_cached(&self, login: &LoginRequest) -> bool {
         let user = login.user.as_ref().filter(|user| !user.has_no_password());
@@ -175,12 +208,8 @@ impl Passwords {
         if self.matches_hash(login) {
             return (Ok(()), self.limiter.end(&login.attempt, None));
         }
-        let LoginAttempt { user, from, .. } = &login.attempt;
-        let from = from.map(|from| from.to_string()).unwrap_or_default();
-        let has_none = login.user.as_ref().is_some_and(|user| user.has_no_password());
-        let result = if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED };
-        tracing::warn!(user = &**user, error = %result.message, "remote-addr" = from, "invalid authentication was requested");
-        (Err(result), self.limiter.end(&login.attempt, Some((self.clock)())))
+        login.log_failure(None);
+        (Err(login.failure()), self.limiter.end(&login.attempt, Some((self.clock)())))
     }
 
     /// Ends an attempt without a result. Returns all its waiters.

@@ -156,6 +156,7 @@ impl Member {
             return Err(grpc::AUTH_NOT_ENABLED);
         }
         let login = passwords.login(&policy, &request.name, &request.password, from);
+        passwords.reject_repeated_failure(&login)?;
         if passwords.is_cached(&login) {
             self.issue_token(waiting, &login);
             return Ok(());

@@ -55,6 +55,37 @@ fn s18_a_rate_limited_login_does_not_reveal_a_correct_password() {
     });
 }
 
+/// All clients have the same address, as behind a load balancer. The clock is stopped, so failures never expire.
+#[test]
+fn clients_with_outdated_passwords_lock_no_other_client_out() {
+    run(|dir| async move {
+        let now = Instant::now();
+        let member =
+            Running::start_with(dir.path(), Setup { clock: Arc::new(move || now), ..Setup::default() });
+        let mut users = Users::begin(&member).await;
+        users.add("alice").await;
+        users.add("bob").await;
+        let compared = metric(&member, "graven_passwords_compared_total");
+        for number in 0..30 {
+            assert_eq!(guess(&mut users, "alice", "outdated").await, failed());
+            assert_eq!(guess(&mut users, &format!("deleted-{number}"), "outdated").await, failed());
+        }
+        assert_eq!(metric(&member, "graven_passwords_compared_total"), compared + 31.0);
+        users.log_in("bob").await;
+        users.log_in("alice").await;
+        // The outdated password is checked again once it may have become right.
+        let change = AuthUserChangePasswordRequest {
+            name: "alice".into(),
+            password: "outdated".into(),
+            ..Default::default()
+        };
+        users.auth.user_change_password(by(&users.root, change)).await.unwrap();
+        let login = AuthenticateRequest { name: "alice".into(), password: "outdated".into() };
+        users.auth.authenticate(login).await.unwrap();
+        member.stop();
+    });
+}
+
 /// A wrong password, an unknown user and a user without a password all cost one hash.
 #[test]
 fn s19_unknown_users_cost_the_same_hash() {
