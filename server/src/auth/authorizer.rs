@@ -248,8 +248,7 @@ impl Authorizer {
             let revision = handle.0.revision.unwrap_or(policy.revision);
             return Ok(Caller(Some(Identified { by: Evidence::Token(handle), revision })));
         }
-        // The gateway's own certificate does not identify the client behind it.
-        let name = common_name.filter(|_| !metadata.from_gateway());
+        let name = common_name.filter(|_| metadata.may_use_certificate());
         let by = name.map_or(Evidence::Nothing, |name| Evidence::Name(policy.name(name)));
         Ok(Caller(Some(Identified { by, revision: policy.revision })))
     }

@@ -27,15 +27,25 @@ pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) 
 }
 
 /// The RPC that a gateway request maps to, if it is allowed.
-pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
-    if !browsers.gateway
-        || !gateway::is_gateway_path(&head.path)
-        || rejection(member, browsers, head).is_some()
-    {
+pub(super) fn rpc(browsers: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
+    if !browsers.gateway || !gateway::is_gateway_path(&head.path) || rejection(browsers, head).is_some() {
         return None;
     }
-    let rpc = gateway::rpc(head).ok()?;
+    let mut rpc = gateway::rpc(head).ok()?;
+    if !is_from_foreign_page(browsers, head) {
+        rpc.metadata.trust_certificate();
+    }
     Some(GatewayRpc { headers: cors(browsers, head), ..rpc })
+}
+
+/// Whether a browser sends the request for a page of another site that `--cors` does not list by name. A browser
+/// presents its user's certificate for any page, so the certificate does not authenticate such a request.
+fn is_from_foreign_page(browsers: &HttpOptions, request: &HttpRequest) -> bool {
+    let Some(origin) = request.header("origin").map(String::from_utf8_lossy) else { return false };
+    let authority = origin.split_once("://").map(|(_, authority)| authority.as_bytes());
+    let is_own = authority.is_some() && authority == request.header("host");
+    let is_listed = !browsers.origins.allows_all() && browsers.origins.allows(&origin);
+    !is_own && !is_listed
 }
 
 /// Handles any other request on a client listener.
@@ -44,7 +54,7 @@ pub(super) fn for_clients(
     browsers: &HttpOptions,
     request: &HttpRequest,
 ) -> HttpOutcome {
-    if let Some(rejection) = rejection(member, browsers, request) {
+    if let Some(rejection) = rejection(browsers, request) {
         return rejection.into();
     }
     let outcome = match request.method.as_str() {
@@ -61,23 +71,11 @@ pub(super) fn for_clients(
     outcome.with_headers(cors(browsers, request))
 }
 
-fn rejection(member: &Member, browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
-    let text = if !request.secure {
-        let host = host(request);
-        if browsers.hosts.allows(&host) {
-            return None;
-        }
-        tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-        return Some(plain_error(421, &unknown_host(&host)));
-    } else if request.common_name.is_some()
-        && is_auth_enabled(member)
-        && gateway::is_gateway_path(&request.path)
-    {
-        "CommonName of client sending a request against gateway will be ignored and not used as expected"
-    } else {
-        return None;
-    };
-    Some(plain_error(400, text))
+/// Rejects a request without TLS whose host is not on the whitelist.
+fn rejection(browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
+    let host = (!request.secure).then(|| host(request)).filter(|host| !browsers.hosts.allows(host))?;
+    tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+    Some(plain_error(421, &unknown_host(&host)))
 }
 
 fn is_auth_enabled(member: &Member) -> bool {

@@ -233,7 +233,7 @@ impl Services for Router {
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         match head.listener {
             METRICS_TAG => None,
-            _ => http::rpc(&self.member, &self.browsers, head),
+            _ => http::rpc(&self.browsers, head),
         }
     }
 

@@ -1,32 +1,39 @@
 //! The limits of the JSON gateway, and how it identifies callers.
 
 use front::grpc::Services;
-use front::http::{HttpOutcome, HttpRequest};
+use front::http::HttpRequest;
 use http::Request;
 
 use crate::member::{Running, run};
 use crate::untrusted_input::send;
 use crate::users::Users;
 
-/// GHSA-h6xx-pmxh-3wgp, CVE-2018-16886: a certificate must not authenticate a gateway request as any user.
+/// A browser presents its user's certificate for any page, so a foreign page must not be authenticated by it.
 #[test]
-fn s13_the_gateway_does_not_authenticate_by_certificate() {
+fn s13_a_certificate_does_not_authenticate_a_foreign_page() {
     run(|dir| async move {
         let member = Running::start(dir.path());
-        let head = HttpRequest {
-            method: "POST".into(),
-            path: "/v3/kv/range".into(),
-            secure: true,
-            common_name: Some("root".into()),
-            ..HttpRequest::default()
-        };
-        assert!(member.services.rpc(&head).is_some(), "no authentication is needed");
         Users::begin(&member).await;
-        assert!(member.services.rpc(&head).is_none());
-        let HttpOutcome::Ready(response) = member.services.http(head.clone()) else { panic!("at once") };
-        let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
-        assert_eq!((response.status, &response.body[..]), (400, text.as_bytes()));
-        assert!(member.services.rpc(&HttpRequest { common_name: None, ..head }).is_some());
+        for (origin, expected) in [
+            (None, true),
+            (Some("https://member:2379"), true),
+            (Some("https://member:2380"), false),
+            (Some("https://elsewhere.example"), false),
+            (Some("null"), false),
+        ] {
+            let headers =
+                [("host", "member:2379")].into_iter().chain(origin.map(|origin| ("origin", origin)));
+            let head = HttpRequest {
+                method: "POST".into(),
+                path: "/v3/kv/range".into(),
+                headers: headers.map(|(name, value)| (name.to_owned(), value.into())).collect(),
+                secure: true,
+                common_name: Some("root".into()),
+                ..HttpRequest::default()
+            };
+            let rpc = member.services.rpc(&head).unwrap();
+            assert_eq!(rpc.metadata.may_use_certificate(), expected, "{origin:?}");
+        }
         member.stop();
     });
 }

@@ -41,9 +41,6 @@ name=$(b64 tour/name)
 
 expect_error 400 "etcdserver: user name is empty" kv/range "{\"key\":\"$a\"}"
 expect_error 400 "etcdserver: authentication failed, invalid user ID or password" auth/authenticate "$(login tour wrong)"
-expect_equal "a certificate with a common name" \
-	"CommonName of client sending a request against gateway will be ignored and not used as expected" \
-	"$(send client kv/range "{\"key\":\"$a\"}")"
 root=$(send nameless auth/authenticate "$(login root secret)" | field token)
 token=$(send nameless auth/authenticate "$(login tour secret)" | field token)
 

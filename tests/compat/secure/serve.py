@@ -4,7 +4,7 @@
 usage: serve.py WITH-SERVER PROGRAM COMMAND...
 
 In the command, {0} expands to HOST:PORT and {certificates} to a directory with ours.pem (the CA), client.pem and
-client.key. The JSON gateway rejects certificates with a common name, so use nameless.pem and nameless.key for it.
+client.key. etcd's JSON gateway rejects certificates with a common name, so use nameless.pem and nameless.key for it.
 users.py lists the users and their permissions.
 """
 

@@ -18,6 +18,7 @@ pub struct Metadata {
     pub(crate) client_api_version: Option<HeaderValue>,
     pub(crate) require_leader: bool,
     pub(crate) from_gateway: bool,
+    pub(crate) trusts_certificate: bool,
     pub(crate) deadline: Option<Instant>,
     pub(crate) span: Option<Span>,
 }
@@ -48,7 +49,19 @@ impl Metadata {
         }
     }
 
-    /// Whether the call came through the JSON gateway. If so, a client certificate does not authenticate it.
+    /// Whether the connection's client certificate may authenticate the call. It may not if an external JSON gateway
+    /// relays the call, because the certificate is then the gateway's own.
+    #[inline]
+    pub fn may_use_certificate(&self) -> bool {
+        !self.from_gateway || self.trusts_certificate
+    }
+
+    /// Lets the client certificate authenticate a call of the built-in JSON gateway.
+    pub fn trust_certificate(&mut self) {
+        self.trusts_certificate = true;
+    }
+
+    /// Whether the call came through a JSON gateway, built in or external.
     #[inline]
     pub fn from_gateway(&self) -> bool {
         self.from_gateway
