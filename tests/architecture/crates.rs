@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text wal",
+        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
     ),
     ("server/api", ""),
     ("server/backup", "api engine files snapshot text"),

@@ -86,7 +86,9 @@ fn the_manual_has_the_flags_of_the_program() {
 
 #[test]
 fn the_manual_has_the_metrics_of_a_member() {
-    let server = Server::start(&["--metrics=extensive"]).unwrap();
+    // Only a member with TLS has metrics of certificates.
+    let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0"];
+    let server = Server::start(&flags).unwrap();
     let all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
     let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
     let manual = manual();

@@ -485,8 +485,8 @@ mod tests {
             ),
             ("--cipher-suites x", "unexpected TLS cipher suite \"x\""),
             (
-                "--cipher-suites TLS_RSA_WITH_AES_128_GCM_SHA256",
-                "--cipher-suites: TLS_RSA_WITH_AES_128_GCM_SHA256 is not supported; choose among those with ECDHE and GCM or CHACHA20_POLY1305",
+                "--listen-peer-urls https://127.0.0.1:1 --peer-auto-tls --tls-max-version TLS1.2 --cipher-suites TLS_RSA_WITH_AES_128_GCM_SHA256",
+                "--cipher-suites has no supported suite for TLS 1.2, and --tls-max-version excludes TLS 1.3; add a suite with ECDHE and GCM or CHACHA20_POLY1305",
             ),
             ("--loops 100000", "--loops must be at most 256 (set to 100000)"),
         ];

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, SuiteError, Version};
+use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
 
 use super::command_line::Flags;
 use super::urls::{Listener, Security};
@@ -147,6 +147,12 @@ impl Tls {
                 certificate.display()
             ));
         }
+        if self.settings.versions.1 == Version::Tls12 && !Suite::enables_tls12(&self.settings.suites) {
+            return reject(
+                "--cipher-suites has no supported suite for TLS 1.2, and --tls-max-version excludes TLS 1.3; add a \
+                 suite with ECDHE and GCM or CHACHA20_POLY1305",
+            );
+        }
         Ok(self)
     }
 }
@@ -219,12 +225,9 @@ fn versions(flags: &Flags) -> Result<(Version, Version), ConfigError> {
 
 fn suites(flags: &Flags) -> Result<Vec<Suite>, ConfigError> {
     let names = flags.text("cipher-suites").split(',').filter(|name| !name.is_empty());
-    let named = names.map(|name| match Suite::named(name) {
-        Ok(suite) => Ok(suite),
-        Err(SuiteError::Unknown) => reject(format!("unexpected TLS cipher suite {name:?}")),
-        Err(SuiteError::Absent) => reject(format!(
-            "--cipher-suites: {name} is not supported; choose among those with ECDHE and GCM or CHACHA20_POLY1305"
-        )),
-    });
-    named.collect()
+    let known = |name| match Suite::known_to_go(name) {
+        Some(suite) => Ok(suite),
+        None => reject(format!("unexpected TLS cipher suite {name:?}")),
+    };
+    names.map(known).collect()
 }

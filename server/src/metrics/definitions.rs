@@ -101,6 +101,7 @@ families! {
     logins_refused_total: IntCounter "graven_logins_refused_total" "Logins rejected after too many wrong passwords." [] ;
     refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests rejected because too many changes wait in memory for the next checkpoint." [] ;
     auto_defragments_total: IntCounter "graven_auto_defragments_total" "Automatic defragmentations of the database file." [] ;
+    certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     checkpoint_no_space_total: IntCounter "graven_checkpoint_no_space_total" "Checkpoints aborted because the file system had no space for the database to grow." [] ;
     database_stalls_total: IntCounter "graven_database_stalls_total" "Times that a database write was observed to exceed --disk-stall-warning." [] ;
     database_stall_seconds: Gauge "graven_database_stall_seconds" "Elapsed time of the database write in flight; 0 if there is none." [] ;

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::{Tls, check_key_pair};
+use front::tls::{ClientCertificateMonitor, Suite, Tls};
 use tracing::{info, warn};
 
 use super::self_signed;
 use crate::config::{self, Config, Listener, Security};
+use crate::metrics::Metrics;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct ListenerTls {
     clients: Option<Arc<Tls>>,
     peers: Option<Arc<Tls>>,
+    peer_client: Option<Arc<ClientCertificateMonitor>>,
 }
 
 impl ListenerTls {
@@ -21,11 +23,14 @@ impl ListenerTls {
         let (clients, peers) = (&config.client_tls, &config.peer_tls);
         warn_of_unused("client", clients, &config.clients.all_listeners());
         warn_of_unused("peer", peers, &config.cluster.listeners);
-        if let Some((certificate, key)) = &peers.dials_with
-            && is_needed(&config.cluster.listeners)
-        {
-            check_key_pair(certificate, key).context("--peer-client-cert-file and --peer-client-key-file")?;
+        if is_needed(&config.clients.all_listeners()) || is_needed(&config.cluster.listeners) {
+            warn_of_unsupported_suites(&clients.settings.suites);
         }
+        let peer_client = peers.dials_with.as_ref().filter(|_| is_needed(&config.cluster.listeners));
+        let peer_client = peer_client
+            .map(|(certificate, key)| ClientCertificateMonitor::open(certificate, key).map(Arc::new))
+            .transpose()
+            .context("--peer-client-cert-file and --peer-client-key-file")?;
         let open = |kind, tls: &config::Tls, listeners: &[Listener]| match tls.made {
             None if is_needed(listeners) => open(kind, tls).map(Some),
             _ => Ok(None),
@@ -33,6 +38,7 @@ impl ListenerTls {
         Ok(ListenerTls {
             clients: open("client", clients, &config.clients.all_listeners())?,
             peers: open("peer", peers, &config.cluster.listeners)?,
+            peer_client,
         })
     }
 
@@ -51,6 +57,22 @@ impl ListenerTls {
         self.clients = self.clients.take().or(clients);
         self.peers = self.peers.take().or(peers);
         Ok(())
+    }
+
+    /// Exports when the certificates in use expire. Each scrape also reloads changed files.
+    pub(super) fn export_expiries(&self, metrics: &Metrics) {
+        let ListenerTls { clients, peers, peer_client } = self.clone();
+        metrics.on_scrape(move |families| {
+            let of_listeners = clients.iter().chain(&peers).flat_map(|tls| tls.expiries());
+            let expiries: Vec<_> =
+                of_listeners.chain(peer_client.iter().flat_map(|pair| pair.expiries())).collect();
+            let gauge = &families.certificate_expiry_seconds;
+            gauge.reset();
+            for expiry in expiries {
+                let labels = [&*expiry.file.to_string_lossy(), &expiry.common_name, &expiry.serial];
+                gauge.with_label_values(&labels).set(expiry.not_after);
+            }
+        });
     }
 
     pub(super) fn clients(&self) -> Option<&Arc<Tls>> {
@@ -86,6 +108,19 @@ fn open(kind: &str, tls: &config::Tls) -> Result<Arc<Tls>> {
         "starting with {kind} TLS"
     );
     Ok(Arc::new(opened))
+}
+
+fn warn_of_unsupported_suites(suites: &[Suite]) {
+    let ignored: Vec<&str> = suites.iter().filter_map(|suite| suite.unsupported_name()).collect();
+    if !ignored.is_empty() {
+        warn!(
+            cipher_suites = ignored.join(","),
+            "ignoring unsupported cipher suites, which lack forward secrecy or authenticated encryption"
+        );
+    }
+    if !Suite::enables_tls12(suites) {
+        warn!("--cipher-suites has no supported suite for TLS 1.2; accepting only TLS 1.3");
+    }
 }
 
 /// As in etcd, the scheme of a URL overrides the certificates.

@@ -71,6 +71,7 @@ impl Server {
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
+        listener_tls.export_expiries(&metrics);
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(authorizer), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));

@@ -1,4 +1,4 @@
-//! A minimal gRPC client over any stream.
+//! A minimal gRPC client over any stream, and connections over TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use http::{HeaderMap, Request};
 use prost::Message;
 use rustls::ClientConfig;
 use test_support::TIMEOUT;
+use test_support::http::{Connection, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -174,6 +175,15 @@ pub(crate) async fn tls_connect(
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     with_timeout(TlsConnector::from(config).connect("127.0.0.1".try_into().unwrap(), socket)).await
+}
+
+/// Sends one HTTP/1.1 request over TLS.
+pub(crate) fn https(address: SocketAddr, mut config: ClientConfig, request: &[u8]) -> io::Result<Response> {
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let session = rustls::ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
+    let socket = std::net::TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    Connection::new(rustls::StreamOwned::new(session, socket)).exchange(request)
 }
 
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {

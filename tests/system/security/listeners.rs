@@ -151,8 +151,11 @@ fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
     const ECDHE_ECDSA_AES256_GCM: u16 = 0xc02c;
     let only_256 = ["--cipher-suites", "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"];
     let only_13 = ["--tls-min-version", "TLS1.3"];
+    let with_cbc =
+        "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
+    let only_cbc = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA";
     type Hellos<'a> = &'a [(u16, u16, bool)];
-    let cases: [(&[&str], Hellos<'_>); 3] = [
+    let cases: [(&[&str], Hellos<'_>); 5] = [
         (
             &[],
             &[
@@ -172,6 +175,16 @@ fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
         ),
         (&only_256, &[(TLS12, ECDHE_ECDSA_AES128_GCM, false), (TLS12, ECDHE_ECDSA_AES256_GCM, true)]),
         (&only_13, &[(TLS12, ECDHE_ECDSA_AES128_GCM, false)]),
+        // An unsupported suite is ignored, and enables no other.
+        (
+            &[with_cbc],
+            &[
+                (TLS12, 0xc009, false),
+                (TLS12, ECDHE_ECDSA_AES128_GCM, false),
+                (TLS12, ECDHE_ECDSA_AES256_GCM, true),
+            ],
+        ),
+        (&[only_cbc], &[(TLS12, 0xc009, false), (TLS12, ECDHE_ECDSA_AES128_GCM, false)]),
     ];
     for (flags, hellos) in cases {
         let dir = tempfile::tempdir().unwrap();
@@ -179,6 +192,8 @@ fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
         command.args(["--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"]).args(flags);
         let mut member = Member::start(command);
         let address = member.address();
+        let has_warned = member.log().contains(r#""cipher-suites":"TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA""#);
+        assert_eq!(has_warned, flags.concat().contains("CBC"), "{}", member.log());
         for (version, suite, is_accepted) in hellos {
             let mut socket = TcpStream::connect(address).unwrap();
             socket.set_read_timeout(Some(TIMEOUT)).unwrap();

@@ -5,9 +5,11 @@
 //! snapshots, 31 a member without privileges. Each test starts its own members on loopback.
 
 mod audit;
+mod certificate_files;
 mod client;
 mod files;
 mod floods;
+mod gateway;
 mod http_endpoints;
 mod limits;
 mod listeners;

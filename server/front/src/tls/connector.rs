@@ -6,23 +6,25 @@ use ::tls::ParsedCertificate;
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
+use super::certificate_file::Purpose;
+use super::reload::Reloadable;
 use super::{AllowedNames, Suite, TlsError, Version, rejections, suites};
 use crate::net::NetStream;
 
-/// Makes TLS connections. The files are read again for each one, because members rarely connect. While they are
-/// invalid, for example during a rotation, the last valid configuration is used.
+/// Makes TLS connections. The files are reloaded when they change. While they are invalid, for example during a
+/// rotation, the last valid configuration is used.
 #[derive(Debug)]
 pub struct Connector {
     files: ::tls::Settings,
     suites: Vec<Suite>,
     versions: (Version, Version),
-    last_good: Mutex<Option<Arc<ClientConfig>>>,
+    loaded: Mutex<Option<Reloadable<Arc<ClientConfig>>>>,
 }
 
 impl Connector {
     /// Creates a connector without reading the files.
     pub fn new(files: ::tls::Settings, suites: Vec<Suite>, versions: (Version, Version)) -> Connector {
-        Connector { files, suites, versions, last_good: Mutex::default() }
+        Connector { files, suites, versions, loaded: Mutex::default() }
     }
 
     /// Performs the handshake and offers HTTP/1.1. The server's certificate must be valid for `host` and have an
@@ -46,17 +48,28 @@ impl Connector {
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let read = self.files.config_with(suites::provider(&self.suites), suites::versions(self.versions));
-        let mut last_good = self.last_good.lock().unwrap_or_else(PoisonError::into_inner);
-        match read {
-            Ok(Some(mut config)) => {
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
-                Ok(Arc::clone(last_good.insert(Arc::new(config))))
-            }
-            Ok(None) => Err(TlsError("tls: no cipher suite for the chosen versions".to_owned())),
-            Err(error) => {
-                last_good.clone().ok_or_else(|| TlsError(format!("{}: {error}", error.path.display())))
-            }
-        }
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = match &mut *loaded {
+            Some(config) => config,
+            None => loaded.insert(self.load()?),
+        };
+        config.refresh("TLS files for connections to peers");
+        Ok(Arc::clone(config.value()))
+    }
+
+    fn load(&self) -> Result<Reloadable<Arc<ClientConfig>>, TlsError> {
+        let (files, chosen, versions) = (self.files.clone(), self.suites.clone(), self.versions);
+        let sources =
+            [(&files.cert, Some(Purpose::Client)), (&files.key, None), (&files.cacert, Some(Purpose::Trust))];
+        let sources =
+            sources.into_iter().filter_map(|(path, purpose)| Some((path.clone()?, purpose))).collect();
+        Reloadable::open(sources, move |_| {
+            let mut config = files
+                .config_with(suites::provider(&chosen), suites::versions(versions))
+                .map_err(|error| format!("{}: {error}", error.path.display()))?
+                .ok_or_else(|| "tls: no cipher suite for the chosen versions".to_owned())?;
+            config.alpn_protocols = vec![b"http/1.1".to_vec()];
+            Ok(Arc::new(config))
+        })
     }
 }

@@ -16,26 +16,28 @@
 //! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
 mod address;
+mod certificate_file;
 mod client_hello;
 mod connector;
 mod crl;
 mod handshake;
 mod invalid_server_name;
+mod key_pair;
 mod rejections;
 mod reload;
 mod suites;
 mod verifier;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ::tls::KeyPairError;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use certificate_file::Purpose;
 use crl::RevocationList;
 use rejections::Rejections;
 use reload::Reloadable;
@@ -45,8 +47,10 @@ use crate::net::Protocols;
 
 pub use crate::deprecated::tls::*;
 pub use address::ReverseLookup;
+pub use certificate_file::CertificateExpiry;
 pub use connector::Connector;
 pub(crate) use handshake::Established;
+pub use key_pair::{ClientCertificateMonitor, check_key_pair};
 pub use suites::{Suite, SuiteError, Version};
 pub use verifier::PeerCertificate;
 
@@ -143,17 +147,17 @@ struct AlpnConfigs {
 impl Tls {
     /// Reads the files.
     pub fn open(settings: Settings) -> Result<Tls, TlsError> {
-        let pair = vec![settings.certificate.clone(), settings.key.clone()];
-        let certified = Reloadable::open(pair, certified)?;
+        let certified = key_pair::open(&settings.certificate, &settings.key, Purpose::Server)?;
         let client_auth = settings.callers.as_ref();
         let cas = client_auth
             .map(|client_auth| {
-                Reloadable::open(client_auth.authorities.iter().cloned().collect(), TrustedCas::read)
+                let file = client_auth.authorities.iter().map(|path| (path.clone(), Some(Purpose::Trust)));
+                Reloadable::open(file.collect(), TrustedCas::read)
             })
             .transpose()?;
         let revoked = client_auth
             .and_then(|client_auth| client_auth.revoked.clone())
-            .map(|list| Reloadable::open(vec![list], RevocationList::read))
+            .map(|list| Reloadable::open(vec![(list, None)], RevocationList::read))
             .transpose()?;
         let config = build_configs(&settings, &certified, cas.as_ref(), revoked.as_ref())?;
         let rejections = Rejections::new(settings.endpoint);
@@ -164,6 +168,13 @@ impl Tls {
     /// Sets the reverse lookup for [`ClientAuth::check_address`]. Without one, no wildcard matches an address.
     pub fn with_reverse_lookup(self, reverse_lookup: ReverseLookup) -> Tls {
         Tls { reverse_lookup, ..self }
+    }
+
+    /// Reloads changed files, and returns when the certificates in use expire.
+    pub fn expiries(&self) -> Vec<CertificateExpiry> {
+        self.config(Protocols::HTTP);
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.certified.expiries().chain(state.cas.iter().flat_map(Reloadable::expiries)).collect()
     }
 
     /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
@@ -195,21 +206,6 @@ impl Tls {
         let mut config = base_config(&self.settings, provider, verifier, Arc::clone(&usual.cert_resolver))?;
         config.alpn_protocols.clone_from(&usual.alpn_protocols);
         Ok(Arc::new(config))
-    }
-}
-
-/// Checks that a certificate and a key can be loaded and that they match.
-pub fn check_key_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
-    certified(&[certificate.to_owned(), key.to_owned()]).map(drop)
-}
-
-/// Loads a certificate chain from the first file and its key from the second.
-fn certified(files: &[PathBuf]) -> Result<Arc<CertifiedKey>, TlsError> {
-    let [certificate, key] = files else { unreachable!("opened with two files") };
-    let (certificate, key) = (::tls::read(certificate)?, ::tls::read(key)?);
-    match ::tls::parse_key_pair(&certificate, &key) {
-        Ok(pair) => Ok(Arc::new(pair)),
-        Err(KeyPairError::Certificate(reason) | KeyPairError::Key(reason)) => Err(TlsError(reason)),
     }
 }
 

@@ -12,9 +12,16 @@ pub enum Version {
     Tls13,
 }
 
-/// A supported cipher suite.
+/// A cipher suite that Go knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Suite(CipherSuite);
+pub struct Suite(Support);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Support {
+    Supported(CipherSuite),
+    /// With the suite's name.
+    Unsupported(&'static str),
+}
 
 /// Why a cipher suite name is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,13 +70,37 @@ const UNSUPPORTED: [&str; 16] = [
 ];
 
 impl Suite {
-    /// The suite of that name.
+    /// The supported suite of that name.
     pub fn named(name: &str) -> Result<Suite, SuiteError> {
-        match SUPPORTED.iter().find(|(known, _)| *known == name) {
-            Some((_, suite)) => Ok(Suite(*suite)),
-            None if UNSUPPORTED.contains(&name) => Err(SuiteError::Absent),
+        match Suite::known_to_go(name) {
+            Some(Suite(Support::Unsupported(_))) => Err(SuiteError::Absent),
+            Some(suite) => Ok(suite),
             None => Err(SuiteError::Unknown),
         }
+    }
+
+    /// The suite of that name, even if it is not supported. Such a suite is never negotiated, so a list of only such
+    /// suites disables TLS 1.2.
+    pub fn known_to_go(name: &str) -> Option<Suite> {
+        let supported = SUPPORTED.iter().find(|(known, _)| *known == name);
+        let unsupported = UNSUPPORTED.into_iter().find(|known| *known == name);
+        supported
+            .map(|(_, suite)| Support::Supported(*suite))
+            .or(unsupported.map(Support::Unsupported))
+            .map(Suite)
+    }
+
+    /// The suite's name, if it is not supported.
+    pub fn unsupported_name(self) -> Option<&'static str> {
+        match self.0 {
+            Support::Supported(_) => None,
+            Support::Unsupported(name) => Some(name),
+        }
+    }
+
+    /// Whether TLS 1.2 can be negotiated with this list of suites. An empty list enables all.
+    pub fn enables_tls12(chosen: &[Suite]) -> bool {
+        provider(chosen).cipher_suites.iter().any(|suite| suite.tls13().is_none())
     }
 }
 
@@ -78,7 +109,7 @@ pub(super) fn provider(chosen: &[Suite]) -> CryptoProvider {
     let mut provider = ::tls::provider();
     if !chosen.is_empty() {
         let is_enabled = |suite: &SupportedCipherSuite| {
-            suite.tls13().is_some() || chosen.iter().any(|Suite(chosen)| *chosen == suite.suite())
+            suite.tls13().is_some() || chosen.contains(&Suite(Support::Supported(suite.suite())))
         };
         provider.cipher_suites.retain(is_enabled);
     }

@@ -2,13 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use ring::rand::SystemRandom;
-use ring::signature::{
-    Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair, RsaParameters, UnparsedPublicKey,
-};
-use ring::{hmac, signature};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::{self, SectionKind};
+use p256::ecdsa::signature::{Signer as _, Verifier as _};
+use ring::hmac;
+use ring::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey};
+use tls::{PrivateKey, PublicKey, RsaScheme};
 
 use crate::config::JwtOptions;
 
@@ -44,245 +41,147 @@ pub enum KeyError {
     },
 }
 
-pub(super) enum Key {
-    Hmac(hmac::Key),
-    Rsa {
-        pair: Option<Box<RsaKeyPair>>,
-        public: Vec<u8>,
-        sign: &'static dyn RsaEncoding,
-        verify: &'static RsaParameters,
-    },
-    Ed25519 {
-        pair: Option<Box<Ed25519KeyPair>>,
-        public: Vec<u8>,
-    },
-    Ecdsa(Box<dyn Curve>),
+type Sign = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
+
+/// Takes the message and the signature.
+type Verify = Box<dyn Fn(&[u8], &[u8]) -> bool + Send + Sync>;
+
+pub(super) struct Key {
+    /// `None` if there is only a public key.
+    sign: Option<Sign>,
+    verify: Verify,
+}
+
+/// A signing method that uses a key pair.
+#[derive(Clone, Copy)]
+enum Method {
+    Rsa(RsaScheme),
+    Es256,
+    Es384,
+    Es512,
+    EdDsa,
 }
 
 impl Key {
     pub(super) fn open(options: &JwtOptions) -> Result<Key, KeyError> {
-        let method = options.sign_method.as_str();
-        let rsa = |sign, verify| Key::rsa(options, sign, verify);
-        match method {
-            "HS256" => Key::hmac(options, hmac::HMAC_SHA256),
-            "HS384" => Key::hmac(options, hmac::HMAC_SHA384),
-            "HS512" => Key::hmac(options, hmac::HMAC_SHA512),
-            "RS256" => rsa(&signature::RSA_PKCS1_SHA256, &signature::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => rsa(&signature::RSA_PKCS1_SHA384, &signature::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => rsa(&signature::RSA_PKCS1_SHA512, &signature::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => rsa(&signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
-            "PS384" => rsa(&signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
-            "PS512" => rsa(&signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
-            "ES256" => p256_key::open(options),
-            "ES384" => p384_key::open(options),
-            "ES512" => p521_key::open(options),
-            "EdDSA" => Key::ed25519(options),
-            _ => Err(KeyError::Unsupported),
+        let method = match options.sign_method.as_str() {
+            "HS256" => return Key::hmac(options, hmac::HMAC_SHA256),
+            "HS384" => return Key::hmac(options, hmac::HMAC_SHA384),
+            "HS512" => return Key::hmac(options, hmac::HMAC_SHA512),
+            "RS256" => Method::Rsa(RsaScheme::Pkcs1Sha256),
+            "RS384" => Method::Rsa(RsaScheme::Pkcs1Sha384),
+            "RS512" => Method::Rsa(RsaScheme::Pkcs1Sha512),
+            "PS256" => Method::Rsa(RsaScheme::PssSha256),
+            "PS384" => Method::Rsa(RsaScheme::PssSha384),
+            "PS512" => Method::Rsa(RsaScheme::PssSha512),
+            "ES256" => Method::Es256,
+            "ES384" => Method::Es384,
+            "ES512" => Method::Es512,
+            "EdDSA" => Method::EdDsa,
+            _ => return Err(KeyError::Unsupported),
+        };
+        let private = load(options, options.private_key.as_deref(), |text| {
+            let private = PrivateKey::from_pem(text)?;
+            let public = private.public_key();
+            Ok((method.signer(private), method.verifier(public.clone())?, public))
+        })?;
+        let public = load(options, options.public_key.as_deref(), |text| {
+            let public = PublicKey::from_pem(text)?;
+            Ok((method.verifier(public.clone())?, public))
+        })?;
+        match (private, public) {
+            (Some((_, _, own)), Some((_, given))) if own != given => Err(KeyError::Mismatch),
+            (Some((sign, verify, _)), _) => Ok(Key { sign, verify }),
+            (None, Some((verify, _))) => Ok(Key { sign: None, verify }),
+            (None, None) => Err(KeyError::Missing),
         }
     }
 
     /// The whole file is the secret, as in etcd.
     fn hmac(options: &JwtOptions, algorithm: hmac::Algorithm) -> Result<Key, KeyError> {
-        let secret = options.private_key.as_deref().map(bytes_of).transpose()?.unwrap_or_default();
-        if secret.is_empty() {
-            Err(KeyError::Missing)
-        } else {
-            Ok(Key::Hmac(hmac::Key::new(algorithm, &secret)))
-        }
-    }
-
-    fn rsa(
-        options: &JwtOptions,
-        sign: &'static dyn RsaEncoding,
-        verify: &'static RsaParameters,
-    ) -> Result<Key, KeyError> {
-        let files = Files::open(options)?;
-        let pair = files.private(|kind, der| match kind {
-            SectionKind::RsaPrivateKey => RsaKeyPair::from_der(der).map_err(|error| error.to_string()),
-            _ => RsaKeyPair::from_pkcs8(der).map_err(|error| error.to_string()),
-        })?;
-        let public = files.public(|der| Ok(public_bits(der)?.to_vec()))?;
-        let of_pair = pair.as_ref().map(|pair| pair.public_key().as_ref().to_vec());
-        Ok(Key::Rsa { pair: pair.map(Box::new), public: one(of_pair, public)?, sign, verify })
-    }
-
-    fn ed25519(options: &JwtOptions) -> Result<Key, KeyError> {
-        let files = Files::open(options)?;
-        let pair = files.private(|_, der| {
-            Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map_err(|error| error.to_string())
-        })?;
-        let public = files.public(|der| Ok(public_bits(der)?.to_vec()))?;
-        let of_pair = pair.as_ref().map(|pair| pair.public_key().as_ref().to_vec());
-        Ok(Key::Ed25519 { pair: pair.map(Box::new), public: one(of_pair, public)? })
+        let key =
+            load(options, options.private_key.as_deref(), |secret| Ok(hmac::Key::new(algorithm, secret)))?;
+        let key = key.ok_or(KeyError::Missing)?;
+        let signing = key.clone();
+        Ok(Key {
+            sign: Some(Box::new(move |message| Some(hmac::sign(&signing, message).as_ref().to_vec()))),
+            verify: Box::new(move |message, signature| hmac::verify(&key, message, signature).is_ok()),
+        })
     }
 
     /// `None` with a key that can only verify.
     pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
-        match self {
-            Key::Hmac(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
-            Key::Rsa { pair, sign, .. } => {
-                let pair = pair.as_ref()?;
-                let mut signature = vec![0; pair.public().modulus_len()];
-                pair.sign(*sign, &SystemRandom::new(), message, &mut signature).ok()?;
-                Some(signature)
-            }
-            Key::Ed25519 { pair, .. } => Some(pair.as_ref()?.sign(message).as_ref().to_vec()),
-            Key::Ecdsa(curve) => curve.sign(message),
-        }
+        self.sign.as_ref()?(message)
     }
 
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        match self {
-            Key::Hmac(key) => hmac::verify(key, message, signature).is_ok(),
-            Key::Rsa { public, verify, .. } => {
-                UnparsedPublicKey::new(*verify, public).verify(message, signature).is_ok()
-            }
-            Key::Ed25519 { public, .. } => {
-                UnparsedPublicKey::new(&signature::ED25519, public).verify(message, signature).is_ok()
-            }
-            Key::Ecdsa(curve) => curve.verify(message, signature),
-        }
+        (self.verify)(message, signature)
     }
 }
 
-/// The public key, from the private key or its own file. If both exist, they must match.
-fn one<T: PartialEq>(of_pair: Option<T>, given: Option<T>) -> Result<T, KeyError> {
-    match (of_pair, given) {
-        (Some(one), Some(other)) if one != other => Err(KeyError::Mismatch),
-        (Some(key), _) | (None, Some(key)) => Ok(key),
-        (None, None) => Err(KeyError::Missing),
-    }
+/// Reads and parses a key file. As in etcd, an empty file counts as none.
+fn load<K>(
+    options: &JwtOptions,
+    path: Option<&Path>,
+    parse: impl FnOnce(&[u8]) -> Result<K, String>,
+) -> Result<Option<K>, KeyError> {
+    let Some(path) = path else { return Ok(None) };
+    let bytes =
+        std::fs::read(path).map_err(|source| KeyError::Unreadable { path: path.to_owned(), source })?;
+    let unfit =
+        |reason| KeyError::Unfit { path: path.to_owned(), method: options.sign_method.clone(), reason };
+    (!bytes.is_empty()).then(|| parse(&bytes).map_err(unfit)).transpose()
 }
 
-pub(super) trait Curve: Send + Sync {
-    fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
+macro_rules! ecdsa_signer {
+    ($curve:ident, $key:expr) => {{
+        let key = $curve::ecdsa::SigningKey::from($key);
+        Box::new(move |message| {
+            let signature: $curve::ecdsa::Signature = key.try_sign(message).ok()?;
+            Some(signature.to_bytes().to_vec())
+        })
+    }};
 }
 
-macro_rules! curves {
-    ($($module:ident $curve:ident;)*) => {
-        $(mod $module {
-            use $curve::ecdsa::signature::{Signer as _, Verifier as _};
-            use $curve::ecdsa::{Signature, SigningKey, VerifyingKey};
-            use $curve::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
-            use $curve::{PublicKey, SecretKey};
+macro_rules! ecdsa_verifier {
+    ($curve:ident, $key:expr) => {{
+        let key = $curve::ecdsa::VerifyingKey::from($key);
+        Box::new(move |message, signature| {
+            let signature = $curve::ecdsa::Signature::from_slice(signature);
+            signature.is_ok_and(|signature| key.verify(message, &signature).is_ok())
+        })
+    }};
+}
 
-            use super::{Curve, Files, JwtOptions, Key, KeyError, SectionKind, one};
-
-            struct Keys {
-                pair: Option<SigningKey>,
-                public: VerifyingKey,
+impl Method {
+    /// `None` if the key is of another kind.
+    fn signer(self, key: PrivateKey) -> Option<Sign> {
+        Some(match (self, key) {
+            (Method::Rsa(scheme), PrivateKey::Rsa(key)) => Box::new(move |message| key.sign(scheme, message)),
+            (Method::Es256, PrivateKey::P256(key)) => ecdsa_signer!(p256, key),
+            (Method::Es384, PrivateKey::P384(key)) => ecdsa_signer!(p384, key),
+            (Method::Es512, PrivateKey::P521(key)) => ecdsa_signer!(p521, key),
+            (Method::EdDsa, PrivateKey::Ed25519(seed)) => {
+                let key = Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a seed");
+                Box::new(move |message| Some(key.sign(message).as_ref().to_vec()))
             }
-
-            pub(super) fn open(options: &JwtOptions) -> Result<Key, KeyError> {
-                let files = Files::open(options)?;
-                let secret = files.private(|kind, der| match kind {
-                    SectionKind::EcPrivateKey => {
-                        SecretKey::from_sec1_der(der).map_err(|error| error.to_string())
-                    }
-                    _ => SecretKey::from_pkcs8_der(der).map_err(|error| error.to_string()),
-                })?;
-                let public = files.public(|der| {
-                    PublicKey::from_public_key_der(der).map_err(|error| error.to_string())
-                })?;
-                let public = one(secret.as_ref().map(SecretKey::public_key), public)?;
-                let pair = secret.map(|secret| SigningKey::from(&secret));
-                Ok(Key::Ecdsa(Box::new(Keys { pair, public: VerifyingKey::from(&public) })))
-            }
-
-            impl Curve for Keys {
-                fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
-                    let signature: Signature = self.pair.as_ref()?.try_sign(message).ok()?;
-                    Some(signature.to_bytes().to_vec())
-                }
-
-                fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-                    let signature = Signature::from_slice(signature);
-                    signature.is_ok_and(|signature| self.public.verify(message, &signature).is_ok())
-                }
-            }
-        })*
-    };
-}
-
-curves! {
-    p256_key p256;
-    p384_key p384;
-    p521_key p521;
-}
-
-fn bytes_of(path: &Path) -> Result<Vec<u8>, KeyError> {
-    std::fs::read(path).map_err(|source| KeyError::Unreadable { path: path.to_owned(), source })
-}
-
-/// The private and public key files, of which one may be absent.
-struct Files<'o> {
-    options: &'o JwtOptions,
-    private: Option<Sections>,
-    public: Option<Sections>,
-}
-
-type Sections = Vec<(SectionKind, Vec<u8>)>;
-
-impl Files<'_> {
-    fn open(options: &JwtOptions) -> Result<Files<'_>, KeyError> {
-        let sections = |path: &Option<PathBuf>| -> Result<Option<Sections>, KeyError> {
-            let Some(path) = path else { return Ok(None) };
-            let bytes = bytes_of(path)?;
-            let mut rest = &mut &bytes[..];
-            let mut found = Vec::new();
-            while let Ok(Some(section)) = pem::from_buf(&mut rest) {
-                found.push(section);
-            }
-            Ok(Some(found))
-        };
-        Ok(Files {
-            options,
-            private: sections(&options.private_key)?,
-            public: sections(&options.public_key)?,
+            _ => return None,
         })
     }
 
-    fn private<K>(
-        &self,
-        read: impl Fn(SectionKind, &[u8]) -> Result<K, String>,
-    ) -> Result<Option<K>, KeyError> {
-        let kinds = [SectionKind::PrivateKey, SectionKind::RsaPrivateKey, SectionKind::EcPrivateKey];
-        self.key(&self.private, &self.options.private_key, &kinds, read)
-    }
-
-    /// Accepts a public key or a certificate.
-    fn public<K>(&self, read: impl Fn(&[u8]) -> Result<K, String>) -> Result<Option<K>, KeyError> {
-        let kinds = [SectionKind::PublicKey, SectionKind::Certificate];
-        self.key(&self.public, &self.options.public_key, &kinds, |kind, der| match kind {
-            SectionKind::Certificate => {
-                let certificate = CertificateDer::from(der);
-                let certificate = webpki::EndEntityCert::try_from(&certificate);
-                read(&certificate.map_err(|error| error.to_string())?.subject_public_key_info())
+    fn verifier(self, key: PublicKey) -> Result<Verify, String> {
+        Ok(match (self, key) {
+            (Method::Rsa(scheme), PublicKey::Rsa(key)) => {
+                Box::new(move |message, signature| key.verify(scheme, message, signature))
             }
-            _ => read(der),
+            (Method::Es256, PublicKey::P256(key)) => ecdsa_verifier!(p256, key),
+            (Method::Es384, PublicKey::P384(key)) => ecdsa_verifier!(p384, key),
+            (Method::Es512, PublicKey::P521(key)) => ecdsa_verifier!(p521, key),
+            (Method::EdDsa, PublicKey::Ed25519(key)) => {
+                let key = UnparsedPublicKey::new(&ED25519, key);
+                Box::new(move |message, signature| key.verify(message, signature).is_ok())
+            }
+            (_, key) => return Err(format!("the key is {}; change the key or sign-method", key.kind())),
         })
     }
-
-    fn key<K>(
-        &self,
-        sections: &Option<Sections>,
-        path: &Option<PathBuf>,
-        kinds: &[SectionKind],
-        read: impl Fn(SectionKind, &[u8]) -> Result<K, String>,
-    ) -> Result<Option<K>, KeyError> {
-        let (Some(sections), Some(path)) = (sections, path) else { return Ok(None) };
-        let found = sections.iter().find(|(kind, _)| kinds.contains(kind));
-        let found = found.ok_or_else(|| "there is no such key in it".to_owned());
-        found.and_then(|(kind, der)| read(*kind, der)).map(Some).map_err(|reason| {
-            let method = self.options.sign_method.clone();
-            KeyError::Unfit { path: path.clone(), method, reason }
-        })
-    }
-}
-
-fn public_bits(der: &[u8]) -> Result<&[u8], String> {
-    let info =
-        p256::pkcs8::spki::SubjectPublicKeyInfoRef::try_from(der).map_err(|error| error.to_string())?;
-    info.subject_public_key.as_bytes().ok_or_else(|| "its bits are no bytes".to_owned())
 }

@@ -241,3 +241,37 @@ fn key_errors_name_the_file() {
     let signer = open("RS256", Some("rsa.crt"), Some("rsa.pem")).unwrap();
     assert!(user(&verifier, &signer.sign("alice", 1).unwrap()).is_some());
 }
+
+#[test]
+fn reads_key_files_as_etcd_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = |name: &str| std::fs::read_to_string(format!("{KEYS}{name}")).unwrap();
+    let open_texts = |method, public: &str, private: &str| {
+        let [public_key, private_key] = [("public", public), ("private", private)].map(|(name, text)| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            Some(dir.path().join(name))
+        });
+        Jwt::open(&JwtOptions { public_key, private_key, ..options(method, None, None) }).unwrap()
+    };
+    let relabeled =
+        |name| text(name).replace(" RSA P", " P").replace(" EC P", " P").replace(" P", " OTHER P");
+    for (method, public, private) in [
+        ("RS256", text("rsa.pkcs1.pub"), text("rsa.pem")),
+        ("PS384", relabeled("rsa.pkcs1.pub"), relabeled("rsa.pem")),
+        ("ES256", relabeled("p256.pub"), relabeled("p256.pem").replace('\n', " \r\n")),
+        ("EdDSA", relabeled("ed25519.pub"), format!("\u{feff}{}", text("ed25519.pem"))),
+    ] {
+        let token = open_texts(method, &public, &private).sign("alice", 1).unwrap();
+        // An empty file counts as none.
+        let verifier = open_texts(method, &public, "");
+        assert_eq!(user(&verifier, &token), Some(("alice".into(), Some(1))), "{method}");
+    }
+}
+
+/// `ring` neither signs nor verifies with such a key.
+#[test]
+fn signs_and_verifies_with_more_than_8192_bits() {
+    let jwt = open("RS256", None, Some("rsa-8448.pem")).unwrap();
+    let signature = jwt.key.sign(b"message").unwrap();
+    assert!(jwt.key.verify(b"message", &signature) && !jwt.key.verify(b"massage", &signature));
+}

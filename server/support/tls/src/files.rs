@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::pem::{self, KeyPairError};
-use crate::x509::Certificate;
-use crate::{Settings, system_roots};
+use crate::bundle::Bundle;
+use crate::key_pair::{KeyPairError, parse_key_pair};
+use crate::{Settings, pem, system_roots};
 
 /// A certificate, key or CA file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +59,7 @@ impl Settings {
                 return Err(FileError { flag, path, why });
             }
         };
-        pem::parse_key_pair(&cert.text, &key.text).map(Some).map_err(|error| match error {
+        parse_key_pair(&cert.text, &key.text).map(Some).map_err(|error| match error {
             KeyPairError::Certificate(why) => cert.error(why),
             KeyPairError::Key(why) => key.error(why),
         })
@@ -70,14 +70,10 @@ impl Settings {
             return Ok(system_roots());
         };
         let file = File::read("--cacert", path)?;
-        let certificates = pem::certificates(&file.text).map_err(|why| file.error(why))?;
-        if certificates.is_empty() && !self.trusts_nobody {
-            return Err(file.error("it contains no certificate in PEM form"));
-        }
-        match certificates.iter().all(|one| Certificate::parse(one).is_some()) {
-            true => Ok(certificates),
-            false => Err(file.error("x509: malformed certificate")),
-        }
+        let bundle = Bundle::parse(&file.text);
+        let empty = bundle.why_empty().filter(|_| !self.trusts_nobody).map(|why| file.error(why));
+        let certificates = bundle.into_certificates().map_err(|why| file.error(why))?;
+        empty.map_or(Ok(certificates), Err)
     }
 }
 

@@ -6,12 +6,15 @@
 //! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
 //! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
 
+mod bundle;
 mod certificate;
 mod chain;
 mod der;
 mod distinguished_name;
 mod files;
 mod general_name;
+mod key_pair;
+mod keys;
 mod p521;
 mod pem;
 mod rejection;
@@ -34,12 +37,15 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 
+pub use bundle::{Bundle, certificates};
 pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use deprecated::*;
 pub use error_text::error_text;
 pub use files::FileError;
-pub use pem::{KeyPairError, certificates, parse_key_pair, read};
+pub use key_pair::{KeyPairError, parse_key_pair};
+pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
+pub use pem::read;
 pub use rejection::Rejection;
 pub use server_name::server_name;
 pub use verify::verify_handshake_signature;

@@ -9,8 +9,7 @@ use p521::ecdsa::{DerSignature, VerifyingKey};
 use ring::digest::{self, SHA256, SHA384, SHA512};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{
-    AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
-    SubjectPublicKeyInfoDer, alg_id,
+    AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, alg_id,
 };
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
@@ -67,12 +66,10 @@ impl SignatureVerificationAlgorithm for Verification {
     }
 }
 
-/// Returns `None` unless the key is on P-521.
-pub(super) fn signing_key(secret: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
-    let secret = p521::SecretKey::from_der(secret.secret_der()).ok()?;
-    let pair = p521::ecdsa::SigningKey::from(&secret);
+pub(super) fn signing_key(secret: &p521::SecretKey) -> Arc<dyn SigningKey> {
+    let pair = p521::ecdsa::SigningKey::from(secret);
     let public = public_key_to_spki(&alg_id::ECDSA_P521, pair.verifying_key().to_sec1_point(false));
-    Some(Arc::new(Key(Arc::new(Pair { pair, public }))))
+    Arc::new(Key(Arc::new(Pair { pair, public })))
 }
 
 #[derive(Clone)]
@@ -117,13 +114,19 @@ impl Signer for Key {
 
 #[cfg(test)]
 mod tests {
+    use rustls::pki_types::PrivateKeyDer;
     use rustls::pki_types::pem::PemObject;
 
     use super::*;
 
     #[test]
     fn a_signature_is_valid_for_one_message_and_one_key() {
-        let key = |text: &[u8]| signing_key(&PrivateKeyDer::from_pem_slice(text).unwrap()).unwrap();
+        let key = |text: &[u8]| {
+            signing_key(
+                &p521::SecretKey::from_der(PrivateKeyDer::from_pem_slice(text).unwrap().secret_der())
+                    .unwrap(),
+            )
+        };
         let keys =
             [key(include_bytes!("../tests/keys/auto.key")), key(include_bytes!("../tests/keys/signed.key"))];
         let signature = keys[0].choose_scheme(&[SCHEME]).unwrap().sign(b"message").unwrap();
