@@ -1,4 +1,4 @@
-//! The long-running commands of `gravenctl`: `lock`, `elect` and `make-mirror`.
+//! The long-running commands of `gravenctl`: `lock`, `elect`, `watch`, `lease keep-alive` and `make-mirror`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
@@ -105,6 +105,63 @@ fn losing_the_lock_terminates_its_command() {
         (vec!["told".to_owned()], Some(1)),
         "a lost lock overrides the command's exit code"
     );
+}
+
+/// Keep-alives are ten seconds apart, so that no lease expires on a busy machine.
+#[test]
+fn streams_log_in_again_when_their_token_becomes_invalid() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let secret = dir.path().join("secret");
+    std::fs::write(&secret, "secret").expect("a file");
+    let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
+    let passwd = &["user", "passwd", "root", "--interactive=false"][..];
+    std::thread::scope(|scope| {
+        // A password change revokes simple tokens, and any change of a role outdates signed ones.
+        scope.spawn(|| outlives_token("--auth-token=simple", true, passwd));
+        scope.spawn(|| outlives_token(&signed, true, &["role", "add", "other"]));
+        scope.spawn(|| outlives_token("--auth-token=simple", false, &["auth", "enable"]));
+    });
+}
+
+/// Starts streams, then runs the command that invalidates their tokens.
+fn outlives_token(tokens: &str, starts_enabled: bool, invalidation: &[&str]) {
+    let server = Server::start(&[tokens, "--bcrypt-cost=4"]).expect("the member starts");
+    let as_root = |words: &[&str]| {
+        let mut command = command(&server, &[&["--user=root:secret"], words].concat());
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("gravenctl starts");
+        _ = child.stdin.take().expect("a pipe").write_all(b"secret\n");
+        let output = child.wait_with_output().expect("gravenctl exits");
+        assert!(output.status.success(), "{words:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let start = |words: &[&str]| Running::start(&server, &[&["--user=root:secret"], words].concat());
+    as_root(&["user", "add", "root:secret"]);
+    as_root(&["user", "grant-role", "root", "root"]);
+    if starts_enabled {
+        as_root(&["auth", "enable"]);
+    }
+    let watch = start(&["watch", "k", "--rev=1"]);
+    let expect_event = |value: &str| {
+        as_root(&["put", "k", value]);
+        assert_eq!([watch.line(), watch.line(), watch.line()], ["PUT", "k", value], "{invalidation:?}");
+    };
+    expect_event("before");
+    let holder = start(&["lock", "l", "--ttl=30"]);
+    assert!(holder.line().starts_with("l/") && holder.line().is_empty());
+    let waiter = start(&["lock", "l", "--ttl=30"]);
+    wait_until("the second client queues", || {
+        as_root(&["get", "--prefix", "l/", "--print-value-only"]) == "\n\n"
+    });
+    let lease = as_root(&["lease", "grant", "30"]).split(' ').nth(1).expect("an id").to_owned();
+    let keep_alive = start(&["lease", "keep-alive", &lease]);
+    let renewed = keep_alive.line();
+
+    as_root(invalidation);
+    expect_event("after");
+    assert_eq!(keep_alive.line(), renewed, "{invalidation:?}");
+    assert_eq!(holder.stop(Signal::TERM), (Vec::new(), Some(0)), "{invalidation:?}");
+    assert!(waiter.line().starts_with("l/"), "{invalidation:?}");
 }
 
 #[test]

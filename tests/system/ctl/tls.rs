@@ -105,3 +105,16 @@ fn trusts_an_auto_tls_certificate_given_as_the_ca() {
         assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{trust:?}: {stderr}");
     }
 }
+
+/// A slower machine only makes fewer attempts.
+#[test]
+fn backs_off_when_the_member_rejects_its_handshake() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    certificates(dir.path());
+    let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
+    let (member, address) = start(dir.path(), &flags);
+    let put = ["--endpoints", &address, "--cacert", "ours.pem", "--command-timeout=2s", "put", "a", "1"];
+    assert_eq!(run(dir.path(), &put).2, 1);
+    let attempts = member.log().matches("rejected connection").count();
+    assert!(attempts <= 8, "{attempts} attempts");
+}

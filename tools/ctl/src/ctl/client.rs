@@ -2,12 +2,14 @@
 //!
 //! The client tries the endpoints in order, starting with the last one that worked. It always retries a failed
 //! connection attempt on the next endpoint, but resends a request only if that is safe. So a command succeeds if one
-//! endpoint is up, and otherwise fails at its deadline, as in etcdctl.
+//! endpoint is up, and otherwise fails at its deadline, as in etcdctl. Each endpoint has its own backoff.
 
+use super::backoff::Backoff;
 use super::dial::{Connection, Dialer};
 use super::exit::{Code, Exit};
 use super::log;
 use super::print::write_err;
+use super::renewal::Renewal;
 use super::settings::{Identity, Settings};
 use api::etcdserverpb as pb;
 use prost::Message;
@@ -17,11 +19,8 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// The delay before a retry, and after all endpoints have failed.
-const BACKOFF: Duration = Duration::from_millis(25);
-
-/// Limits how often one call logs in again while users and roles keep changing.
-const MAX_TOKEN_REFRESHES: u32 = 10;
+/// A connection that has lasted this long resets the backoff of its endpoint.
+const STABLE_CONNECTION: Duration = Duration::from_secs(2);
 
 /// An older token is refreshed before opening a stream. By default, servers keep a token for five minutes.
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(60);
@@ -104,11 +103,27 @@ impl std::fmt::Display for StatusText {
 /// `None` means no deadline.
 pub(crate) type Deadline = Option<Instant>;
 
+#[derive(Clone, Default)]
+struct EndpointState {
+    /// With the time at which it was established.
+    connection: Option<(Connection, Instant)>,
+    backoff: Backoff,
+    /// After a failure, the earliest time for the next attempt.
+    retry_at: Option<Instant>,
+}
+
+impl EndpointState {
+    fn back_off(&mut self) {
+        self.retry_at = Some(Instant::now() + self.backoff.next_delay());
+    }
+}
+
 /// Connects to the endpoints on demand.
 pub(crate) struct Client {
     settings: Settings,
     dialer: Dialer,
-    connections: RefCell<Vec<Option<Connection>>>,
+    /// One for each endpoint.
+    states: RefCell<Vec<EndpointState>>,
     /// The endpoint that worked last.
     preferred: Cell<usize>,
     token: RefCell<Option<String>>,
@@ -132,11 +147,11 @@ impl Client {
             Identity::Token(token) => Some(token.clone()),
             Identity::Anonymous | Identity::User { .. } => None,
         };
-        let connections = RefCell::new(vec![None; settings.endpoints.len()]);
+        let states = RefCell::new(vec![EndpointState::default(); settings.endpoints.len()]);
         Ok(Client {
             settings,
             dialer,
-            connections,
+            states,
             preferred: Cell::new(0),
             token: RefCell::new(token),
             token_issued_at: Cell::new(Instant::now()),
@@ -176,7 +191,7 @@ impl Client {
         self.log_in(deadline).await.map_err(|failure| Exit::new(Code::BadConnection, failure))
     }
 
-    /// Call before opening a stream, which reports an expired token late or never.
+    /// Call before opening a watch stream: older etcds report an expired token there as a missing permission.
     pub(crate) async fn refresh_token(&self) {
         if self.token_issued_at.get().elapsed() > MAX_TOKEN_AGE {
             // If the login fails, the stream reports the error.
@@ -184,24 +199,32 @@ impl Client {
         }
     }
 
-    async fn log_in(&self, deadline: Deadline) -> Result<(), CallError> {
+    pub(super) async fn log_in(&self, deadline: Deadline) -> Result<(), CallError> {
         let Some((name, password)) = self.credentials() else {
             return Ok(());
         };
         let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         let call = async |channel| {
-            let mut auth = pb::auth_client::AuthClient::new(channel);
-            auth.authenticate(self.request(request.clone(), deadline)).await
+            let mut request = self.request(request.clone(), deadline);
+            // Older etcds reject a login that carries an invalid token.
+            request.metadata_mut().remove("token");
+            pb::auth_client::AuthClient::new(channel).authenticate(request).await
         };
         match self.call_with_token(Retry::Yes, deadline, call).await {
             Ok(response) => {
                 self.token_issued_at.set(Instant::now());
                 self.token.replace(Some(response.token))
             }
-            Err(CallError::Status(s)) if s.message == "etcdserver: authentication is not enabled" => None,
+            Err(CallError::Status(s)) if s.message == "etcdserver: authentication is not enabled" => {
+                self.token.take()
+            }
             Err(failure) => return Err(failure),
         };
         Ok(())
+    }
+
+    pub(super) fn has_password(&self) -> bool {
+        self.credentials().is_some()
     }
 
     /// The user name and password, if both are set. Otherwise etcdctl does not try to log in.
@@ -245,25 +268,14 @@ impl Client {
         deadline: Deadline,
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
-        let mut refreshes = 0;
+        let mut renewal = Renewal::default();
         loop {
-            let result = self.call_with_token(retry, deadline, &send).await;
-            // The server rejects such a request before executing it, so a retry is safe.
-            let is_token_stale = match &result {
-                Err(CallError::Status(status)) => match status.message.as_str() {
-                    "etcdserver: revision of auth store is old" => true,
-                    "etcdserver: invalid auth token" | "etcdserver: user name is empty" => {
-                        self.credentials().is_some()
-                    }
-                    _ => false,
-                },
-                _ => false,
-            };
-            if !is_token_stale || refreshes == MAX_TOKEN_REFRESHES {
-                return result;
+            match self.call_with_token(retry, deadline, &send).await {
+                Err(CallError::Status(status)) if renewal.may_cure(self, &status.message) => {
+                    renewal.log_in(self, deadline).await?;
+                }
+                result => return result,
             }
-            refreshes += 1;
-            self.log_in(deadline).await?;
         }
     }
 
@@ -305,7 +317,6 @@ impl Client {
                 }
                 *self.last_error.borrow_mut() = rejection.unwrap_or_else(|| failure.to_string());
                 self.drop_connection(at);
-                tokio::time::sleep(BACKOFF).await;
             }
         };
         match deadline {
@@ -325,25 +336,17 @@ impl Client {
     }
 
     async fn connection(&self) -> (usize, Connection) {
+        let count = self.settings.endpoints.len();
         loop {
-            let endpoints = &self.settings.endpoints;
-            let count = endpoints.len();
-            for at in (0..count).map(|offset| (self.preferred.get() + offset) % count) {
-                let cached = self.connections.borrow()[at].clone();
-                let connection = match cached {
-                    Some(connection) => Ok(connection),
-                    None => self.dialer.dial(&endpoints[at], &endpoints[0], &self.settings).await,
-                };
-                match connection {
-                    Ok(connection) => {
-                        self.connections.borrow_mut()[at] = Some(connection.clone());
-                        self.preferred.set(at);
-                        return (at, connection);
-                    }
-                    Err(why) => *self.last_error.borrow_mut() = why,
+            let first = self.preferred.get();
+            for at in (0..count).map(|offset| (first + offset) % count) {
+                if let Some(connection) = self.connection_to(at).await {
+                    self.preferred.set(at);
+                    return (at, connection);
                 }
             }
-            tokio::time::sleep(BACKOFF).await;
+            let retry_at = self.states.borrow().iter().map(|state| state.retry_at).min().flatten();
+            tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now).into()).await;
         }
     }
 
@@ -351,9 +354,34 @@ impl Client {
         self.settings.endpoints.len()
     }
 
-    /// Drops the connection, so that the next call starts with the next endpoint.
+    /// Returns `None` if the endpoint is backing off, or the attempt to connect fails.
+    async fn connection_to(&self, at: usize) -> Option<Connection> {
+        let EndpointState { connection, retry_at, .. } = self.states.borrow()[at].clone();
+        if connection.is_some() || retry_at.is_some_and(|retry_at| Instant::now() < retry_at) {
+            return connection.map(|(connection, _)| connection);
+        }
+        let endpoints = &self.settings.endpoints;
+        let dialed = self.dialer.dial(&endpoints[at], &endpoints[0], &self.settings).await;
+        let state = &mut self.states.borrow_mut()[at];
+        match dialed {
+            Ok(connection) => Some(state.connection.insert((connection, Instant::now())).0.clone()),
+            Err(why) => {
+                *self.last_error.borrow_mut() = why;
+                state.back_off();
+                None
+            }
+        }
+    }
+
+    /// Drops a connection that has failed. The next call starts with the next endpoint, and this one backs off.
     pub(crate) fn drop_connection(&self, at: usize) {
-        self.connections.borrow_mut()[at] = None;
+        let state = &mut self.states.borrow_mut()[at];
+        if let Some((connection, since)) = state.connection.take() {
+            if since.elapsed() >= STABLE_CONNECTION && connection.rejection().is_none() {
+                state.backoff = Backoff::default();
+            }
+            state.back_off();
+        }
         self.preferred.set((at + 1) % self.settings.endpoints.len());
     }
 }

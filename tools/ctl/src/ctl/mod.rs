@@ -5,6 +5,7 @@
 //! `commands` validates its arguments in etcdctl's order and sends its requests through a `Session`. `print` has one
 //! file per output format.
 
+mod backoff;
 mod client;
 mod commands;
 mod dial;
@@ -15,6 +16,7 @@ mod password;
 mod print;
 mod range;
 mod removed;
+mod renewal;
 mod security;
 mod session;
 mod settings;

@@ -4,10 +4,12 @@ use super::super::client::{CallError, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::{Format, Output, write_out};
+use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
+use std::cell::Cell;
 use std::time::Duration;
 use text::parse_int;
 use tokio::sync::mpsc;
@@ -150,19 +152,30 @@ async fn keep_alive_once(
     response.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("transport is closing"))
 }
 
-/// Sends three keep-alives per TTL and reopens the stream if it breaks. Calls `on_response` for each response.
+/// Sends three keep-alives per TTL and reopens the stream if it breaks or its token becomes invalid. Calls
+/// `on_response` for each response.
 pub(super) async fn keep_alive_until_gone(
     session: &Session,
     id: i64,
     on_response: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
+    let (client, mut renewal) = (&session.client, Renewal::default());
+    let has_responded = Cell::new(false);
+    let on_response = |response| {
+        has_responded.set(true);
+        on_response(response)
+    };
     loop {
-        match keep_alive_over_one_stream(session, id, on_response).await? {
-            Ok(()) => return Ok(()),
-            Err(failure) if failure.is_unavailable() => {
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-            Err(failure) => return Err(no_connection(failure)),
+        let Err(failure) = keep_alive_over_one_stream(session, id, &on_response).await? else {
+            return Ok(());
+        };
+        if has_responded.take() {
+            renewal = Renewal::default();
+        }
+        if renewal.may_cure(client, &failure.to_string()) {
+            renewal.log_in(client, None).await.map_err(no_connection)?;
+        } else if !failure.is_unavailable() {
+            return Err(no_connection(failure));
         }
     }
 }
@@ -173,13 +186,15 @@ async fn keep_alive_over_one_stream(
     id: i64,
     on_response: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
 ) -> Result<Result<(), CallError>, Exit> {
-    session.client.refresh_token().await;
     let (at, channel) = session.client.connected().await;
     let (requests, receiver) = mpsc::channel(1);
     let send_keep_alive = async || requests.send(pb::LeaseKeepAliveRequest { id }).await;
     let broken = |status: tonic::Status| {
-        session.client.drop_connection(at);
-        Ok(Err(CallError::from(status)))
+        let failure = CallError::from(status);
+        if failure.is_unavailable() {
+            session.client.drop_connection(at);
+        }
+        Ok(Err(failure))
     };
     // The server sends no response headers before the first request.
     send_keep_alive().await.expect("the receiver is alive");
@@ -200,9 +215,8 @@ async fn keep_alive_over_one_stream(
         let interval = Duration::from_secs(response.ttl.unsigned_abs()) / 3;
         on_response(response)?;
         tokio::time::sleep(interval).await;
-        if send_keep_alive().await.is_err() {
-            return broken(tonic::Status::unavailable("transport is closing"));
-        }
+        // If the stream has ended, the next read returns its status.
+        let _ = send_keep_alive().await;
     }
 }
 

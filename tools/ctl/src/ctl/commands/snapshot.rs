@@ -3,6 +3,7 @@
 use super::super::client::CallError;
 use super::super::exit::{Code, Exit};
 use super::super::print::{write_err, write_out};
+use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::snapshot_file::SnapshotFile;
@@ -15,7 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
-use tonic::Streaming;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
@@ -124,30 +126,43 @@ async fn stopped() -> &'static str {
 
 async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
     let mut file = SnapshotFile::create(path)?;
-    let mut snapshot = open(session, connect_timeout).await?;
+    let (mut next, mut snapshot) = open(session, connect_timeout).await?;
     let mut progress = Progress::begin();
     let mut version = String::new();
-    while let Some(message) =
-        snapshot.message().await.map_err(|status| CallError::from(status).to_string())?
-    {
+    while let Some(message) = next {
         file.take(&message.blob, message.remaining_bytes)?;
         progress.show(file.received(), file.total());
         version = message.version;
+        next = snapshot.message().await.map_err(|status| CallError::from(status).to_string())?;
     }
     progress.clear();
     file.complete()?;
     Ok(version)
 }
 
-async fn open(
-    session: &Session,
-    connect_timeout: Duration,
-) -> Result<Streaming<pb::SnapshotResponse>, String> {
-    let connected = tokio::time::timeout(connect_timeout, session.client.connected()).await;
-    let (_, channel) = connected.map_err(|_| format!("no connection within {connect_timeout:?}"))?;
+/// The first message, and the stream of the others.
+type Opened = (Option<pb::SnapshotResponse>, Streaming<pb::SnapshotResponse>);
+
+async fn open(session: &Session, connect_timeout: Duration) -> Result<Opened, String> {
+    let (client, mut renewal) = (&session.client, Renewal::default());
+    loop {
+        let connected = tokio::time::timeout(connect_timeout, client.connected()).await;
+        let (_, channel) = connected.map_err(|_| format!("no connection within {connect_timeout:?}"))?;
+        match request(session, channel).await {
+            Err(status) if renewal.may_cure(client, status.message()) => {
+                renewal.log_in(client, session.deadline()).await.map_err(|failure| failure.to_string())?;
+            }
+            opened => return opened.map_err(|status| CallError::from(status).to_string()),
+        }
+    }
+}
+
+/// Waits for the first message, because a server may reject the token after it has sent its headers.
+async fn request(session: &Session, channel: Channel) -> Result<Opened, Status> {
     let mut client = MaintenanceClient::new(channel).max_decoding_message_size(session.client.limits().1);
-    let response = client.snapshot(session.client.request(pb::SnapshotRequest {}, None)).await;
-    response.map(tonic::Response::into_inner).map_err(|status| CallError::from(status).to_string())
+    let mut messages =
+        client.snapshot(session.client.request(pb::SnapshotRequest {}, None)).await?.into_inner();
+    Ok((messages.message().await?, messages))
 }
 
 /// A progress bar, shown only if stderr is a terminal.

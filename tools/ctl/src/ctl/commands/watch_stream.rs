@@ -1,12 +1,12 @@
-//! Multiplexes watchers over one stream. After a reconnect, each watcher resumes after its last revision.
+//! Multiplexes watchers over one stream. After a reconnect or a login, each watcher resumes after its last revision.
 
 use super::super::client::{CallError, Client};
 use super::super::print::WatchReport;
+use super::super::renewal::Renewal;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use std::collections::VecDeque;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
@@ -14,7 +14,6 @@ use tonic::{Code, Status, Streaming};
 
 /// The server uses this watch id both for a failed creation and for a response to all watchers.
 const NO_WATCHER: i64 = -1;
-const BACKOFF: Duration = Duration::from_millis(100);
 
 /// A local id, never reused.
 pub(super) type WatcherId = usize;
@@ -40,6 +39,9 @@ pub(super) struct WatchStream<'c> {
     connection: Option<Connection>,
     /// The watchers end when all endpoints report that they have no leader.
     needs_leader: bool,
+    renewal: Renewal,
+    /// The server has rejected the token of the last stream.
+    needs_login: bool,
 }
 
 pub(super) struct WatchUpdate {
@@ -57,6 +59,8 @@ impl<'c> WatchStream<'c> {
             pending: VecDeque::new(),
             connection: None,
             needs_leader: false,
+            renewal: Renewal::default(),
+            needs_login: false,
         }
     }
 
@@ -107,6 +111,13 @@ impl<'c> WatchStream<'c> {
             if !self.has_active_watcher() {
                 std::future::pending::<()>().await;
             }
+            if self.needs_login {
+                let result = self.renewal.log_in(self.client, None).await;
+                self.needs_login = false;
+                if let Err(failure) = result {
+                    return self.end_all(&failure.to_string());
+                }
+            }
             let result = match &mut self.connection {
                 None => match self.connect().await {
                     Ok(()) => continue,
@@ -119,9 +130,13 @@ impl<'c> WatchStream<'c> {
                 },
             };
             match result {
+                Ok(response) if self.renewal.may_cure(self.client, &response.cancel_reason) => self.renew(),
                 Ok(response) => return self.dispatch(response),
+                Err(status) if self.renewal.may_cure(self.client, status.message()) => self.renew(),
                 Err(status) => {
-                    self.disconnect();
+                    if let Some(connection) = self.close() {
+                        self.client.drop_connection(connection.endpoint);
+                    }
                     let is_internal = status.code() == Code::Internal;
                     let failure = CallError::from(status);
                     // etcdctl gives up at the first member without a leader.
@@ -131,10 +146,15 @@ impl<'c> WatchStream<'c> {
                     if has_no_leader || !failure.is_unavailable() && !is_internal {
                         return self.end_all(&failure.to_string());
                     }
-                    tokio::time::sleep(BACKOFF).await;
                 }
             }
         }
+    }
+
+    /// A stream keeps the token with which it was opened, so all watchers move to a new one.
+    fn renew(&mut self) {
+        self.close();
+        self.needs_login = true;
     }
 
     async fn connect(&mut self) -> Result<(), Status> {
@@ -158,12 +178,10 @@ impl<'c> WatchStream<'c> {
         Ok(())
     }
 
-    fn disconnect(&mut self) {
-        if let Some(connection) = self.connection.take() {
-            self.client.drop_connection(connection.endpoint);
-        }
+    fn close(&mut self) -> Option<Connection> {
         self.pending.clear();
         self.watchers.iter_mut().for_each(|watcher| watcher.watch_id = None);
+        self.connection.take()
     }
 
     fn end_all(&mut self, why: &str) -> Vec<WatchUpdate> {
@@ -183,6 +201,9 @@ impl<'c> WatchStream<'c> {
             let Some(id) = self.pending.pop_front() else {
                 return Vec::new();
             };
+            if self.pending.is_empty() {
+                self.renewal = Renewal::default();
+            }
             if response.canceled || response.watch_id == NO_WATCHER {
                 return vec![self.end(id, response.cancel_reason)];
             }
