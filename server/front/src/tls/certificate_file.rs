@@ -80,7 +80,12 @@ pub(super) struct Logged(Option<Vec<Validity>>);
 
 impl CertificateFile {
     pub(super) fn read(path: &Path, purpose: Purpose) -> Result<CertificateFile, String> {
-        let bundle = Bundle::parse(&::tls::read(path)?);
+        let text = ::tls::read(path)?;
+        // Go parses every CA when it loads the file, but only the first certificate of a chain.
+        if purpose == Purpose::Trust {
+            ::tls::certificates(&text).map_err(|why| format!("{}: {why}", path.display()))?;
+        }
+        let bundle = Bundle::parse(&text);
         let parsed: Vec<_> = bundle.certificates.iter().filter_map(|der| Certificate::parse(der)).collect();
         let entry = |certificate: &Certificate<'_>| Entry {
             not_before: certificate.valid.0,

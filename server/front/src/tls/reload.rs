@@ -106,10 +106,10 @@ fn load<T>(
     sources: &[Source],
     read: impl Fn(&[PathBuf]) -> Result<T, TlsError>,
 ) -> Result<(T, Vec<CertificateFile>), TlsError> {
-    let value = read(&paths(sources))?;
     let certificates =
         sources.iter().filter_map(|(path, purpose)| Some(CertificateFile::read(path, (*purpose)?)));
-    Ok((value, certificates.collect::<Result<_, _>>()?))
+    let certificates = certificates.collect::<Result<_, _>>()?;
+    Ok((read(&paths(sources))?, certificates))
 }
 
 fn paths(sources: &[Source]) -> Vec<PathBuf> {

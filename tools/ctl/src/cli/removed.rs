@@ -15,7 +15,8 @@ pub(crate) struct Removed {
 /// The advice for `name` as a subcommand of `path`.
 pub(super) fn command_advice(path: &Path, name: &[u8]) -> Option<String> {
     let parent = parent(path);
-    let removed = entries(path).find(|removed| removed.parent == parent && removed.matches(name))?;
+    let removed = entries(path).find(|removed| removed.parent == parent && removed.matches(name));
+    let removed = removed.filter(|_| !name.starts_with(b"-"))?;
     let name = String::from_utf8_lossy(name);
     Some(format!("\"{} {name}\" does not exist in this version; use {}", path.names(), removed.replacement))
 }
