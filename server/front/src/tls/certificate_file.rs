@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ::tls::{Bundle, Certificate};
+use ::tls::{Bundle, Certificate, ParsedCertificate};
 use time::OffsetDateTime;
 use tracing::warn;
 
@@ -70,8 +70,8 @@ pub(super) struct CertificateFile {
     /// Why the file has no certificate.
     absence: Option<String>,
     malformed_blocks: Vec<String>,
-    /// Why the other side of a connection will reject the first certificate.
-    unsuitable: Option<&'static str>,
+    /// Why the other side of a connection will reject the certificates.
+    unsuitable: Option<String>,
 }
 
 /// The validity of each certificate when the log last mentioned it. `None` before the first check.
@@ -96,12 +96,14 @@ impl CertificateFile {
                 not_after: certificate.valid.1,
             },
         };
+        let unparsable = bundle.certificates.iter().find_map(|der| ParsedCertificate::parse(der).err());
+        let unsuitable = parsed.first().and_then(|first| unsuitable(first, purpose)).map(str::to_owned);
         Ok(CertificateFile {
             path: path.to_owned(),
             entries: parsed.iter().map(entry).collect(),
             absence: bundle.why_empty().map(str::to_owned),
             malformed_blocks: bundle.skipped.clone(),
-            unsuitable: parsed.first().and_then(|first| unsuitable(first, purpose)),
+            unsuitable: unparsable.map(|why| format!("Go cannot parse it: {why}")).or(unsuitable),
         })
     }
 
@@ -146,7 +148,7 @@ impl CertificateFile {
         for error in &self.malformed_blocks {
             warn!(%path, error, "skipped a malformed block in a certificate file");
         }
-        if let Some(error) = self.unsuitable {
+        if let Some(error) = &self.unsuitable {
             warn!(%path, error, "certificate is unsuitable for its use; have it issued again");
         }
     }

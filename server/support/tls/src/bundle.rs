@@ -2,7 +2,7 @@
 
 use rustls::pki_types::CertificateDer;
 
-use crate::keys::is_one_element;
+use crate::der::Element;
 use crate::pem::Pem;
 use crate::x509::Certificate;
 
@@ -27,9 +27,10 @@ impl Bundle {
         let mut bundle = Bundle { absence, skipped: pem.malformed, ..Bundle::default() };
         for block in pem.blocks {
             let is_certificate = Certificate::parse(&block.der).is_some();
-            if is_certificate && is_one_element(&block.der) {
+            let is_whole = Element::whole(&block.der).is_some();
+            if is_certificate && is_whole {
                 bundle.certificates.push(block.der.into());
-            } else if block.label == "TRUSTED CERTIFICATE" && !is_one_element(&block.der) {
+            } else if is_certificate && block.label == "TRUSTED CERTIFICATE" {
                 // The settings may forbid uses of the certificate, so they cannot be ignored.
                 bundle.invalid.get_or_insert(format!(
                     "x509: trailing data: the certificate at line {} has OpenSSL's trust settings; remove them with \

@@ -39,6 +39,23 @@ pub(crate) struct Element<'a> {
     pub(crate) encoding: &'a [u8],
 }
 
+impl<'a> Element<'a> {
+    /// Returns `None` if bytes follow the element.
+    pub(crate) fn whole(der: &'a [u8]) -> Option<Element<'a>> {
+        Der(der).any().filter(|element| element.encoding.len() == der.len())
+    }
+
+    /// The contents, if the element has this tag.
+    pub(crate) fn of(self, tag: u8) -> Option<&'a [u8]> {
+        (self.tag == tag).then_some(self.contents)
+    }
+
+    /// The elements of a SEQUENCE.
+    pub(crate) fn fields(self) -> Option<Vec<Element<'a>>> {
+        Der(self.of(SEQUENCE)?).list(Der::any)
+    }
+}
+
 /// The bytes that have not been read yet. Every method returns `None` if they are malformed or have another tag.
 #[derive(Clone, Copy)]
 pub(crate) struct Der<'a>(pub(crate) &'a [u8]);

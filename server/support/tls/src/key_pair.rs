@@ -3,7 +3,8 @@
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::keys::{PrivateKey, PublicKey, is_one_element};
+use crate::der::Element;
+use crate::keys::{PrivateKey, PublicKey};
 use crate::pem::Pem;
 use crate::x509::{Certificate, key_algorithm};
 
@@ -32,7 +33,7 @@ pub fn parse_key_pair(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, Ke
         return Err(KeyPairError::Key(key.explain(&no_key(&key.labels()))));
     };
     // rustls cannot parse version 1 certificates, which `openssl x509 -req` creates and Go accepts.
-    let parsed = Certificate::parse(first).filter(|_| is_one_element(first));
+    let parsed = Certificate::parse(first).filter(|_| Element::whole(first).is_some());
     let parsed = parsed.ok_or_else(|| KeyPairError::Certificate("x509: malformed certificate".to_owned()))?;
     let unparsed = |why| KeyPairError::Key(format!("tls: failed to parse private key: {why}"));
     let private = PrivateKey::from_block(block).map_err(unparsed)?;

@@ -3,6 +3,7 @@
 //! For etcd's users it adds these things to rustls:
 //!
 //! - Certificates are parsed (`certificate`) and chains are verified (`chain`) by Go's rules instead of webpki's.
+//! - PEM files (`pem`) and keys (`keys`) are read in every form that Go reads.
 //! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
 //! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
 

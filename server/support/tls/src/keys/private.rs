@@ -7,15 +7,12 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
-use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{Tag, TagNumber, Tagged};
 
-use super::der::{Algorithm, Curve, contents, fields, first_element};
+use super::algorithm::{Algorithm, Curve};
 use super::public::PublicKey;
 use super::rsa::RsaPrivateKey;
+use crate::der::{Der, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, constructed, without_leading_zeros};
 use crate::pem::{Block, Pem};
-
-const CURVE: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
 
 /// A PKCS #8 document up to the 32 bytes of an Ed25519 seed.
 const ED25519_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -60,37 +57,35 @@ impl PrivateKey {
     }
 
     fn from_der(der: &[u8]) -> Result<PrivateKey, String> {
-        let all = first_element(der).and_then(fields).ok_or(MALFORMED)?;
-        let tags: Vec<Tag> = all.iter().map(Tagged::tag).collect();
+        let all = Der(der).any().and_then(Element::fields).ok_or(MALFORMED)?;
+        let tags: Vec<u8> = all.iter().map(|field| field.tag).collect();
         match tags[..] {
-            [Tag::Integer, Tag::Integer, ..] => RsaPrivateKey::from_pkcs1(der).map(PrivateKey::Rsa),
-            [Tag::Integer, Tag::OctetString, ..] => PrivateKey::from_sec1(der, None),
-            [Tag::Integer, Tag::Sequence, Tag::OctetString, ..] => {
-                PrivateKey::from_pkcs8(all[1], all[2].value())
-            }
+            [INTEGER, INTEGER, ..] => RsaPrivateKey::from_pkcs1(der).map(PrivateKey::Rsa),
+            [INTEGER, OCTET_STRING, ..] => PrivateKey::from_sec1(der, None),
+            [INTEGER, SEQUENCE, OCTET_STRING, ..] => PrivateKey::from_pkcs8(all[1], all[2].contents),
             _ => Err(MALFORMED.into()),
         }
     }
 
-    fn from_pkcs8(algorithm: AnyRef<'_>, key: &[u8]) -> Result<PrivateKey, String> {
+    fn from_pkcs8(algorithm: Element<'_>, key: &[u8]) -> Result<PrivateKey, String> {
         match Algorithm::parse(algorithm)? {
             Algorithm::Rsa => RsaPrivateKey::from_pkcs1(key).map(PrivateKey::Rsa),
             Algorithm::Ecdsa(parameters) => PrivateKey::from_sec1(key, parameters),
             Algorithm::Ed25519 => {
-                let seed = first_element(key).and_then(|seed| contents(seed, Tag::OctetString));
+                let seed = Der(key).any().and_then(|seed| seed.of(OCTET_STRING));
                 Ok(PrivateKey::Ed25519(seed.and_then(|seed| seed.try_into().ok()).ok_or(MALFORMED)?))
             }
         }
     }
 
     /// The curve of a PKCS #8 wrapper takes precedence. The optional public key is ignored, because it is derived.
-    fn from_sec1(der: &[u8], outer_curve: Option<AnyRef<'_>>) -> Result<PrivateKey, String> {
-        let all = first_element(der).and_then(fields).ok_or(MALFORMED)?;
+    fn from_sec1(der: &[u8], outer_curve: Option<Element<'_>>) -> Result<PrivateKey, String> {
+        let all = Der(der).any().and_then(Element::fields).ok_or(MALFORMED)?;
         let [version, scalar, rest @ ..] = &all[..] else { return Err(MALFORMED.into()) };
-        let scalar = contents(*scalar, Tag::OctetString);
-        let scalar = scalar.filter(|_| contents(*version, Tag::Integer) == Some(&[1])).ok_or(MALFORMED)?;
-        let inner_curve = rest.first().and_then(|curve| first_element(contents(*curve, CURVE)?));
-        let curve = outer_curve.filter(|curve| curve.tag() == Tag::ObjectIdentifier).or(inner_curve);
+        let scalar = scalar.of(OCTET_STRING);
+        let scalar = scalar.filter(|_| version.of(INTEGER) == Some(&[1])).ok_or(MALFORMED)?;
+        let inner_curve = rest.first().and_then(|curve| Der(curve.of(constructed(0))?).any());
+        let curve = outer_curve.filter(|curve| curve.tag == OID).or(inner_curve);
         let key = match Curve::from_parameters(curve)? {
             Curve::P256 => p256::SecretKey::from_slice(&padded(scalar, 32)).map(PrivateKey::P256),
             Curve::P384 => p384::SecretKey::from_slice(&padded(scalar, 48)).map(PrivateKey::P384),
@@ -129,6 +124,6 @@ impl PrivateKey {
 
 /// Some tools remove leading zeros from the scalar, and others add one. A scalar that is too large stays too long.
 fn padded(scalar: &[u8], length: usize) -> Vec<u8> {
-    let digits = &scalar[scalar.iter().take_while(|byte| **byte == 0).count()..];
+    let digits = without_leading_zeros(scalar);
     [&vec![0; length.saturating_sub(digits.len())], digits].concat()
 }

@@ -1,10 +1,8 @@
 //! Public keys: a `SubjectPublicKeyInfo`, a certificate, or an RSA key in PKCS #1 form.
 
-use x509_cert::der::asn1::AnyRef;
-use x509_cert::der::{Decode, Tag, Tagged};
-
-use super::der::{Algorithm, Curve, contents, fields};
+use super::algorithm::{Algorithm, Curve};
 use super::rsa::RsaPublicKey;
+use crate::der::{BIT_STRING, Element, INTEGER, SEQUENCE};
 use crate::pem::Pem;
 use crate::x509::Certificate;
 
@@ -38,19 +36,19 @@ impl PublicKey {
 
     /// `None` if `der` is another kind of structure.
     fn from_der(der: &[u8]) -> Option<Result<PublicKey, String>> {
-        let tags: Vec<Tag> = fields(AnyRef::from_der(der).ok()?)?.iter().map(Tagged::tag).collect();
+        let tags: Vec<u8> = Element::whole(der)?.fields()?.iter().map(|field| field.tag).collect();
         Some(match tags[..] {
-            [Tag::Sequence, Tag::BitString] => PublicKey::from_spki(der),
-            [Tag::Integer, Tag::Integer] => RsaPublicKey::from_pkcs1(der).map(PublicKey::Rsa),
+            [SEQUENCE, BIT_STRING] => PublicKey::from_spki(der),
+            [INTEGER, INTEGER] => RsaPublicKey::from_pkcs1(der).map(PublicKey::Rsa),
             _ => PublicKey::from_spki(Certificate::parse(der)?.public_key),
         })
     }
 
     pub(crate) fn from_spki(der: &[u8]) -> Result<PublicKey, String> {
-        let all = AnyRef::from_der(der).ok().and_then(fields).unwrap_or_default();
+        let all = Element::whole(der).and_then(Element::fields).unwrap_or_default();
         let [algorithm, bits] = all[..] else { return Err(MALFORMED.into()) };
         // The first byte counts unused bits.
-        let Some([0, key @ ..]) = contents(bits, Tag::BitString) else { return Err(MALFORMED.into()) };
+        let Some([0, key @ ..]) = bits.of(BIT_STRING) else { return Err(MALFORMED.into()) };
         let key = match Algorithm::parse(algorithm)? {
             Algorithm::Rsa => return RsaPublicKey::from_pkcs1(key).map(PublicKey::Rsa),
             Algorithm::Ed25519 => key.try_into().ok().map(PublicKey::Ed25519),

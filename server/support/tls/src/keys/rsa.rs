@@ -14,10 +14,10 @@ use rsa::traits::PrivateKeyParts as _;
 use rustls::pki_types::{SubjectPublicKeyInfoDer, alg_id};
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
-use x509_cert::der::asn1::{AnyRef, UintRef};
-use x509_cert::der::{Decode, Encode, Tag};
+use x509_cert::der::Encode;
+use x509_cert::der::asn1::UintRef;
 
-use super::der::{contents, fields, positive};
+use crate::der::{Der, Element, INTEGER, SEQUENCE};
 
 /// Some tools generate a "2048-bit" modulus that is a few bits shorter. `ring` also counts whole bytes.
 const MIN_BITS: usize = 2041;
@@ -79,7 +79,7 @@ pub struct RsaPublicKey {
 
 impl RsaPublicKey {
     pub(super) fn from_pkcs1(der: &[u8]) -> Result<RsaPublicKey, String> {
-        let numbers = AnyRef::from_der(der).ok().and_then(fields).unwrap_or_default();
+        let numbers = Element::whole(der).and_then(Element::fields).unwrap_or_default();
         match numbers.into_iter().map(positive).collect::<Vec<_>>()[..] {
             [Some(modulus), Some(exponent)] => RsaPublicKey::new(modulus, exponent),
             _ => Err(MALFORMED.into()),
@@ -173,19 +173,19 @@ struct Components<'a> {
 
 impl<'a> Components<'a> {
     fn parse(der: &'a [u8]) -> Option<Components<'a>> {
-        let mut all = fields(AnyRef::from_der(der).ok()?)?;
-        let more_primes = all.pop_if(|last| contents(*last, Tag::Sequence).is_some());
+        let mut all = Element::whole(der)?.fields()?;
+        let more_primes = all.pop_if(|last| last.of(SEQUENCE).is_some());
         let (version, numbers) = all.split_first()?;
         let numbers: Vec<&[u8]> = numbers.iter().copied().map(positive).collect::<Option<_>>()?;
         let (&[modulus, public_exponent, private_exponent, p, q], derived) = numbers.split_first_chunk()?;
         let mut primes = vec![p, q];
-        for prime in more_primes.map_or(Some(Vec::new()), fields)? {
-            primes.push(positive(*fields(prime)?.first()?)?);
+        for prime in more_primes.map_or(Some(Vec::new()), Element::fields)? {
+            primes.push(positive(*prime.fields()?.first()?)?);
         }
         // Bounds the work of the validation.
         let fits = primes.iter().map(|prime| bit_length(prime) - 1).sum::<usize>() <= bit_length(modulus)
             && primes.iter().all(|prime| prime.len() > 1);
-        let is_valid = fits && matches!(contents(*version, Tag::Integer), Some([0 | 1]));
+        let is_valid = fits && matches!(version.of(INTEGER), Some([0 | 1]));
         is_valid.then(|| Components {
             modulus,
             public_exponent,
@@ -213,6 +213,10 @@ impl<'a> Components<'a> {
         }
         Ok(key)
     }
+}
+
+fn positive(element: Element<'_>) -> Option<&[u8]> {
+    Der(element.encoding).positive_integer()
 }
 
 fn number(bytes: &[u8]) -> BoxedUint {
