@@ -113,9 +113,11 @@ impl NetStream {
         }
     }
 
-    /// The remote address. `None` on a Unix socket.
+    /// The remote address, in IPv4 form for an IPv4 client of an IPv6 socket. `None` on a Unix socket.
     pub fn peer_addr(&self) -> Option<SocketAddr> {
-        SockRef::from(self).peer_addr().ok()?.as_socket()
+        let mut address = SockRef::from(self).peer_addr().ok()?.as_socket()?;
+        address.set_ip(address.ip().to_canonical());
+        Some(address)
     }
 
     /// Resolves when there may be something to read.

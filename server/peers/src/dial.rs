@@ -108,14 +108,10 @@ impl Dialer {
     }
 
     async fn any_address(&self, name: &str) -> io::Result<NetStream> {
-        let mut result = Err(io::Error::other("no such host"));
-        for address in lookup_host(name).await? {
-            result = self.tcp(address).await;
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+        let local = self.options.local_address;
+        let is_reachable =
+            |address: &SocketAddr| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4());
+        ::dial::connect_any(lookup_host(name).await?.filter(is_reachable), |address| self.tcp(address)).await
     }
 
     async fn tcp(&self, address: SocketAddr) -> io::Result<NetStream> {

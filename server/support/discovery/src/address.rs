@@ -3,7 +3,7 @@
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 /// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Target {
     pub async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Target::Host(authority) => {
-                let stream = TcpStream::connect(authority).await?;
+                let stream = dial::connect(authority).await?;
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }

@@ -6,15 +6,18 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
+use crate::resolv_conf::ResolvConf;
+
 const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
+const HEADER_BYTES: usize = 12;
+
+/// An EDNS record that allows UDP responses of 1232 bytes instead of 512, as Go's queries do.
+const LARGE_RESPONSES: [u8; 11] = [0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
 
 /// A DNS client for SRV records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolver {
-    pub(crate) servers: Vec<SocketAddr>,
-    pub(crate) search: Vec<String>,
-    timeout: Duration,
-    attempts: u32,
+    pub(crate) config: ResolvConf,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,50 +32,14 @@ pub(crate) struct Record {
 impl Resolver {
     /// Creates a resolver with one name server and these search domains.
     pub fn with_server(server: SocketAddr, search: Vec<String>) -> Resolver {
-        Resolver { servers: vec![server], search, ..Resolver::read("") }
+        Resolver { config: ResolvConf { servers: vec![server], search, ..ResolvConf::parse("", "") } }
     }
 
     /// Creates a resolver from `/etc/resolv.conf`.
     pub fn from_system() -> Resolver {
         // Without the file, the name server defaults to localhost.
-        Resolver::read(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
-    }
-
-    /// Parses `resolv.conf`, and skips unknown or invalid lines.
-    pub(crate) fn read(text: &str) -> Resolver {
-        let mut config = Resolver {
-            servers: Vec::new(),
-            search: Vec::new(),
-            timeout: Duration::from_secs(5),
-            attempts: 2,
-        };
-        for line in text.lines() {
-            let mut fields = line.split_whitespace();
-            match fields.next() {
-                Some("nameserver") => {
-                    let address = fields.next().and_then(|word| word.parse::<IpAddr>().ok());
-                    config.servers.extend(address.map(|address| SocketAddr::new(address, 53)));
-                }
-                Some("search" | "domain") => config.search = fields.map(str::to_owned).collect(),
-                Some("options") => {
-                    for (name, value) in fields.filter_map(|word| word.split_once(':')) {
-                        match (name, value.parse::<u32>()) {
-                            ("timeout", Ok(seconds)) => {
-                                config.timeout = Duration::from_secs(seconds.clamp(1, 30).into())
-                            }
-                            ("attempts", Ok(attempts)) => config.attempts = attempts.clamp(1, 5),
-                            _ => {}
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        if config.servers.is_empty() {
-            let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
-            config.servers = own.map(|address| SocketAddr::new(address, 53)).into();
-        }
-        config
+        let read = |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+        Resolver { config: ResolvConf::parse(&read("/etc/resolv.conf"), &read("/proc/sys/kernel/hostname")) }
     }
 
     /// Returns the SRV records of a name, or none if the name does not exist. The error text is Go's.
@@ -93,8 +60,8 @@ impl Resolver {
         query.questions.push(Question::new(question, kind.into(), CLASS::IN.into(), false));
         let Ok(bytes) = query.build_bytes_vec() else { return Ok(Vec::new()) };
         let mut last_error = "i/o timeout".to_owned();
-        for server in (0..self.attempts).flat_map(|_| &self.servers) {
-            let response = match exchange(*server, &bytes, self.timeout) {
+        for server in (0..self.config.attempts).flat_map(|_| &self.config.servers) {
+            let response = match exchange(*server, &bytes, &self.config) {
                 Ok(response) => response,
                 Err(error) => {
                     last_error = error_text(&error);
@@ -106,6 +73,7 @@ impl Resolver {
                 continue;
             };
             match response.rcode() {
+                RCODE::NoError if is_referral(&response) => last_error = "lame referral".to_owned(),
                 RCODE::NoError => return records(&response),
                 RCODE::NameError => return Ok(Vec::new()),
                 _ => last_error = "server misbehaving".to_owned(),
@@ -113,6 +81,13 @@ impl Resolver {
         }
         Err(last_error)
     }
+}
+
+/// Whether a server that neither knows the zone nor resolves names has sent no records. The next server may have some.
+fn is_referral(response: &Packet<'_>) -> bool {
+    response.answers.is_empty()
+        && !response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+        && !response.has_flags(PacketFlag::RECURSION_AVAILABLE)
 }
 
 pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
@@ -133,45 +108,69 @@ pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
     Ok(records)
 }
 
-/// Sends a query over UDP, and repeats it over TCP if the response is truncated.
-fn exchange(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+/// Sends a query over UDP. If the response is truncated, asks for a larger one, and then uses TCP. The first query has
+/// no EDNS record, because some servers reject it.
+fn exchange(server: SocketAddr, query: &[u8], config: &ResolvConf) -> io::Result<Vec<u8>> {
+    const TRUNCATED: u8 = 2;
+    const ERROR_CODE: u8 = 0x0f;
+    if !config.tcp_only {
+        let question = &query[HEADER_BYTES..];
+        let response = over_udp(server, query, question, config.timeout)?;
+        if response[2] & TRUNCATED == 0 {
+            return Ok(response);
+        }
+        let mut extended = [query, &LARGE_RESPONSES].concat();
+        // The header ends with the number of additional records.
+        extended[HEADER_BYTES - 1] = 1;
+        let is_complete = |response: &Vec<u8>| response[2] & TRUNCATED == 0 && response[3] & ERROR_CODE == 0;
+        if let Some(response) = over_udp(server, &extended, question, config.timeout).ok().filter(is_complete)
+        {
+            return Ok(response);
+        }
+    }
+    over_tcp(server, query, config.timeout)
+}
+
+/// Returns a response that has at least the header and the question.
+fn over_udp(server: SocketAddr, query: &[u8], question: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
     let deadline = Instant::now() + timeout;
-    let left = || match deadline.saturating_duration_since(Instant::now()) {
-        Duration::ZERO => Err(io::Error::from(ErrorKind::TimedOut)),
-        left => Ok(left),
-    };
     let own =
         if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((own, 0))?;
     socket.connect(server)?;
     socket.send(query)?;
-    let mut response = vec![0; 4096];
+    let mut buffer = vec![0; 4096];
     loop {
-        socket.set_read_timeout(Some(left()?))?;
-        let length = socket.recv(&mut response)?;
+        socket.set_read_timeout(Some(time_left(deadline)?))?;
+        let length = socket.recv(&mut buffer)?;
+        let response = &buffer[..length];
         // Ignore responses whose id or question does not match.
-        if length >= query.len()
-            && response[..2] == query[..2]
-            && is_same_question(&response[12..query.len()], &query[12..])
-        {
-            response.truncate(length);
-            break;
+        let echoed = response.get(HEADER_BYTES..HEADER_BYTES + question.len());
+        if echoed.is_some_and(|echoed| is_same_question(echoed, question)) && response[..2] == query[..2] {
+            return Ok(response.to_vec());
         }
     }
-    const TRUNCATED: u8 = 2;
-    if response[2] & TRUNCATED == 0 {
-        return Ok(response);
-    }
-    let mut stream = TcpStream::connect_timeout(&server, left()?)?;
-    stream.set_write_timeout(Some(left()?))?;
+}
+
+fn over_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let deadline = Instant::now() + timeout;
+    let mut stream = TcpStream::connect_timeout(&server, timeout)?;
+    stream.set_write_timeout(Some(time_left(deadline)?))?;
     let length = u16::try_from(query.len()).expect("one name is short").to_be_bytes();
     stream.write_all(&[&length, query].concat())?;
-    stream.set_read_timeout(Some(left()?))?;
+    stream.set_read_timeout(Some(time_left(deadline)?))?;
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
     let mut response = vec![0; u16::from_be_bytes(length).into()];
     stream.read_exact(&mut response)?;
     Ok(response)
+}
+
+fn time_left(deadline: Instant) -> io::Result<Duration> {
+    match deadline.saturating_duration_since(Instant::now()) {
+        Duration::ZERO => Err(ErrorKind::TimedOut.into()),
+        left => Ok(left),
+    }
 }
 
 /// DNS names are case-insensitive.
@@ -184,22 +183,5 @@ fn error_text(error: &io::Error) -> String {
         ErrorKind::TimedOut | ErrorKind::WouldBlock => "i/o timeout".to_owned(),
         ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         _ => error.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_resolv_conf() {
-        let text = "# comment\nnameserver 10.0.0.2\nnameserver nowhere\nnameserver ::1\ndomain old.example\n\
-                    search a.example b.example\noptions ndots:5 timeout:1 attempts:99 edns0\nlookup file bind\n";
-        let config = Resolver::read(text);
-        assert_eq!(config.servers, ["10.0.0.2:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
-        assert_eq!(config.search, ["a.example", "b.example"]);
-        assert_eq!((config.timeout, config.attempts), (Duration::from_secs(1), 5));
-        let none = Resolver::read("");
-        assert_eq!(none.servers, ["127.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
     }
 }

@@ -9,6 +9,7 @@ mod dns;
 mod error;
 mod hosts;
 mod registry;
+mod resolv_conf;
 mod reverse;
 mod service;
 mod srv;

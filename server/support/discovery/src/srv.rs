@@ -90,23 +90,24 @@ fn services(kind: &str, cluster: &str) -> [(String, &'static str); 2] {
 fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record>, String> {
     let name = format!("{service}._tcp.{domain}");
     servers(resolver, &name).map_err(|why| {
-        let server = resolver.servers.first().map_or_else(String::new, ToString::to_string);
+        let server = resolver.config.servers.first().map_or_else(String::new, ToString::to_string);
         format!("lookup {name} on {server}: {why}")
     })
 }
 
-/// Returns the records of a service in the order in which to try them. Search domains apply unless the name ends with a
-/// dot.
+/// Returns the records of a service in the order in which to try them. As in Go, a failed query does not end the
+/// search, and the error is that of the last name.
 fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
-    let search = resolver.search.iter().filter(|_| !service.ends_with('.'));
-    let completed = search.map(|domain| format!("{service}.{domain}"));
-    for name in std::iter::once(service.to_owned()).chain(completed) {
-        let records = resolver.query_srv(&name)?;
-        if !records.is_empty() {
-            return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
+    let mut failure = None;
+    for name in resolver.config.candidates(service) {
+        match resolver.query_srv(&name) {
+            Ok(records) if !records.is_empty() => {
+                return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
+            }
+            other => failure = other.err(),
         }
     }
-    Err("no such host".to_owned())
+    Err(failure.unwrap_or_else(|| "no such host".to_owned()))
 }
 
 /// Sorts by priority, and randomly by weight within a priority. `pick(n)` returns a number below `n`.
@@ -162,6 +163,31 @@ mod tests {
         for other in ["http://127.0.0.1:4", "http://127.0.0.1:1"] {
             assert_eq!(find("", other), "cannot find local etcd member \"1\" in SRV records");
         }
+    }
+
+    #[test]
+    fn the_search_follows_ndots_and_continues_after_a_failure() {
+        let server = crate::testing::name_server(&[
+            ("_s._tcp.a", 1, 1, "bare"),
+            ("_s._tcp.a.pods.example", 1, 1, "searched"),
+            ("_s._tcp.broken.example.pods.example", 1, 1, "after"),
+            ("_s._tcp.wide.example", 1, 1, "edns"),
+            ("_s._tcp.long.example", 1, 1, "tcp"),
+        ]);
+        let target = |ndots, name| {
+            let mut resolver =
+                Resolver::with_server(server, vec!["broken.example".into(), "pods.example".into()]);
+            resolver.config.ndots = ndots;
+            servers(&resolver, name).map_or_else(|why| why, |found| found[0].target.clone())
+        };
+        assert_eq!(target(1, "_s._tcp.a"), "bare.");
+        assert_eq!(target(5, "_s._tcp.a"), "searched.");
+        assert_eq!(target(5, "_s._tcp.a."), "bare.");
+        assert_eq!(target(1, "_s._tcp.broken.example"), "after.");
+        assert_eq!(target(1, "_s._tcp.b"), "no such host");
+        assert_eq!(target(1, "_s._tcp.broken.example."), "server misbehaving");
+        assert_eq!(target(1, "_s._tcp.wide.example."), "edns.");
+        assert_eq!(target(1, "_s._tcp.long.example."), "tcp.");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A name server for tests. It serves `long.example` only over TCP, and fails for `broken.example`.
+//! A name server for tests. It serves `long.example` only over TCP and `wide.example` only with EDNS, and fails
+//! for `broken.example`.
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
@@ -9,7 +10,9 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// Builds the response from records of (owner, priority, port, target).
 fn response(request: &[u8], records: &[(String, u16, u16, String)], over_tcp: bool) -> Vec<u8> {
-    let mut response = Packet::parse(request).unwrap().into_reply();
+    let request = Packet::parse(request).unwrap();
+    let has_edns = request.opt().is_some();
+    let mut response = request.into_reply();
     let name = response.questions[0].qname.to_string();
     for (owner, priority, port, target) in records.iter().filter(|record| record.0 == name) {
         let target = Name::new(target).unwrap();
@@ -19,7 +22,7 @@ fn response(request: &[u8], records: &[(String, u16, u16, String)], over_tcp: bo
         };
         response.answers.push(ResourceRecord::new(Name::new(owner).unwrap(), CLASS::IN, 60, server));
     }
-    if name.ends_with("long.example") && !over_tcp {
+    if name.ends_with("long.example") && !over_tcp || name.ends_with("wide.example") && !has_edns {
         response.answers.clear();
         response.set_flags(PacketFlag::TRUNCATION);
     } else if name.ends_with("broken.example") {
@@ -67,6 +70,6 @@ pub fn name_server(records: &[(&str, u16, u16, &str)]) -> SocketAddr {
 
 /// For fuzz tests: parses any bytes as `resolv.conf` and as a DNS response.
 pub fn read(bytes: &[u8]) {
-    crate::Resolver::read(&String::from_utf8_lossy(bytes));
+    crate::resolv_conf::ResolvConf::parse(&String::from_utf8_lossy(bytes), "").candidates("a.b");
     drop(Packet::parse(bytes).map(|response| crate::dns::records(&response)));
 }

@@ -7,7 +7,6 @@ use h2::RecvStream;
 use h2::client::{SendRequest, handshake};
 use http::{HeaderMap, Method, Request};
 use prost::Message;
-use tokio::net::TcpStream;
 
 use crate::otlp::{EXPORT, ExportRequest, ExportResponse};
 
@@ -89,7 +88,7 @@ impl Collector {
     }
 
     async fn connect(&self) -> Result<SendRequest<Bytes>, ExportError> {
-        let socket = TcpStream::connect(&self.address).await?;
+        let socket = dial::connect(&self.address).await?;
         let (sender, connection) = handshake(socket).await?;
         // The next call notices if the connection has closed.
         tokio::spawn(async { drop(connection.await) });

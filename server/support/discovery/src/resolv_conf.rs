@@ -1,0 +1,113 @@
+//! `/etc/resolv.conf`, read as Go's resolver reads it.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::time::Duration;
+
+const DNS_PORT: u16 = 53;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ResolvConf {
+    /// Never empty.
+    pub(crate) servers: Vec<SocketAddr>,
+    pub(crate) search: Vec<String>,
+    /// A name with fewer dots is tried with the search domains first.
+    pub(crate) ndots: usize,
+    pub(crate) timeout: Duration,
+    pub(crate) attempts: u32,
+    pub(crate) tcp_only: bool,
+}
+
+impl ResolvConf {
+    /// Skips unknown or invalid lines. Without search domains, the domain of `host_name` is searched.
+    pub(crate) fn parse(text: &str, host_name: &str) -> ResolvConf {
+        let mut config = ResolvConf {
+            servers: Vec::new(),
+            search: Vec::new(),
+            ndots: 1,
+            timeout: Duration::from_secs(5),
+            attempts: 2,
+            tcp_only: false,
+        };
+        for line in text.lines() {
+            let mut fields = line.split_whitespace();
+            match fields.next() {
+                Some("nameserver") => config.servers.extend(fields.next().and_then(server)),
+                Some("domain") => config.search = domains(fields.take(1)),
+                Some("search") => config.search = domains(fields),
+                Some("options") => fields.for_each(|option| config.set_option(option)),
+                _ => {}
+            }
+        }
+        if config.servers.is_empty() {
+            let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
+            config.servers = own.map(|address| SocketAddr::new(address, DNS_PORT)).into();
+        }
+        if config.search.is_empty() {
+            config.search = domains(host_name.trim().split_once('.').map(|(_, domain)| domain).into_iter());
+        }
+        config
+    }
+
+    fn set_option(&mut self, option: &str) {
+        let (name, value) = option.split_once(':').unwrap_or((option, ""));
+        match (name, value.parse::<u32>()) {
+            ("ndots", Ok(dots)) => self.ndots = dots.min(15) as usize,
+            ("timeout", Ok(seconds)) => self.timeout = Duration::from_secs(seconds.clamp(1, 30).into()),
+            ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, 5),
+            ("use-vc" | "usevc" | "tcp", _) => self.tcp_only = true,
+            _ => {}
+        }
+    }
+
+    /// The names to query for `name`, in order. Search domains apply unless it ends with a dot.
+    pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
+        let search = self.search.iter().filter(|_| !name.ends_with('.'));
+        let mut names: Vec<_> = search.map(|domain| format!("{name}.{domain}")).collect();
+        let at = if name.matches('.').count() >= self.ndots { 0 } else { names.len() };
+        names.insert(at, name.to_owned());
+        names
+    }
+}
+
+fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
+    words
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|domain| !domain.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// An IP address. A link-local one has an interface after `%`, which only the C library can look up.
+fn server(word: &str) -> Option<SocketAddr> {
+    match word.split_once('%') {
+        Some((ip, _)) if ip.parse::<Ipv6Addr>().is_ok() => (word, DNS_PORT).to_socket_addrs().ok()?.next(),
+        _ => Some(SocketAddr::new(word.parse().ok()?, DNS_PORT)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_servers_domains_and_options() {
+        let text = "# comment\nnameserver 10.0.0.2\nnameserver nowhere\nnameserver ::1\ndomain old.example\n\
+                    search a.example. . b.example\noptions ndots:5 timeout:1 attempts:99 edns0 use-vc\nlookup file\n";
+        let config = ResolvConf::parse(text, "host.c.example");
+        assert_eq!(config.servers, ["10.0.0.2:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
+        assert_eq!(config.search, ["a.example", "b.example"]);
+        assert_eq!((config.timeout, config.attempts), (Duration::from_secs(1), 5));
+        assert_eq!((config.ndots, config.tcp_only), (5, true));
+        let none = ResolvConf::parse("", "host.c.example\n");
+        assert_eq!(none.servers, ["127.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
+        assert_eq!(none.search, ["c.example"]);
+    }
+
+    #[test]
+    fn ndots_decides_whether_the_search_list_comes_first() {
+        let config = ResolvConf::parse("search x y\noptions ndots:2", "");
+        assert_eq!(config.candidates("a.b"), ["a.b.x", "a.b.y", "a.b"]);
+        assert_eq!(config.candidates("a.b.c"), ["a.b.c", "a.b.c.x", "a.b.c.y"]);
+        assert_eq!(config.candidates("a."), ["a."]);
+    }
+}
