@@ -79,7 +79,7 @@ fn a_failed_import_or_export_changes_nothing() {
     for ((stderr, succeeded), expected) in [
         (import(&full, &new), "it is no data directory of etcd's"),
         (import(&new, &full), "it is no data directory of etcd's"),
-        (export(&full, &new), "holds letter and no GRAVEN file"),
+        (export(&full, &new), "there is no member in"),
         (export(&new, &full), "No such file"),
         (run(&["import".as_ref(), "--data-dir".as_ref(), new.as_ref()]), "import needs --from"),
         (

@@ -50,7 +50,7 @@ pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
 pub fn check_no_member(dir: &Path) -> Result<()> {
     let whole = fs::canonicalize(dir).map_err(|error| usage(dir, &format!("cannot be used: {error}")))?;
     // Graven's marker file, or the WAL directory that etcd has too.
-    let is_data_dir = |dir: &&Path| dir.join(files::MARKER).is_file() || files::wal(dir).is_dir();
+    let is_data_dir = |dir: &&Path| !files::markers(dir).is_empty() || files::wal(dir).is_dir();
     match whole.ancestors().find(is_data_dir) {
         Some(data) => {
             let beside = data.parent().unwrap_or(data).display();

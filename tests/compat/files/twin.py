@@ -14,7 +14,7 @@ from pathlib import Path
 
 from harness import BIN, GRAVEN, GRAVENCTL, GRAVENUTL, TIMEOUT, Member, b64, make_links, member, temp_dir
 
-LOG = re.compile(r'^(\{"level":|\d{4}-\d\d-\d\dT|restored snapshot |storage version up-to-date).*\n', re.MULTILINE)
+LOG = re.compile(r'^(\{"level":|\d{4}-\d\d-\d\dT|restored snapshot ).*\n', re.MULTILINE)
 
 
 def make_files(etcd: Member, directory: Path) -> None:

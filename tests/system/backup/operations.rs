@@ -135,7 +135,7 @@ async fn a_failed_restore_changes_nothing() {
         ("--backup-url=none", "cannot open none"),
         ("--backup-url=.", "holds no backup"),
         ("--history=../x", "has no history"),
-        ("--data-dir=folder", "not empty"),
+        ("--data-dir=other", "not empty or could not be read"),
         ("--to-revision=3", "the backup ends before it"),
         ("--to-revision=0", "at least 1"),
         ("--to-time=noon", "--to-time: \"noon\" is not a time"),

@@ -41,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
     let rejected = |what, path| Case::new("access", what, Origin::FullWal, Expect::Rejected, mode(path, 0));
     let mut cases = vec![
         unreadable("an unreadable database", "member/db"),
-        unreadable("an unreadable marker", "GRAVEN"),
+        unreadable("an unreadable marker", "member/GRAVEN"),
         rejected("an unreadable WAL directory", "member/wal"),
         rejected("an inaccessible directory", ""),
     ];

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::base::Bases;
 use super::{Case, Corruption, Expect, Origin};
 
-const MARKER: &str = "GRAVEN";
+const MARKER: &str = "member/GRAVEN";
 
 pub(crate) fn cases(bases: &Bases) -> Vec<Case> {
     let mut cases = Vec::new();
@@ -26,7 +26,7 @@ pub(crate) fn cases(bases: &Bases) -> Vec<Case> {
     let corrupt = |data: &Path| fs::write(data.join(MARKER), "graven data directory\nformat 999\n").unwrap();
     add("future", "a directory of a future format", Expect::Unknown(MARKER.to_owned()), Box::new(corrupt));
     let corrupt = |data: &Path| fs::remove_file(data.join(MARKER)).unwrap();
-    add("marker", "no marker", Case::corrupt_file(MARKER), Box::new(corrupt));
+    add("file", "no marker", Expect::Intact, Box::new(corrupt));
     let corrupt = |data: &Path| {
         fs::remove_file(data.join(MARKER)).unwrap();
         fs::create_dir(data.join(MARKER)).unwrap();

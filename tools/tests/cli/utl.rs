@@ -61,8 +61,11 @@ fn recognizes_empty_and_foreign_directories() {
     fs::create_dir(dir.path().join("lost+found")).unwrap();
     assert_eq!(run(&[Path::new("check"), dir.path()]).2, 2);
     fs::write(dir.path().join("letter.txt"), "dear diary").unwrap();
+    assert_eq!(run(&[Path::new("check"), dir.path()]).2, 2, "other entries do not count");
+    fs::create_dir_all(dir.path().join("member/snap")).unwrap();
+    fs::write(dir.path().join("member/snap/db"), "bolt").unwrap();
     let (out, _, code) = run(&[Path::new("check"), dir.path()]);
-    assert!(code == 1 && out.contains("letter.txt"), "{out}");
+    assert!(code == 1 && out.contains("belongs to etcd"), "{out}");
     let (out, _, code) = run(&[Path::new("check"), &dir.path().join("letter.txt")]);
     assert!(code == 1 && out.contains("not a graven database"), "{out}");
 }
@@ -139,7 +142,7 @@ fn s27_snapshot_restore_is_atomic() {
     for (bytes, more, message) in [
         (&flipped[..], &[][..], "expected sha256 ["),
         (&saved[..database_bytes], &[], "snapshot missing hash but --skip-hash-check=false"),
-        (&saved[..database_bytes / 2], &["--skip-hash-check"], "is corrupt: the file ends after"),
+        (&saved[..database_bytes / 2], &["--skip-hash-check"], "is truncated: the file ends after"),
         (&garbled, &["--skip-hash-check"], "page 3 is corrupt"),
         (b"dear diary", &["--skip-hash-check"], "not a bbolt database"),
         (&saved, &["--bump-revision=5"], "--mark-compacted required if --revision-bump > 0"),
@@ -203,7 +206,10 @@ fn s27_a_full_disk_leaves_no_partial_output() {
             let output =
                 run_with_size_limit(dir.path(), blocks, line).expect_err("the size limit is too low");
             assert!(
-                output.starts_with("Error: ") && output.contains("too large"),
+                output
+                    .lines()
+                    .last()
+                    .is_some_and(|last| last.starts_with("Error: ") && last.contains("too large")),
                 "{line}, {blocks}: {output}"
             );
             assert_eq!(entries(), before, "{line}, {blocks}: files were left behind");
@@ -230,4 +236,122 @@ fn exporting_one_of_three_members_requires_force() {
     assert!(output.contains("b (") && output.contains("--force-new-cluster"), "{output}");
     assert_eq!(run("export --data-dir default.graven --to e --force-new-cluster"), Ok(()));
     assert_eq!(run("import --from e --data-dir alone"), Ok(()));
+}
+
+#[test]
+fn a_file_that_is_no_whole_snapshot_is_called_what_it_is() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let mut saved = fs::read(dir.path().join("saved")).unwrap();
+    saved.extend_from_slice(&Sha256::digest(&saved));
+    let mut tar = vec![b'x'; 257];
+    tar.extend(b"ustar\0");
+    let error = |bytes: &[u8], command: &str| {
+        fs::write(dir.path().join("given"), bytes).unwrap();
+        let output = run_with_size_limit(dir.path(), "unlimited", &format!("{command} given")).unwrap_err();
+        output.lines().last().unwrap().to_owned()
+    };
+    for (bytes, expected) in [
+        (&b"PK\x03\x04\x14\0"[..], "a zip archive"),
+        (b"\x1f\x8b\x08\0", "compressed with gzip"),
+        (b"\x28\xb5\x2f\xfd\x04", "compressed with zstd"),
+        (&tar, "a tar archive"),
+        (b"<?xml version", "an error page"),
+        (b"", "is empty"),
+        (&saved[..20_000], "is truncated"),
+        // This length suggests that a hash follows the last page.
+        (&saved[..8192 + 32], "is truncated"),
+    ] {
+        for command in ["snapshot restore", "snapshot restore --skip-hash-check", "snapshot status", "hashkv"]
+        {
+            let error = error(bytes, command);
+            assert!(error.contains(expected) && !error.contains("skip-hash-check"), "{command}: {error}");
+        }
+    }
+    assert!(error(b"dear diary", "snapshot restore").contains("is not a snapshot"));
+    assert!(error(&saved[..saved.len() - 1], "snapshot restore").contains("truncated within its hash"));
+}
+
+#[test]
+fn other_entries_of_a_target_directory_are_accepted_and_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let volumes = ["a", "a/member", "log", "b", "c", "c/member/wal"].map(|name| dir.path().join(name));
+    for volume in &volumes {
+        fs::create_dir_all(volume.join("lost+found")).unwrap();
+        fs::write(volume.join(".keep"), "kept").unwrap();
+    }
+    let entries = || volumes.each_ref().map(|volume| fs::read_dir(volume).unwrap().count());
+    for line in [
+        "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
+        "export --data-dir a --wal-dir log --to b",
+        "import --from b --data-dir c",
+    ] {
+        let before = entries();
+        run_with_size_limit(dir.path(), "100", line).expect_err("the size limit is too low");
+        assert_eq!(entries(), before, "{line}: a failure changed the directories");
+        assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+        let repeated = run_with_size_limit(dir.path(), "unlimited", line).unwrap_err();
+        assert!(repeated.contains("not empty"), "{line}: {repeated}");
+    }
+    let line = "snapshot restore saved --skip-hash-check --data-dir d --wal-dir log";
+    assert!(
+        run_with_size_limit(dir.path(), "unlimited", line).unwrap_err().contains("exists: it holds log/")
+    );
+    for line in ["check a --wal-dir log", "check c"] {
+        assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+    }
+    assert!(volumes.iter().all(|volume| fs::read(volume.join(".keep")).unwrap() == b"kept"));
+}
+
+#[test]
+fn a_killed_restore_is_never_taken_for_a_member() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    // The marker of an earlier release, whose `member` was removed.
+    fs::create_dir(dir.path().join("a")).unwrap();
+    fs::write(dir.path().join("a/GRAVEN"), "graven data directory\nformat 2\n").unwrap();
+    let script =
+        "ulimit -c 0; ulimit -f 100; exec \"$0\" snapshot restore saved --skip-hash-check --data-dir a";
+    let mut restore = Command::new("sh");
+    restore.args(["-c", script, env!("CARGO_BIN_EXE_gravenutl")]).current_dir(dir.path());
+    assert_eq!(restore.output().unwrap().status.code(), None, "SIGXFSZ kills it");
+    let (out, _, code) = run(&[Path::new("check"), &dir.path().join("a")]);
+    assert!(code == 1 && out.contains("has not finished"), "{out}");
+}
+
+#[test]
+fn restore_and_defrag_log_what_etcdutl_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let logged = |line: &str| -> Vec<(String, serde_json::Value)> {
+        let (_, err, code) = run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
+        assert_eq!(code, 0, "{err}");
+        let entry = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
+            [_, "info", _, message, fields] => Some((message.to_owned(), fields.parse().unwrap())),
+            _ => None,
+        };
+        err.lines().filter_map(entry).collect()
+    };
+    let lines = logged(
+        "snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a --bump-revision 9 --mark-compacted",
+    );
+    let messages: Vec<_> = lines.iter().map(|(message, _)| message.as_str()).collect();
+    assert_eq!(
+        messages,
+        [
+            "restoring snapshot",
+            "bumping latest revision",
+            "marking revision compacted",
+            "added member",
+            "restored snapshot"
+        ]
+    );
+    assert_eq!((&lines[1].1["latest-revision"], &lines[2].1["revision"]), (&201.into(), &210.into()));
+    assert_eq!(lines[3].1["added-peer-id"], "8e9e05c52164694d");
+    assert_eq!(lines[3].1["added-peer-peer-urls"][0], "http://localhost:2380");
+    let lines = logged("defrag --data-dir DIR/a");
+    assert_eq!([&lines[0].0, &lines[1].0], ["defragmenting", "finished defragmenting directory"]);
+    let bytes = fs::metadata(dir.path().join("a/member/db")).unwrap().len();
+    assert_eq!(lines[1].1["current-db-size-bytes"], bytes);
 }

@@ -1,12 +1,16 @@
 //! The layout of a data directory, and the marker file that identifies it as Graven's. Both the member and the offline
 //! tools use it.
 
+mod contents;
 mod durable;
+mod lock;
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+pub use contents::{Contents, Unusable, log_files};
 pub use durable::{create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_synced};
+pub use lock::{LockError, create_marker, lock_existing, lock_or_create};
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";
@@ -19,6 +23,9 @@ pub const WAL_LOCK: &str = "LOCK";
 /// data that is in no log. Replaying the log into an empty database would not rebuild that member.
 pub const RESTORED: &str = "RESTORED";
 
+/// A file in `member/` while a restore or an import writes there. No member starts on such a directory.
+pub const UNFINISHED: &str = "UNFINISHED";
+
 const FIRST_LINE: &str = "graven data directory";
 const MAX_MARKER_BYTES: u64 = 4096;
 
@@ -27,6 +34,25 @@ const MAX_MARKER_BYTES: u64 = 4096;
 pub const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
 
 const _: () = assert!(FORMAT < 10, "the format is one digit");
+
+/// The directory with a member's whole state, except for a separate log.
+pub fn member(data_dir: &Path) -> PathBuf {
+    data_dir.join("member")
+}
+
+/// The marker that this release writes.
+pub fn marker(data_dir: &Path) -> PathBuf {
+    member(data_dir).join(MARKER)
+}
+
+/// The markers that exist, in the order in which to lock them. The last one states the format.
+///
+/// Earlier releases wrote the marker beside `member/`. That one is kept and locked too, so that such a release can open
+/// the directory again, but not at the same time.
+pub fn markers(data_dir: &Path) -> Vec<PathBuf> {
+    let earlier = Some(data_dir.join(MARKER)).filter(|file| file.is_file());
+    earlier.into_iter().chain(Some(marker(data_dir)).filter(|file| contents::exists(file))).collect()
+}
 
 /// The engine's file.
 pub fn database(data_dir: &Path) -> PathBuf {

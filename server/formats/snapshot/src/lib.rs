@@ -24,6 +24,7 @@ mod leases;
 mod member;
 mod membership;
 mod name_key;
+mod new_directory;
 mod new_member;
 mod restore;
 mod save;

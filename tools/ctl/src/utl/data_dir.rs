@@ -5,7 +5,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use files::{MARKER, MarkerError, WAL_LOCK};
+use files::{Contents, MarkerError, WAL_LOCK};
+use rustix::fs::FlockOperation;
 
 use super::finding::{Finding, Severity, remedy};
 use super::lock::{EXCLUSIVE, LockTimeout, SHARED};
@@ -41,18 +42,33 @@ impl DataDir {
             is_joining: files::first_peers(path).exists(),
             _locks: Vec::new(),
         };
-        let marker = path.join(MARKER);
-        match open_regular(&marker) {
-            Ok(file) => {
-                LockTimeout::NONE.lock(path, &file, &marker, SHARED)?;
-                findings.extend(read_marker(&file, &marker));
-                dir._locks.push(file);
+        let markers = files::markers(path);
+        let mut of_markers = Vec::new();
+        for marker in &markers {
+            match open_regular(marker) {
+                Ok(file) => {
+                    LockTimeout::NONE.lock(path, &file, marker, SHARED)?;
+                    of_markers.extend(read_marker(&file, marker).filter(|_| markers.last() == Some(marker)));
+                    dir._locks.push(file);
+                }
+                Err(error) => of_markers.push(Finding::unreadable(marker, "open it", &error)),
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                findings.push(without_marker(path, &marker)?);
-            }
-            Err(error) => findings.push(Finding::unreadable(&marker, "open it", &error)),
         }
+        findings.extend(match contents(path, wal_dir)? {
+            Contents::Member { .. } => of_markers,
+            Contents::Vacant if !files::log_files(&dir.wal).is_empty() => of_markers,
+            Contents::Vacant => return Err(format!("there is no member in {}", path.display())),
+            Contents::Unmarked { .. } => {
+                let reason = "it is missing; the next start creates it";
+                vec![Finding::new(Severity::Note, &files::marker(path), reason, remedy::NOTHING)]
+            }
+            Contents::Etcd { found } => {
+                vec![Finding::new(Severity::Refusal, &found, "the directory belongs to etcd", remedy::IMPORT)]
+            }
+            Contents::Unusable(reason) => {
+                vec![Finding::new(Severity::Refusal, path, format_args!("it {reason}"), reason.remedy())]
+            }
+        });
         // A separate log directory has its own lock.
         if let Some(wal) = wal_dir
             && let Ok(file) = open_regular(&wal.join(WAL_LOCK))
@@ -68,40 +84,57 @@ impl DataDir {
 #[derive(Debug)]
 pub(crate) struct ExclusiveDataDir {
     pub(crate) database: PathBuf,
-    _lock: File,
+    _locks: Vec<File>,
 }
 
 impl ExclusiveDataDir {
     pub(crate) fn open(path: &Path, timeout: LockTimeout) -> Result<ExclusiveDataDir, String> {
-        if path.join("member/snap/db").exists() {
-            return Err(format!(
-                "{} is an etcd data directory: convert it with `gravenutl import`",
-                path.display()
-            ));
+        let locks = lock_markers(path, timeout, EXCLUSIVE)?;
+        let dir = path.display();
+        match Contents::of(path, None) {
+            Ok(Contents::Etcd { .. }) => {
+                return Err(format!("{dir} is an etcd data directory: convert it with `gravenutl import`"));
+            }
+            Ok(Contents::Unusable(reason)) => return Err(format!("{dir} {reason}: {}", reason.remedy())),
+            // The next step reports a missing or inaccessible database as etcdutl does.
+            _ => {}
         }
         opened("stat", &files::database(path))?;
-        let marker = path.join(MARKER);
-        let file = open_regular(&marker).map_err(|error| path_error(&marker, &error))?;
-        timeout.lock(path, &file, &marker, EXCLUSIVE)?;
-        files::check_marker(&file).map_err(|error| format!("{}: {error}", marker.display()))?;
-        Ok(ExclusiveDataDir { database: files::database(path), _lock: file })
+        let Some(marker) = locks.last() else {
+            let marker = files::marker(path);
+            return Err(format!(
+                "{} is missing: start a member on {dir} once to create it",
+                marker.display()
+            ));
+        };
+        files::check_marker(marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
+        Ok(ExclusiveDataDir { database: files::database(path), _locks: locks })
     }
 }
 
-/// If `path` is the database of a data directory, returns a lock that keeps members from starting on it. Does not
+/// If `path` is the database of a data directory, returns the locks that keep members from starting on it. Does not
 /// validate the marker, because a corrupt directory is a reason to read its database.
-pub(crate) fn lock_database(path: &Path, timeout: LockTimeout) -> Result<Option<File>, String> {
+pub(crate) fn lock_database(path: &Path, timeout: LockTimeout) -> Result<Vec<File>, String> {
     // Try the unresolved path too, because `member` may be a symlink to another disk.
     for database in [std::path::absolute(path), fs::canonicalize(path)].into_iter().flatten() {
         let Some(dir) = database.ancestors().nth(2) else { continue };
-        let marker = dir.join(MARKER);
-        if files::database(dir) == database && marker.is_file() {
-            let file = open_regular(&marker).map_err(|error| path_error(&marker, &error))?;
-            timeout.lock(dir, &file, &marker, SHARED)?;
-            return Ok(Some(file));
+        if files::database(dir) == database && files::markers(dir).iter().any(|marker| marker.is_file()) {
+            return lock_markers(dir, timeout, SHARED);
         }
     }
-    Ok(None)
+    Ok(Vec::new())
+}
+
+fn lock_markers(dir: &Path, timeout: LockTimeout, how: FlockOperation) -> Result<Vec<File>, String> {
+    let lock = |marker: &PathBuf| {
+        let file = open_regular(marker).map_err(|error| path_error(marker, &error))?;
+        timeout.lock(dir, &file, marker, how).map(|()| file)
+    };
+    files::markers(dir).iter().map(lock).collect()
+}
+
+pub(crate) fn contents(path: &Path, wal_dir: Option<&Path>) -> Result<Contents, String> {
+    Contents::of(path, wal_dir).map_err(|error| path_error(&files::member(path), &error))
 }
 
 /// Opens a regular file for reading. Rejects other files before opening them, because opening a pipe would block.
@@ -119,25 +152,6 @@ pub(crate) fn opened(call: &str, path: &Path) -> Result<File, String> {
 
 pub(crate) fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
-}
-
-fn without_marker(path: &Path, marker: &Path) -> Result<Finding, String> {
-    let mut found = None;
-    for entry in fs::read_dir(path).map_err(|error| path_error(path, &error))? {
-        let name = entry.map_err(|error| path_error(path, &error))?.file_name();
-        if name != "lost+found" {
-            found = Some(name.to_string_lossy().into_owned());
-        }
-    }
-    match found {
-        None => Err(format!("{} is empty: there is no member in it", path.display())),
-        Some(name) => {
-            let reason = format_args!(
-                "the directory holds {name} and no {MARKER} file: it belongs to another program, or the file was lost"
-            );
-            Ok(Finding::new(Severity::Refusal, marker, reason, remedy::OTHER_DIRECTORY))
-        }
-    }
 }
 
 fn read_marker(file: &File, path: &Path) -> Option<Finding> {

@@ -85,7 +85,7 @@ pub(crate) mod remedy {
     pub(crate) const NEWER: &str = "use a release that reads this format";
     pub(crate) const READABLE: &str = "make it readable and check again";
     pub(crate) const MODE: &str = "make it accessible to its owner only (chmod 0700)";
-    pub(crate) const OTHER_DIRECTORY: &str = "choose another directory, or put the GRAVEN file back";
+    pub(crate) const IMPORT: &str = "convert it with `gravenutl import`";
     pub(crate) const MARKER: &str =
         "put the file back: \"graven data directory\" and \"format 2\", each on a line of its own";
 }

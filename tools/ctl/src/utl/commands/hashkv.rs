@@ -21,6 +21,7 @@ use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::cli::usage_error;
 use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error};
+use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
 
 pub(super) static HASHKV: Command = Command {
@@ -54,7 +55,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let hash = match path
         .ancestors()
         .nth(2)
-        .filter(|dir| files::database(dir) == path && dir.join(files::MARKER).exists())
+        .filter(|dir| files::database(dir) == path && !files::markers(dir).is_empty())
     {
         Some(data_dir) => hash_of_member(data_dir, at, timeout),
         None => hash(&path, at, timeout),
@@ -113,6 +114,7 @@ fn resolve_revision(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
 fn hash(path: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
     let file = opened("stat", path)?;
     timeout.lock(path, &file, path, SHARED)?;
+    check_whole_snapshot(path, &file)?;
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let reader = Reader::open(file).map_err(|error| failed(&error))?;
     let compact_revision = compacted(&reader).map_err(|error| failed(&error))?;

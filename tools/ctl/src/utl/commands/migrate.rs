@@ -5,10 +5,10 @@ use std::path::Path;
 use super::required;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::ExclusiveDataDir;
 use crate::utl::lock::LockTimeout;
+use crate::utl::log;
 
 pub(super) const ETCD_SHORT: &str =
     "Migrates schema of etcd data dir files to make them compatible with different etcd version";
@@ -51,7 +51,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
              etcd {target}"
         )));
     }
-    write_err("storage version up-to-date\n");
+    log::info("storage version up-to-date", &[("storage-version", target.into())]);
     Ok(())
 }
 

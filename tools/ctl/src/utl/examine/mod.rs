@@ -61,7 +61,7 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
     let findings = &mut report.findings;
     let dir = DataDir::open(path, wal_dir, findings)?;
     let is_unknown = findings.iter().any(|finding| finding.severity == Severity::Unknown);
-    let is_foreign = !findings.is_empty() && !dir.database.exists() && !dir.wal.exists();
+    let is_foreign = findings.iter().any(|finding| finding.severity == Severity::Refusal);
     if is_unknown || is_foreign {
         return Ok(());
     }

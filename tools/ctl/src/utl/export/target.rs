@@ -1,13 +1,14 @@
 //! Creates etcd's data directory atomically.
 
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, BufWriter};
+use std::io::BufWriter;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use files::Contents;
 use snapshot::SnapshotWriter;
 
-use crate::utl::data_dir::path_error;
+use crate::utl::data_dir::{contents, path_error};
 
 /// Builds `member.part` and finally renames it to `member`. Cleans up if dropped before [`Target::complete`].
 pub(super) struct Target {
@@ -19,16 +20,18 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Fails if the directory is not empty.
+    /// Fails if the directory holds a member's files. Other entries do not matter.
     pub(super) fn begin(dir: &Path) -> Result<Target, String> {
-        let is_new = match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
-            Ok(true) => false,
-            Ok(false) => return Err(format!("{} is not empty: choose another directory", dir.display())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-            Err(error) => return Err(path_error(dir, &error)),
-        };
-        let target =
-            Target { dir: dir.to_owned(), part: dir.join("member.part"), is_new, is_complete: false };
+        let (is_new, part) = (dir.symlink_metadata().is_err(), dir.join("member.part"));
+        // A rename replaces only an empty directory.
+        let has_entries = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+        if contents(dir, None)? != Contents::Vacant || has_entries(&files::member(dir)) || part.exists() {
+            return Err(format!(
+                "{} is not empty, it holds a member's files: choose another directory",
+                dir.display()
+            ));
+        }
+        let target = Target { dir: dir.to_owned(), part, is_new, is_complete: false };
         for dir in [target.snap(), target.wal()] {
             DirBuilder::new()
                 .recursive(true)

@@ -10,16 +10,20 @@ use std::thread;
 
 use bolt::Reader;
 use engine::{OsFile, Store};
+use replication::InitialMember;
+use serde_json::Value;
 use snapshot::{Compacted, InitialLog, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
-use super::{hash_mismatch, hash_offset};
+use super::{HASH_BYTES, MIN_PAGE_BYTES, hash_mismatch, hash_offset};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::{lock_database, opened, path_error};
+use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::LockTimeout;
+use crate::utl::log;
 
 pub(in crate::utl) const ETCD_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 
@@ -54,16 +58,50 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
     // A running member overwrites the pages of its older checkpoints.
-    let _lock = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
+    let _locks = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
+    let text = |path: &Path| Value::from(path.to_string_lossy());
+    let fields = [
+        ("path", text(&snapshot)),
+        ("wal-dir", text(&wal_dir.clone().unwrap_or_else(|| files::wal(&data_dir)))),
+        ("data-dir", text(&data_dir)),
+        ("snap-dir", text(&files::member(&data_dir))),
+        ("initial-memory-map-size", flags.uint("initial-memory-map-size").into()),
+    ];
+    log::info("restoring snapshot", &fields);
+    let (cluster_id, members) = (beginning.identity.cluster_id, beginning.members.clone());
     let skip_hash_check = flags.bool("skip-hash-check");
     let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
     let revision = restored.map_err(Exit::error)?;
+    log_changes(revision, compacted, cluster_id, &members);
+    log::info("restored snapshot", &fields);
     write_err(&format!(
         "restored snapshot {} up to revision {revision} into {}\n",
         snapshot.display(),
         data_dir.display()
     ));
     Ok(())
+}
+
+fn log_changes(revision: i64, compacted: Compacted, cluster_id: u64, members: &[InitialMember]) {
+    if let Compacted::AfterRaisingBy(amount) = compacted {
+        let fields = [
+            ("latest-revision", revision - amount),
+            ("bump-amount", amount),
+            ("new-latest-revision", revision),
+        ];
+        log::info("bumping latest revision", &fields.map(|(name, number)| (name, number.into())));
+        log::info("marking revision compacted", &[("revision", revision.into())]);
+    }
+    for member in members.iter().filter_map(|member| snapshot::decode_member(&member.context)) {
+        let fields = [
+            ("cluster-id", format!("{cluster_id:x}").into()),
+            ("local-member-id", "0".into()),
+            ("added-peer-id", format!("{:x}", member.id).into()),
+            ("added-peer-peer-urls", member.peer_urls.into()),
+            ("added-peer-is-learner", member.is_learner.into()),
+        ];
+        log::info("added member", &fields);
+    }
 }
 
 /// Returns the newest revision.
@@ -78,10 +116,12 @@ fn restore(
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(|error| error.to_string())?;
     let file = opened("open", snapshot)?;
+    check_whole_snapshot(snapshot, &file)?;
     if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
-        return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
+        return Err(missing_hash(snapshot, file));
     }
-    let converted = if skip_hash_check { snapshot_of_database(snapshot, data_dir) } else { Ok(None) };
+    let scratch = files::member(data_dir);
+    let converted = if skip_hash_check { snapshot_of_database(snapshot, &scratch) } else { Ok(None) };
     let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
     // Hash and load in parallel. The reader validates its input anyway, and an incomplete directory is unusable.
     thread::scope(|scope| {
@@ -95,6 +135,23 @@ fn restore(
         loaded.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
     })?;
     new.complete(beginning).map_err(|error| error.to_string())
+}
+
+/// Mentions `--skip-hash-check` only for a file that can be restored with it.
+fn missing_hash(path: &Path, file: File) -> String {
+    let extra_bytes = file.metadata().map_or(0, |file| file.len() % MIN_PAGE_BYTES);
+    let is_graven_database = || {
+        let applied = OsFile::open_read_only(path).map(|file| engine::applied(&file));
+        !matches!(applied, Err(_) | Ok(Err(engine::Error::Foreign(_) | engine::Error::Io { .. })))
+    };
+    match Reader::open(file) {
+        Err(error) if !is_graven_database() => format!("{} is not a snapshot: {error}", path.display()),
+        Ok(_) if (1..HASH_BYTES).contains(&extra_bytes) => format!(
+            "{} is truncated within its hash: copy it again, or restore it unverified with --skip-hash-check",
+            path.display()
+        ),
+        _ => "snapshot missing hash but --skip-hash-check=false".to_owned(),
+    }
 }
 
 /// If `path` is a Graven database, converts it to a snapshot in an unlinked file.
@@ -117,7 +174,7 @@ fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, sna
          them, start the member with --force-new-cluster instead\n",
         path.display()
     ));
-    let name = scratch.join("snapshot");
+    let name = scratch.join("converted-snapshot");
     let file = File::create_new(&name)?;
     std::fs::remove_file(name)?;
     SnapshotWriter::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;

@@ -13,6 +13,7 @@ use crate::cli::output::write_out;
 use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::utl::data_dir::opened;
+use crate::utl::file_type::check_whole_snapshot;
 use crate::utl::lock::{LockTimeout, SHARED};
 
 pub(super) static STATUS: Command = Command {
@@ -36,6 +37,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let file = opened("stat", &path).map_err(Exit::error)?;
     let print = printer(invocation.flags.text("write-out"))?;
     LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(Exit::error)?;
+    check_whole_snapshot(&path, &file).map_err(Exit::error)?;
     // etcdutl verifies the hash only on restore.
     if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(Exit::error)?.is_some() {
         return Err(Exit::error("the snapshot is corrupt: its SHA-256 does not match the stored hash"));

@@ -1,0 +1,99 @@
+//! The exclusive locks of a process that writes to a data directory, and the creation of the marker that has one.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::contents::exists;
+
+/// The marker until it is complete.
+pub(crate) const NEW_MARKER: &str = "GRAVEN.new";
+
+/// A file could not be locked.
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    /// Another process has the lock on this file.
+    #[error("{0} is locked by another process")]
+    Held(PathBuf),
+    /// A system call failed.
+    #[error("cannot {action} {path}: {source}")]
+    Io {
+        /// The operation.
+        action: &'static str,
+        /// Its path.
+        path: PathBuf,
+        /// The error.
+        source: io::Error,
+    },
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LockError {
+    move |source| LockError::Io { action, path: path.to_owned(), source }
+}
+
+/// Opens an existing file for reading and writing, and locks it until it is closed.
+pub fn lock_existing(path: &Path) -> Result<File, LockError> {
+    open_locked(path, &mut OpenOptions::new())
+}
+
+/// Like [`lock_existing`], but creates a missing file.
+pub fn lock_or_create(path: &Path) -> Result<File, LockError> {
+    open_locked(path, OpenOptions::new().create(true).mode(0o600))
+}
+
+fn open_locked(path: &Path, options: &mut OpenOptions) -> Result<File, LockError> {
+    let file = options.read(true).write(true).open(path).map_err(failed("open", path))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
+        Err(TryLockError::Error(error)) => Err(failed("lock", path)(error)),
+    }
+}
+
+/// Creates the marker in an existing `member/`, and returns it locked. A crash leaves no marker or a complete one. Of
+/// several processes that try this at once, one succeeds.
+pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
+    let marker = crate::marker(data_dir);
+    let temporary = marker.with_file_name(NEW_MARKER);
+    let mut file = lock_or_create(&temporary)?;
+    let mut write = || {
+        file.set_len(0)?;
+        file.write_all(crate::new_marker().as_bytes())?;
+        file.sync_all()?;
+        // The lock belongs to the file, not to its name.
+        crate::rename_synced(&temporary, &marker)
+    };
+    let created = match exists(&marker) {
+        true => Err(LockError::Held(marker.clone())),
+        false => write().map_err(failed("write", &marker)),
+    };
+    if created.is_err() {
+        // A leftover is harmless: the next attempt overwrites it.
+        let _ = fs::remove_file(&temporary);
+    }
+    created.map(|()| file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_is_created_once_and_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let (marker, member) = (crate::marker(dir.path()), crate::member(dir.path()));
+        fs::create_dir(&member).unwrap();
+        let other = lock_or_create(&member.join(NEW_MARKER)).unwrap();
+        assert!(
+            matches!(create_marker(dir.path()), Err(LockError::Held(_))),
+            "another process is creating it"
+        );
+        drop(other);
+        let _first = create_marker(dir.path()).unwrap();
+        assert!(matches!(create_marker(dir.path()), Err(LockError::Held(_))));
+        assert!(matches!(lock_existing(&marker), Err(LockError::Held(_))));
+        assert_eq!(fs::read_to_string(&marker).unwrap(), crate::new_marker());
+        assert_eq!(fs::read_dir(member).unwrap().count(), 1);
+    }
+}

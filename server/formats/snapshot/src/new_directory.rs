@@ -1,0 +1,152 @@
+//! The directories of a member that is being restored or imported: locks them, and cleans up after a failure.
+
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use files::{Contents, RESTORED, UNFINISHED, WAL_LOCK};
+
+use crate::Error;
+
+/// Dropping it before [`NewDirectory::complete`] removes all that it created, and nothing else.
+pub(crate) struct NewDirectory {
+    data_dir: PathBuf,
+    wal_dir: PathBuf,
+    /// In the order of their creation.
+    created: Vec<PathBuf>,
+    /// The database and the log files are this process's, and are incomplete.
+    owns_state: bool,
+    locks: Vec<File>,
+}
+
+impl NewDirectory {
+    pub(crate) fn create(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        check_vacant(data_dir, wal_dir)?;
+        let wal = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
+        let mut new = Self {
+            data_dir: data_dir.to_owned(),
+            wal_dir: wal.clone(),
+            created: Vec::new(),
+            owns_state: false,
+            locks: Vec::new(),
+        };
+        new.create_dir(data_dir)?;
+        new.create_dir(&files::member(data_dir))?;
+        new.lock_markers()?;
+        new.create_dir(&wal)?;
+        if wal_dir.is_some() {
+            let lock = wal.join(WAL_LOCK);
+            let is_new = !lock.exists();
+            new.locks.push(files::lock_or_create(&lock).map_err(not_locked)?);
+            new.created.extend(is_new.then_some(lock));
+        }
+        // A member may have started and stopped before the locks were taken.
+        check_vacant(data_dir, wal_dir)?;
+        let unfinished = new.unfinished();
+        new.created.push(unfinished.clone());
+        let marked =
+            files::create_synced(&unfinished, 0o600, b"").and_then(|()| files::sync_parent(&unfinished));
+        marked.map_err(|error| at(&unfinished, error))?;
+        new.owns_state = true;
+        Ok(new)
+    }
+
+    pub(crate) fn wal_dir(&self) -> &Path {
+        &self.wal_dir
+    }
+
+    /// Makes the names of all files durable, and then lets a member start.
+    pub(crate) fn complete(mut self, revision: i64) -> Result<(), Error> {
+        let (restored, unfinished) = (self.wal_dir.join(RESTORED), self.unfinished());
+        files::create_synced(&restored, 0o666, format!("{revision}\n").as_bytes())
+            .map_err(|error| at(&restored, error))?;
+        // The list includes `unfinished`, so this also syncs the name of the database.
+        for path in self.created.iter().chain([&restored]) {
+            files::sync_parent(path).map_err(|error| at(path, error))?;
+        }
+        let finished = fs::remove_file(&unfinished).and_then(|()| files::sync_parent(&unfinished));
+        finished.map_err(|error| at(&unfinished, error))?;
+        self.owns_state = false;
+        self.created.clear();
+        Ok(())
+    }
+
+    fn unfinished(&self) -> PathBuf {
+        files::member(&self.data_dir).join(UNFINISHED)
+    }
+
+    fn create_dir(&mut self, path: &Path) -> Result<(), Error> {
+        if !path.is_dir() {
+            // Created parents are never removed, because others may use them by then.
+            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
+            self.created.push(path.to_owned());
+        }
+        Ok(())
+    }
+
+    fn lock_markers(&mut self) -> Result<(), Error> {
+        let (existing, own) = (files::markers(&self.data_dir), files::marker(&self.data_dir));
+        for marker in &existing {
+            let file = files::lock_existing(marker).map_err(not_locked)?;
+            if *marker == own {
+                files::check_marker(&file).map_err(|error| at(marker, error))?;
+            }
+            self.locks.push(file);
+        }
+        if !existing.contains(&own) {
+            self.locks.push(files::create_marker(&self.data_dir).map_err(not_locked)?);
+            self.created.push(own);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for NewDirectory {
+    fn drop(&mut self) {
+        if self.owns_state {
+            let mut state =
+                files::log_files(&self.wal_dir).into_iter().chain([files::database(&self.data_dir)]);
+            if state.any(|file| fs::remove_file(&file).is_err() && file.exists()) {
+                // Keep the file that says that the rest is incomplete.
+                return;
+            }
+        }
+        for created in self.created.iter().rev() {
+            let _ = fs::remove_file(created).or_else(|_| fs::remove_dir(created));
+        }
+    }
+}
+
+/// The messages begin with etcdutl's.
+fn check_vacant(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
+    let quoted = |path: &Path| text::quote(path.as_os_str().as_encoded_bytes());
+    let holds = |found: &Path| format!(": it holds {}; choose another directory", found.display());
+    let detail = match Contents::of(data_dir, None) {
+        Ok(Contents::Vacant) => None,
+        Ok(Contents::Member { found } | Contents::Unmarked { found } | Contents::Etcd { found }) => {
+            Some(holds(&found))
+        }
+        Ok(Contents::Unusable(reason)) => Some(format!(": it {reason}; {}", reason.remedy())),
+        Err(_) if data_dir.is_file() => Some(String::new()),
+        Err(error) => Some(format!(": {}: {error}", files::member(data_dir).display())),
+    };
+    if let Some(detail) = detail {
+        let data_dir = quoted(data_dir);
+        return Err(Error::Target(format!("data-dir {data_dir} not empty or could not be read{detail}")));
+    }
+    let Some(wal_dir) = wal_dir.filter(|dir| dir.symlink_metadata().is_ok()) else { return Ok(()) };
+    let detail = match (fs::read_dir(wal_dir), files::log_files(wal_dir).first()) {
+        (Ok(_), None) => return Ok(()),
+        (Ok(_), Some(found)) => holds(found),
+        (Err(error), _) => format!(": {error}"),
+    };
+    Err(Error::Target(format!("wal-dir {} exists{detail}", quoted(wal_dir))))
+}
+
+fn not_locked(error: files::LockError) -> Error {
+    Error::Target(error.to_string())
+}
+
+pub(crate) fn at(path: &Path, error: impl std::fmt::Display) -> Error {
+    Error::Target(format!("{}: {error}", path.display()))
+}
