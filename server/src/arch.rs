@@ -1,12 +1,18 @@
-//! The CPU architectures that a member runs on by default: those that etcd supports.
+//! The CPU architectures that a member runs on by default: those that etcd supports, except s390x, for which the
+//! crate `io-uring` does not build.
 
 /// Returns Go's name of this architecture if it is unsupported and `ETCD_UNSUPPORTED_ARCH` does not allow it.
 pub fn unsupported_arch(allowed: Option<&str>) -> Option<&'static str> {
-    check_supported(go_name(std::env::consts::ARCH, cfg!(target_endian = "little")), allowed)
+    check_supported(name(), allowed)
+}
+
+/// Go's name of this architecture.
+pub(crate) fn name() -> &'static str {
+    go_name(std::env::consts::ARCH, cfg!(target_endian = "little"))
 }
 
 fn check_supported<'a>(name: &'a str, allowed: Option<&str>) -> Option<&'a str> {
-    let is_supported = matches!(name, "amd64" | "arm64" | "ppc64le" | "s390x");
+    let is_supported = matches!(name, "amd64" | "arm64" | "ppc64le");
     (!is_supported && allowed != Some(name)).then_some(name)
 }
 
@@ -32,6 +38,7 @@ mod tests {
             ("x86_64", None, None),
             ("powerpc64", None, None),
             ("x86_64", Some("arm"), None),
+            ("s390x", None, Some("s390x")),
             ("riscv64", None, Some("riscv64")),
             ("riscv64", Some("riscv64"), None),
             ("x86", Some("x86"), Some("386")),

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(rejection) => return rejection.report(),
     };
-    match run(&config) {
+    match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,
         Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
         Ok(Some(signal)) => {
@@ -54,26 +54,21 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            error!(error = server::error_chain(error.as_ref()), "failed to start or run");
+            let fatal = server::is_failed_start_fatal(&config);
+            error!(error = server::error_chain(error.as_ref()), fatal, "failed to start or run");
             ExitCode::from(1)
         }
     }
 }
 
 /// Runs until a stop signal, which it returns, or until the cluster removes the member.
-fn run(config: &Config) -> Result<Option<i32>> {
+fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     config.remarks.iter().for_each(server::ConfigNote::log);
     for notice in &config.notices {
         warn!("{notice}");
     }
-    info!(
-        etcd_version = server::ETCD_VERSION,
-        graven_version = env!("CARGO_PKG_VERSION"),
-        name = %config.name,
-        data_dir = %config.storage.data_dir.display(),
-        "starting an etcd server"
-    );
+    server::log_settings(flags, config);
     server::raise_descriptor_limit();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     server::allow_repair(config);

@@ -21,7 +21,9 @@ fn limit(root: &Path) -> Option<u64> {
             let (controllers, path) = group.split_once(':')?;
             let path = path.trim_start_matches('/');
             if controllers.is_empty() {
-                return min_limit(&mounted, path, "memory.max");
+                // Above `memory.high` the kernel throttles the process, and the member misses its timeouts.
+                let limits = ["memory.max", "memory.high"].map(|file| min_limit(&mounted, path, file));
+                return limits.into_iter().flatten().min();
             }
             let memory = controllers.split(',').any(|controller| controller == "memory");
             memory.then(|| min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")).flatten()
@@ -67,6 +69,15 @@ mod tests {
                     ("sys/fs/cgroup/pods/one/memory.max", "max\n"),
                 ],
                 Some(1 << 30),
+            ),
+            (
+                &[
+                    ("proc/self/cgroup", "0::/system.slice/graven.service\n"),
+                    ("sys/fs/cgroup/system.slice/memory.high", "536870912\n"),
+                    ("sys/fs/cgroup/system.slice/graven.service/memory.high", "max\n"),
+                    ("sys/fs/cgroup/system.slice/graven.service/memory.max", "1073741824\n"),
+                ],
+                Some(512 << 20),
             ),
             // A container that sees its own cgroup at the root, under the host's path.
             (

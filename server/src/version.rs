@@ -6,15 +6,8 @@ use std::path::Path;
 pub const ETCD_VERSION: &str = "3.7.1";
 
 /// Whether the program was started through a link named `etcd`.
-fn is_invoked_as_etcd() -> bool {
+pub(crate) fn is_invoked_as_etcd() -> bool {
     std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("etcd"))
-}
-
-/// The default data directory. When the program is called `etcd`, it is etcd's default, so that existing etcd data is
-/// never overlooked. An existing directory with Graven's default name stays in use.
-pub(crate) fn default_data_dir(name: &str) -> String {
-    let own = format!("{name}.graven");
-    if is_invoked_as_etcd() && !Path::new(&own).exists() { format!("{name}.etcd") } else { own }
 }
 
 /// The text of `--version`.

@@ -6,6 +6,7 @@ use super::command_line::Flags;
 use super::http::HttpOptions;
 use super::urls::{self, Listener};
 use super::{ConfigError, at_least_one, nonzero, reject};
+use crate::descriptors;
 use crate::limits::{MAX_LOOPS, MAX_REQUEST_BYTES};
 
 const RECOMMENDED_REQUEST_BYTES: usize = 10 * 1024 * 1024;
@@ -117,7 +118,9 @@ fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), 
 
 fn loops(flags: &Flags) -> Result<usize, ConfigError> {
     match flags.uint("loops") {
-        0 => Ok(std::thread::available_parallelism().map_or(1, usize::from)),
+        0 => Ok(std::thread::available_parallelism()
+            .map_or(1, usize::from)
+            .min(descriptors::max_default_loops())),
         n if n <= MAX_LOOPS as u64 => Ok(n as usize),
         n => reject(format!("--loops must be at most {MAX_LOOPS} (set to {n})")),
     }

@@ -1,5 +1,5 @@
 //! Parses the command line, and combines it with the environment or a configuration file. The flags themselves are
-//! listed in `flag_table.rs`.
+//! listed in `flag_table.rs`, and those of earlier versions of etcd in `former_flags.rs`.
 //!
 //! Go's flag syntax is accepted (`-name v`, `--name v`, `--name=v`, `--bool`, `--bool=false`). A flag that is not given
 //! is looked up in the environment. A configuration file replaces both.
@@ -13,6 +13,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
+use super::former_flags::{FormerFlag, FormerSetting};
 use super::notes::ConfigNote;
 use super::{file, gates, urls, values};
 
@@ -41,6 +42,12 @@ impl fmt::Display for FlagError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Usage(text) | Self::Refused(text) => f.write_str(text),
+            Self::Positional(word) if ["gateway", "grpc-proxy"].contains(&word.as_str()) => {
+                write!(
+                    f,
+                    "{word:?} is not a valid flag: Graven has no such command, but etcd's works with Graven"
+                )
+            }
             Self::Positional(word) => write!(f, "{word:?} is not a valid flag"),
             Self::Shadowed { env } => write!(f, "{SHADOWED}: {env}"),
             Self::Absent { flag } => {
@@ -69,6 +76,8 @@ pub enum Parsed {
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
     given: BTreeMap<&'static str, Source>,
+    /// Settings under former names, until they are resolved.
+    pub(super) former: Vec<FormerSetting>,
     /// The configuration file, if the values come from one.
     pub(super) file: Option<PathBuf>,
     /// Warnings to log once logging has started.
@@ -108,6 +117,7 @@ impl Flags {
             }
             None => flags.read_environment(&environment)?,
         }
+        flags.resolve_former();
         flags.note_deprecated();
         flags.reject_unsupported()?;
         Ok(Parsed::Run(flags))
@@ -141,7 +151,10 @@ impl Flags {
                 self.remarks.push(ConfigNote::IgnoredFlag(name.to_owned()));
                 continue;
             }
-            let Some(flag) = FLAGS.iter().find(|f| f.name == name) else {
+            let former = FormerFlag::named(name);
+            let Some(flag) =
+                &FLAGS.iter().find(|f| f.name == name).copied().or(former.map(FormerFlag::as_flag))
+            else {
                 return Err(FlagError::Usage(format!("flag provided but not defined: -{name}")));
             };
             let value = match (inline, flag.kind) {
@@ -160,12 +173,18 @@ impl Flags {
                     FlagError::Usage(format!("invalid value {value:?} for flag -{name}: {reason}"))
                 }
             })?;
-            self.set(flag, checked, Source::Line);
+            match former {
+                Some(former) => {
+                    former.check_available(&checked)?;
+                    self.add_former(former, Ok(checked), Source::Line);
+                }
+                None => self.set(flag, checked, Source::Line),
+            }
         }
         Ok(Line::Run)
     }
 
-    pub(super) fn set(&mut self, flag: &'static Flag, value: String, source: Source) {
+    pub(super) fn set(&mut self, flag: &Flag, value: String, source: Source) {
         if is_quoted(&value) {
             let place = match source {
                 Source::Line => format!("--{}", flag.name),
@@ -322,6 +341,9 @@ pub fn help() -> String {
             text.push_str(&gates::help());
         }
     }
+    text.push_str(
+        "\nThe --experimental-* flags of etcd 3.4 to 3.6 are aliases of these flags and feature gates.\n",
+    );
     text
 }
 
@@ -372,7 +394,6 @@ mod tests {
                 "--initial-cluster-state old",
                 "invalid value \"old\" for flag -initial-cluster-state: invalid value (it must be one of new, existing)",
             ),
-            ("--enable-v2", "flag provided but not defined: -enable-v2"),
             ("--experimental-foo=1", "flag provided but not defined: -experimental-foo"),
             ("serve", "\"serve\" is not a valid flag"),
             ("--pre-vote false", "\"false\" is not a valid flag"),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted};
 use super::flag_table::{FLAGS, Flag, IGNORED};
+use super::former_flags::FORMER;
 use super::notes::ConfigNote;
 
 const PREFIX: &str = "ETCD_";
@@ -26,10 +27,13 @@ impl Flags {
 
     /// The flags and variables that are ignored because there is a configuration file.
     pub(super) fn ignored_settings(&self, environment: &[(String, String)]) -> Option<ConfigNote> {
-        let others = FLAGS.iter().filter(|flag| flag.name != "config-file");
-        let (given, unset): (Vec<&Flag>, Vec<&Flag>) = others.partition(|flag| self.is_given(flag.name));
-        let flags = given.into_iter().map(|flag| format!("--{}", flag.name));
-        let variables = unset.into_iter().map(|flag| env_name(flag.name));
+        let current = FLAGS.iter().map(|flag| flag.name).filter(|name| *name != "config-file");
+        let aliases = FORMER.iter().filter(|former| former.is_alias()).map(|former| former.name);
+        let is_given =
+            |name: &&str| self.is_given(name) || self.former.iter().any(|given| given.flag.name == *name);
+        let (given, unset): (Vec<_>, Vec<_>) = current.chain(aliases).partition(is_given);
+        let flags = given.into_iter().map(|name| format!("--{name}"));
+        let variables = unset.into_iter().map(env_name);
         let variables = variables.filter(|variable| find(environment, variable).is_some());
         let names: Vec<_> = flags.chain(variables).collect();
         (!names.is_empty()).then(|| ConfigNote::BesideFile(names.join(", ")))
@@ -61,6 +65,15 @@ impl Flags {
             }
             self.remarks.push(ConfigNote::UsedVariable { name, value: redacted(flag, value) });
         }
+        for former in FORMER {
+            let name = env_name(former.name);
+            let Some(value) = find(environment, &name) else { continue };
+            self.add_former(former, Ok(value.to_owned()), Source::Env);
+            if former.is_alias() {
+                self.remarks
+                    .push(ConfigNote::UsedVariable { name, value: redacted(&former.as_flag(), value) });
+            }
+        }
         // Ignored flags still have their variables.
         for name in IGNORED.iter().map(|flag| env_name(flag)) {
             if let Some(value) = find(environment, &name) {
@@ -73,7 +86,8 @@ impl Flags {
 
     fn note_unknown(&mut self, environment: &[(String, String)]) {
         let is_known = |name: &str| {
-            let mut names = FLAGS.iter().map(|flag| flag.name).chain(IGNORED.iter().copied());
+            let aliases = FORMER.iter().filter(|former| former.is_alias()).map(|former| former.name);
+            let mut names = FLAGS.iter().map(|flag| flag.name).chain(IGNORED.iter().copied()).chain(aliases);
             NO_FLAGS.contains(&name) || names.any(|flag| env_name(flag) == name)
         };
         let unknown = environment

@@ -70,11 +70,19 @@ pub use super::command_line::env_name;
 use Effect::{Absent, Inert, Used};
 use Kind::{Bool, Duration, Gates, Int, OneOf, Text, Uint, Uint32, Urls};
 
+pub(crate) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
 /// All flags, in the order of `--help`.
 pub const FLAGS: &[Flag] = &[
     // Member
     flag("name", Text, "default", Used, "Human-readable name for this member."),
-    flag("data-dir", Text, "", Used, "Path to the data directory; <name>.graven when empty."),
+    flag(
+        "data-dir",
+        Text,
+        "",
+        Used,
+        "Path to the data directory; when empty, <name>.graven, or <name>.etcd if only that has data.",
+    ),
     flag("wal-dir", Text, "", Used, "Path to a dedicated directory for the write-ahead log."),
     flag(
         "snapshot-count",
@@ -122,13 +130,7 @@ pub const FLAGS: &[Flag] = &[
     flag("raft-write-timeout", Duration, "5s", Used, "Peer write timeout; at least 5s."),
     flag("feature-gates", Gates, "", Used, "Feature gates, A=true,B=false."),
     // Clustering
-    flag(
-        "initial-advertise-peer-urls",
-        Urls,
-        "http://localhost:2380",
-        Used,
-        "Peer URLs advertised to the cluster.",
-    ),
+    flag("initial-advertise-peer-urls", Urls, DEFAULT_PEER_URL, Used, "Peer URLs advertised to the cluster."),
     flag(
         "initial-cluster",
         Text,

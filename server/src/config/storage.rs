@@ -1,11 +1,12 @@
 //! The flags for storage.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use engine::CheckpointPolicy;
 
 use super::command_line::Flags;
+use super::default_dir::{self, Start};
 use super::{ConfigError, nonzero, reject};
 use crate::limits::{DEFAULT_QUOTA_BYTES, MAX_SEGMENT_BYTES, SEGMENT_BYTES, min_segment_bytes};
 use crate::memory;
@@ -51,9 +52,12 @@ impl Storage {
     ) -> Result<Storage, ConfigError> {
         let data_dir = match flags.text("data-dir") {
             "" => {
-                let dir = crate::version::default_data_dir(name);
-                notices.push(format!("'data-dir' was empty; using default: {dir}"));
-                PathBuf::from(dir)
+                let start = match flags.text("initial-cluster-state") {
+                    _ if crate::version::is_invoked_as_etcd() => Start::AsEtcd,
+                    "existing" => Start::Joining,
+                    _ => Start::Other,
+                };
+                default_dir::choose(Path::new(""), name, start, notices)
             }
             dir => PathBuf::from(dir),
         };

@@ -31,6 +31,13 @@ pub enum Address {
 }
 
 impl Address {
+    pub(crate) fn tcp(&self) -> Option<SocketAddr> {
+        match self {
+            Address::Tcp(address) => Some(*address),
+            Address::Unix(_) => None,
+        }
+    }
+
     pub(super) fn is_any_port(&self) -> bool {
         matches!(self, Address::Tcp(address) if address.port() == 0)
     }

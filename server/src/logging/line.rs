@@ -16,6 +16,8 @@ const RAFT: &str = "raft";
 pub(super) struct Fields {
     message: String,
     rest: Vec<(&'static str, serde_json::Value)>,
+    /// `tracing` has no such level, so an error has the field `fatal`.
+    is_fatal: bool,
 }
 
 impl Visit for Fields {
@@ -53,7 +55,10 @@ impl Visit for Fields {
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.rest.push((field.name(), value.into()));
+        match field.name() {
+            "fatal" => self.is_fatal = value,
+            name => self.rest.push((name, value.into())),
+        }
     }
 }
 
@@ -87,6 +92,7 @@ fn render(
     fields: &Fields,
 ) -> String {
     let level = match level {
+        Level::ERROR if fields.is_fatal => "fatal",
         Level::ERROR => "error",
         Level::WARN => "warn",
         Level::INFO => "info",

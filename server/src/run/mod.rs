@@ -11,7 +11,9 @@ mod removal;
 mod repair;
 mod self_signed;
 mod sockets;
+mod start_log;
 mod storage;
+mod tcp_bind;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ use listener_tls::ListenerTls;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
+pub use start_log::{is_failed_start_fatal, log_settings};
 
 /// A running member.
 pub struct Server {
@@ -76,6 +79,7 @@ impl Server {
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
+        start_log::now_serving(config, server.assembled.member.member_id);
         server.assembled.wait_until_ready(config)?;
         repair::remove_old_quarantines(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;

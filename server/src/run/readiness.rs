@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use engine::KeyRange;
-use replication::ReadGate;
-use tracing::{info, warn};
+use replication::{Identity, ReadGate};
+use tracing::warn;
 
 use super::peer_links::PeerLinks;
+use super::start_log;
 use crate::config::Config;
+use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::member::Member;
 
 /// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
@@ -38,9 +40,11 @@ pub(super) fn wait(
 ) -> Result<()> {
     let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
-    let mut warned = started;
+    let (mut warned, mut has_compared_urls) = (started, false);
     loop {
         links.removal.check()?;
+        // A member that has moved may never get ready, so this does not wait until then.
+        has_compared_urls = has_compared_urls || compare_peer_urls(config, member);
         let not_ready_reason = match links.confirm(first_peers)? {
             true => not_ready_reason(config, member),
             false => Some("no answer from a majority of the initial cluster"),
@@ -56,12 +60,35 @@ pub(super) fn wait(
         }
         std::thread::sleep((started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
+    if !has_compared_urls {
+        compare_peer_urls(config, member);
+    }
     member.check_version()?;
     if check_is_due {
         member.check_initial_hashes(timeout)?;
     }
-    info!("published local member to cluster through raft");
+    start_log::published(config, Identity { cluster_id: member.cluster_id, member_id: member.member_id });
     Ok(())
+}
+
+/// Warns if the cluster lists other peer URLs than the member advertises. It keeps them, because they may come from
+/// `member update`. Returns false if the member is not listed yet.
+fn compare_peer_urls(config: &Config, member: &Member) -> bool {
+    let membership = member.members.get();
+    let Some(known) = membership.member(member.member_id) else { return false };
+    let (mut listed, advertised) = (known.peer_urls.clone(), config.cluster.peer_urls.join(","));
+    listed.sort();
+    // The flag may be left out after the first start.
+    if listed != config.cluster.peer_urls && advertised != DEFAULT_PEER_URL {
+        warn!(
+            listed_peer_urls = listed.join(","),
+            initial_advertise_peer_urls = advertised,
+            "the cluster lists other peer URLs for this member than it advertises, and peers dial the listed ones; to \
+             change them: gravenctl member update {:x} --peer-urls {advertised}",
+            member.member_id
+        );
+    }
+    true
 }
 
 /// Compares hashes before raft sends, so that a diverged member neither votes nor leads. Returns false if no hash was

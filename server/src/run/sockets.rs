@@ -13,15 +13,13 @@ use front::loops::{self, BoundSocket, Protocols};
 use tracing::{info, warn};
 
 use super::listener_tls::ListenerTls;
+use super::tcp_bind;
 use crate::config::{Address, Config, Listener, Security};
 use crate::descriptors;
 use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS, unsent_bytes};
 use crate::memory;
 use crate::os_error::reason;
 use crate::services::METRICS;
-
-/// The length of the kernel's accept queue.
-const BACKLOG: i32 = 4096;
 
 /// Longer than any member runs, but does not overflow an `Instant`.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -50,6 +48,7 @@ impl Sockets {
         let clients = &config.clients;
         let for_clients =
             if clients.http_listeners.is_empty() { Protocols::EVERYTHING } else { Protocols::GRPC };
+        let configured = tcp_addresses(config);
         let mut sockets = Vec::new();
         for (listeners, audience, serves) in [
             (&clients.listeners, Audience::Clients, for_clients),
@@ -58,7 +57,7 @@ impl Sockets {
             (&config.cluster.listeners, Audience::Peers, Protocols::HTTP),
         ] {
             for Listener { address, security, .. } in listeners {
-                let socket = bind(address, config.reuse_port)?;
+                let socket = bind(address, &configured, config.reuse_port)?;
                 let address = match &socket {
                     BoundSocket::Tcp(socket) => Address::Tcp(socket.local_addr()?),
                     BoundSocket::Unix(_) => address.clone(),
@@ -72,11 +71,7 @@ impl Sockets {
     /// The TCP addresses for clients.
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
         let of_clients = self.0.iter().filter(|bound| bound.audience == Audience::Clients);
-        let address = |bound: &BoundListener| match bound.address {
-            Address::Tcp(address) => Some(address),
-            Address::Unix(_) => None,
-        };
-        of_clients.filter_map(address).collect()
+        of_clients.filter_map(|bound| bound.address.tcp()).collect()
     }
 
     /// Removes the sockets of one audience, and logs that they are served.
@@ -129,24 +124,22 @@ impl BoundListener {
     }
 }
 
-fn bind(address: &Address, reuse_port: bool) -> Result<BoundSocket> {
+fn all_listeners(config: &Config) -> Vec<Listener> {
+    [config.clients.all_listeners(), config.cluster.listeners.clone()].concat()
+}
+
+fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
+    all_listeners(config).iter().filter_map(|listener| listener.address.tcp()).collect()
+}
+
+fn bind(address: &Address, configured: &[SocketAddr], reuse_port: bool) -> Result<BoundSocket> {
     match address {
-        Address::Tcp(tcp) => {
-            bind_tcp(*tcp, reuse_port).map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error)))
-        }
+        Address::Tcp(tcp) => tcp_bind::bind(*tcp, configured, reuse_port)
+            .map(BoundSocket::Tcp)
+            .map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error))),
         Address::Unix(path) => bind_unix(path)
             .map_err(|error| anyhow!("listen unix {}: bind: {}", path.display(), reason(&error))),
     }
-}
-
-fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<BoundSocket> {
-    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
-    // Go always sets this, regardless of the flag, so that a member can restart immediately.
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(reuse_port)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(BoundSocket::Tcp(socket.into()))
 }
 
 /// Replaces a stale socket, but not one that has a listener, or any other file.
@@ -168,7 +161,7 @@ pub(super) fn options(config: &Config) -> loops::Options {
         keepalive_interval: clients.keepalive_interval.unwrap_or(NEVER),
         keepalive_timeout: clients.keepalive_timeout.unwrap_or(NEVER),
         keepalive_min_time: clients.keepalive_min_time,
-        max_connections: descriptors::for_connections(),
+        max_connections: descriptors::for_connections(clients.loops, all_listeners(config).len()),
         unsent_bytes: unsent_bytes(memory::bytes()),
         ..loops::Options::default()
     }

@@ -11,6 +11,7 @@ use tracing::{error, info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::repair::{self, DataLost};
+use super::start_log;
 use crate::config::{Config, MemberSource};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
@@ -30,7 +31,8 @@ pub(super) struct Opened {
 
 /// Locks the data directory, and bootstraps a member if it is new.
 pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
-    let is_forced = config.cluster.force_new && has_log(config);
+    let is_restart = has_log(config);
+    let is_forced = config.cluster.force_new && is_restart;
     let (data_dir, mut first) = lock_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
@@ -70,6 +72,7 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
         revision = store.revision(),
         "opened data directory"
     );
+    start_log::local_member(config, opener.identity(), is_restart);
     Ok(Opened { data_dir, io, replication, store, opener, first })
 }
 

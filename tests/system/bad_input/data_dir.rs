@@ -16,6 +16,8 @@ fn rejected(name: &str, data: &Path, message: &str) {
     let (code, log) = (member.exit_code(), member.log());
     assert_eq!(code, 1, "{name}: {log}");
     assert!(log.contains(message), "{name}: expected {message:?}: {log}");
+    // Some start scripts delete the directory when they read this level.
+    assert!(!log.contains(r#""level":"fatal""#), "{name}: {log}");
     assert_eq!(dir_contents(data), before, "{name}: the directory changed");
 }
 
@@ -41,9 +43,10 @@ fn rejects_unusable_data_directories_without_changing_them() {
     std::os::unix::fs::symlink(&circle, &circle).unwrap();
     rejected("a link to itself", &circle, "");
 
-    let foreign = make("foreign");
-    fs::write(foreign.join("letter.txt"), "dear diary").unwrap();
-    rejected("a foreign directory", &foreign, "letter.txt");
+    let unfinished = make("unfinished");
+    fs::create_dir(unfinished.join("member")).unwrap();
+    fs::write(unfinished.join("member/UNFINISHED"), "").unwrap();
+    rejected("an interrupted restore", &unfinished, "repeat the restore");
 
     let etcd = make("etcd");
     fs::create_dir_all(etcd.join("member/wal")).unwrap();
@@ -59,7 +62,7 @@ fn rejects_unusable_data_directories_without_changing_them() {
     assert!(second.log().contains("in use by another process"));
     server.terminate().unwrap();
 
-    let marker = own.join("GRAVEN");
+    let marker = own.join("member/GRAVEN");
     let kept = fs::read(&marker).unwrap();
     for (name, text, message) in [
         ("an empty marker", &b""[..], "GRAVEN"),
@@ -69,9 +72,8 @@ fn rejects_unusable_data_directories_without_changing_them() {
         fs::write(&marker, text).unwrap();
         rejected(name, &own, message);
     }
-    fs::remove_file(&marker).unwrap();
-    rejected("a missing marker", &own, "GRAVEN");
     fs::write(&marker, &kept).unwrap();
+    rejected("the member directory itself", &own.join("member"), "give its parent");
 
     // This also applies before the first checkpoint, when the WAL holds all acknowledged writes.
     let (log, away) = (own.join("member/wal"), dir.path().join("wal"));

@@ -30,7 +30,7 @@ const CASES: &[Case] = &[
     flags(&["--no-such-flag"], 2, "no-such-flag"),
     flags(&["--no-such-flag=1"], 2, "no-such-flag"),
     flags(&["-x"], 2, "-x"),
-    flags(&["--experimental-initial-corrupt-check"], 2, "experimental-initial-corrupt-check"),
+    flags(&["--experimental-nothing"], 2, "experimental-nothing"),
     flags(&["--enable-v2"], 2, "enable-v2"),
     flags(&["--discovery", "x"], 2, "discovery"),
     flags(&["stray"], 1, "is not a valid flag"),

@@ -103,12 +103,14 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
     expect_start_failure(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
     // On a busy machine the member may have created its WAL before the rejection arrived.
     new.wipe()?;
-    expect_start_failure(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal")
+    let unknown = format!("{moved},m2=unix://gone:1");
+    expect_start_failure(new, &[&unknown, "--initial-cluster-state=existing"], "member count is unequal")
         .await?;
     expect_start_failure(new, &[&moved], "PeerURLs: no match found for existing member").await?;
+    // From here on the list has a member that has left the cluster.
     expect_start_failure(
         new,
-        &[&right, "--reported-version=3.6"],
+        &[&longer, "--reported-version=3.6"],
         "incompatible with current running cluster",
     )
     .await?;

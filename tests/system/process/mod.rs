@@ -1,8 +1,10 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
+mod data_dir;
 mod kubeadm;
 mod listeners;
 mod settings;
+mod start_log;
 mod tls_listeners;
 mod traces;
 
@@ -48,7 +50,7 @@ fn a_signal_stops_a_member_during_startup() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path();
     fs::create_dir(data.join("member")).unwrap();
-    fs::write(data.join("GRAVEN"), "graven data directory\nformat 1\n").unwrap();
+    fs::write(data.join("member/GRAVEN"), "graven data directory\nformat 1\n").unwrap();
     assert!(Command::new("mkfifo").arg(data.join("member/wal-method")).status().unwrap().success());
     for (signal, code) in [(Signal::TERM, TERMINATED), (Signal::INT, 128 + 2)] {
         let mut member = Member::start(graven(data));

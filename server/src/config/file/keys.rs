@@ -1,6 +1,7 @@
 //! Maps the keys of a configuration file to flags. Most keys have the flag's name; the others are in sections.
 
 use crate::config::flag_table::{FLAGS, Flag};
+use crate::config::former_flags::FormerFlag;
 
 /// Each section with its (key, flag) pairs. A key without a flag has none in etcd either.
 const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
@@ -89,6 +90,8 @@ pub(super) enum Key {
         flag: &'static Flag,
         is_list: bool,
     },
+    /// A key of an earlier version of etcd.
+    Former(&'static FormerFlag),
     /// A key of etcd's that Graven does not support.
     Absent,
     Unknown,
@@ -105,6 +108,9 @@ pub(super) fn look_up(section: &str, name: &str) -> Key {
     }
     if WITHOUT_FLAG.iter().any(|known| known.eq_ignore_ascii_case(&path)) {
         return Key::Absent;
+    }
+    if let Some(former) = FormerFlag::named(&path.to_ascii_lowercase()) {
+        return Key::Former(former);
     }
     let flag = match SECTIONS.iter().find(|(known, _)| *known == section) {
         Some((_, keys)) => {

@@ -92,6 +92,10 @@ impl Reader<'_> {
                     line: *line,
                     key: full,
                 }),
+                (Key::Former(former), value) => {
+                    let text = value::text(former.as_flag().kind, false, value);
+                    self.flags.add_former(former, text, Source::File(*line));
+                }
                 (Key::Flag { flag, is_list }, value) => {
                     let text = value::text(flag.kind, is_list, value);
                     match text.and_then(|text| checked(flag, &text)) {
@@ -187,11 +191,11 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_noted() {
-        let flags = parse("proxy: 'off'\nname: a\ncert-file: x\n").unwrap();
+        let flags = parse("color: 'off'\nname: a\ncert-file: x\n").unwrap();
         let unknown = flags.remarks.iter().filter_map(|remark| match remark {
             ConfigNote::UnknownKey { line, key, .. } => Some((*line, key.as_str())),
             _ => None,
         });
-        assert_eq!(unknown.collect::<Vec<_>>(), [(1, "proxy"), (3, "cert-file")]);
+        assert_eq!(unknown.collect::<Vec<_>>(), [(1, "color"), (3, "cert-file")]);
     }
 }

@@ -1,8 +1,11 @@
 //! `--initial-cluster-state existing`: `member add` has already given this member an id.
+//!
+//! The cluster must list this member's peer URLs. The other entries of `--initial-cluster` only say where to ask,
+//! because members may have joined, left or moved since `member add` printed the list.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use api::graven::MemberRecord;
 use replication::Identity;
 use tracing::warn;
@@ -28,6 +31,9 @@ pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Clie
     );
     let first = find_self(&remotes, &listed, &config.name)?;
     ensure!(is_compatible(config, client, &urls), "incompatible with current running cluster");
+    // The cluster may have members that `--initial-cluster` does not list.
+    let unlisted = first.peer_urls_of_others().into_iter().filter(|url| !urls.contains(url));
+    let urls: Vec<_> = urls.iter().cloned().chain(unlisted).collect();
     super::etcd_peers::reject_outdated(&config.membership, client, &urls, config.cluster.request_timeout())?;
     let learners = first.members.iter().filter(|member| member.is_learner).count();
     ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
@@ -47,10 +53,20 @@ fn find_self(remotes: &[RemoteCluster], listed: &InitialCluster, name: &str) -> 
     );
     let mut wiped = None;
     let deadline = Instant::now() + RESOLVE_TIMEOUT;
-    for remote in remotes {
+    let mut remotes: Vec<_> = remotes.iter().collect();
+    // A peer that agrees with the list is at least as recent as the list.
+    remotes.sort_by_key(|remote| !has_same_urls(remote, listed));
+    for remote in &remotes {
         match own_id(remote, listed, name, deadline) {
             Ok(id) if remotes.iter().any(|any| any.has_seen_running(id)) => wiped = Some(id),
             Ok(member_id) => {
+                if !has_same_urls(remote, listed) {
+                    warn!(
+                        initial_cluster = %listed,
+                        cluster = describe(remote),
+                        "--initial-cluster differs from the cluster's member list; using the cluster's"
+                    );
+                }
                 let identity = Identity { cluster_id: remote.cluster_id, member_id };
                 return Ok(InitialPeers {
                     identity,
@@ -64,34 +80,38 @@ fn find_self(remotes: &[RemoteCluster], listed: &InitialCluster, name: &str) -> 
     Err(wiped.map_or(rejection, has_run_before))
 }
 
+/// Finds the member with this member's peer URLs. Resolves host names only if no text matches.
 fn own_id(remote: &RemoteCluster, listed: &InitialCluster, name: &str, deadline: Instant) -> Result<u64> {
-    ensure!(remote.members.len() == listed.0.len(), "member count is unequal");
-    let mut own = None;
-    for member in &remote.members {
-        if counterpart(member, listed, deadline)?.name == name {
-            own = Some(member.id);
-        }
+    let own = own(listed, name)?;
+    if let Some(member) = remote.members.iter().find(|member| has_urls_of(member, own)) {
+        return Ok(member.id);
     }
-    own.with_context(|| format!("no member has the peer URLs of {name:?}"))
+    let mut mismatch = anyhow!("no member has the peer URLs of {name:?}");
+    for member in remote.members.iter().filter(|member| !listed.0.iter().any(|one| has_urls_of(member, one)))
+    {
+        // Only the name of a member that has not run yet is worth waiting for.
+        let deadline = if member.client_urls.is_empty() { deadline } else { Instant::now() };
+        let Err(why) = discovery::compare_urls(&member.peer_urls, &own.peer_urls, deadline) else {
+            return Ok(member.id);
+        };
+        let (id, urls) = (member.id, member.peer_urls.join(" "));
+        mismatch = anyhow!(
+            "PeerURLs: no match found for existing member ({id:x}, [{urls}]), last resolver error ({why})"
+        );
+    }
+    ensure!(remote.members.len() == listed.0.len(), "member count is unequal");
+    Err(mismatch)
 }
 
-/// Finds the entry of `--initial-cluster` with the member's peer URLs. Resolves host names only if no text matches.
-fn counterpart<'a>(
-    member: &MemberRecord,
-    listed: &'a InitialCluster,
-    deadline: Instant,
-) -> Result<&'a InitialMember> {
+fn has_urls_of(member: &MemberRecord, listed: &InitialMember) -> bool {
     let mut urls = member.peer_urls.clone();
     urls.sort();
-    let mut last = String::new();
-    for one in listed.0.iter().filter(|one| one.peer_urls == urls).chain(&listed.0) {
-        match discovery::compare_urls(&urls, &one.peer_urls, deadline) {
-            Ok(()) => return Ok(one),
-            Err(why) => last = why.to_string(),
-        }
-    }
-    let (id, urls) = (member.id, urls.join(" "));
-    bail!("PeerURLs: no match found for existing member ({id:x}, [{urls}]), last resolver error ({last})")
+    urls == listed.peer_urls
+}
+
+fn has_same_urls(remote: &RemoteCluster, listed: &InitialCluster) -> bool {
+    remote.members.len() == listed.0.len()
+        && remote.members.iter().all(|member| listed.0.iter().any(|one| has_urls_of(member, one)))
 }
 
 /// Formats a cluster as etcd does.
@@ -147,6 +167,21 @@ mod tests {
         find_self(remotes, &listed, "b")
             .map(|first| first.identity.member_id)
             .map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn other_members_may_have_changed_since_member_add() {
+        let own = (2, "b", false);
+        for members in [&[own][..], &[(1, "moved", true), own], &[(1, "a", true), (3, "c", false), own]] {
+            assert_eq!(id_by(&[remote(members)]), Ok(2), "{members:?}");
+        }
+        for (members, text) in [
+            (&[(1, "a", true)][..], "member count is unequal"),
+            (&[(1, "a", true), (3, "c", false)], "no match found for existing member (3, [unix://c])"),
+            (&[(2, "b", true)], "member 2 has already been bootstrapped"),
+        ] {
+            assert!(id_by(&[remote(members)]).unwrap_err().contains(text), "{members:?}");
+        }
     }
 
     #[test]

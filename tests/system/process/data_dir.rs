@@ -1,0 +1,75 @@
+//! `member/` is a member's whole state, as runbooks for etcd assume.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use test_support::{binary, server_binary};
+
+use crate::member::{Member, graven};
+
+fn gravenctl(address: SocketAddr, args: &[&str]) -> String {
+    let mut command = Command::new(binary("gravenctl"));
+    command.args([&format!("--endpoints={address}"), "--dial-timeout=60s", "--command-timeout=60s"]);
+    let output = command.args(args).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Starts a member, checks that it has the keys of `steps` earlier starts, adds one and kills it. Returns its log.
+fn next_step(data: &Path, steps: usize) -> String {
+    let mut member = Member::start(graven(data));
+    let address = member.address();
+    let keys = gravenctl(address, &["get", "step", "--prefix", "--keys-only"]);
+    assert_eq!(keys.split_whitespace().count(), steps, "{keys}");
+    gravenctl(address, &["put", &format!("step{steps}"), "done"]);
+    member.kill().unwrap();
+    member.log()
+}
+
+#[test]
+fn the_member_directory_of_this_and_of_earlier_releases_can_be_moved() {
+    let dir = tempfile::tempdir().unwrap();
+    let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|name| dir.path().join(name));
+    let move_member = |from: &Path, to: &Path| {
+        fs::create_dir_all(to.join("lost+found")).unwrap();
+        fs::rename(from.join("member"), to.join("member")).unwrap();
+    };
+    let as_earlier_release =
+        |data: &Path| fs::rename(data.join("member/GRAVEN"), data.join("GRAVEN")).unwrap();
+    fs::create_dir_all(first.join("member/wal")).unwrap();
+    fs::write(first.join("note"), "m1").unwrap();
+    let log = next_step(&first, 0);
+    assert!(
+        log.contains("found invalid file under data directory") && log.contains(r#""filename":"note""#),
+        "{log}"
+    );
+    move_member(&first, &second);
+    next_step(&second, 1);
+
+    as_earlier_release(&second);
+    assert!(next_step(&second, 2).contains("added the marker"));
+    assert!(second.join("GRAVEN").exists(), "the earlier release needs it for a rollback");
+    move_member(&second, &third);
+    next_step(&third, 3);
+
+    as_earlier_release(&third);
+    move_member(&third, &fourth);
+    next_step(&fourth, 4);
+    // Only the earlier release's marker is left here.
+    next_step(&third, 0);
+}
+
+#[test]
+fn a_member_does_not_start_empty_beside_etcds_default_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir_all(dir.path().join("m1.etcd/member/snap")).unwrap();
+    fs::write(dir.path().join("m1.etcd/member/snap/db"), "bolt").unwrap();
+    let mut command = Command::new(server_binary());
+    command.args(graven(Path::new("")).get_args()).arg("--name=m1").current_dir(dir.path());
+    let member = Member::start(command);
+    assert_eq!(member.exit_code(), 1);
+    assert!(member.log().contains("gravenutl import --from m1.etcd"), "{}", member.log());
+    assert!(!dir.path().join("m1.graven").exists());
+}
