@@ -232,6 +232,13 @@ impl Schedule {
         self.had_space() && !self.is_running && !fills && (backlog.whole_bytes == 0 || has_space(backlog))
     }
 
+    /// Ends the backoff, because the next checkpoint needs less space than the one that failed.
+    pub(super) fn retry_now(&mut self, now: Instant) {
+        if let Some((not_before, _)) = &mut self.retry {
+            *not_before = now;
+        }
+    }
+
     pub(super) fn is_out_of_space(&self) -> bool {
         self.retry.is_some()
     }
@@ -482,6 +489,9 @@ mod tests {
             assert!(schedule.is_due(now, backlog(0, 0), Urgency::No));
         }
         assert_eq!(backoffs, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
+        schedule.found_no_space(now);
+        schedule.retry_now(now);
+        assert!(schedule.is_due(now, full, Urgency::No));
         assert!(schedule.completed(now), "the previous attempt ran out of space");
         assert!(!schedule.completed(now));
         assert_eq!(schedule.found_no_space(now), (INITIAL_BACKOFF, true));

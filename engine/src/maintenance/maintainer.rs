@@ -262,6 +262,9 @@ impl Maintainer {
             SliceKind::Compact => {
                 let slice = store.compact_slice(size)?;
                 output.compacted = Some(slice);
+                if slice.done || store.compaction_is_repacking() {
+                    self.schedule.retry_now(now);
+                }
                 // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
                 // publish lets the end of the scan become durable.
                 store.publish();

@@ -72,6 +72,10 @@ impl<T> ProposalBatch<T> {
         self.callers.iter().map(next).map(|proposal| proposal.expect("the lengths match the data"))
     }
 
+    pub(crate) fn frees_space(&self) -> bool {
+        !self.frees.is_empty()
+    }
+
     pub(crate) fn tickets(&self) -> impl Iterator<Item = &T> {
         self.callers.iter().map(|caller| &caller.ticket)
     }

@@ -68,6 +68,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             match allowed {
                 Allowed::Everything => self.node.stage(entry.data),
                 Allowed::OnlyFreeing if self.state.space_effect(&entry.data) == SpaceEffect::Frees => {
+                    self.expect_space();
                     self.node.stage(entry.data)
                 }
                 _ => {

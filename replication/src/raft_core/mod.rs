@@ -77,6 +77,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     pending: PendingProposals<S::Ticket>,
     /// Proposals that wait for a leader or for earlier ones, with their arrival tick.
     waiting: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
+    /// Proposals that wait for space until the next tick.
+    without_room: Vec<ProposalBatch<S::Ticket>>,
     /// Membership changes that wait for the previous one, with their arrival tick.
     changes: VecDeque<(u64, MembershipChange, S::Ticket)>,
     /// Callers that have left since the last tick.
@@ -167,6 +169,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             state_sender: None,
             pending: PendingProposals::default(),
             waiting: VecDeque::new(),
+            without_room: Vec::new(),
             changes: VecDeque::new(),
             canceled: BTreeSet::new(),
             is_removed: false,
@@ -266,6 +269,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.update_space_state();
         self.measure_lag();
         *self.status.wal_cell() = Some(self.storage.stats());
+        self.retry_without_room();
         self.purge_canceled();
         self.expire();
         self.warned.retain(|_, since| self.tick - *since < self.minute_ticks);

@@ -106,8 +106,16 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.reject_batch(batch, RejectReason::LogDamaged);
             return Ok(None);
         }
-        Ok(match self.allowed(batch.size())? {
+        let allowed = self.allowed(batch.size())?;
+        if batch.frees_space() {
+            self.expect_space();
+        }
+        Ok(match allowed {
             Allowed::Everything => Some(batch),
+            _ if self.may_wait_for_space(&batch) => {
+                self.without_room.push(batch);
+                None
+            }
             Allowed::OnlyFreeing => {
                 let (kept, removed, bytes) = batch.retain(|_, effect, _| effect == SpaceEffect::Frees);
                 self.reject_all(removed, bytes, RejectReason::NoSpace);

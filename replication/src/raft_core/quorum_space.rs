@@ -5,6 +5,8 @@
 //!
 //! - The leader appends an entry that needs space only if the leader and a quorum have room for it. So a quorum always
 //!   has all entries and its reserve, and can commit a compaction or a deletion.
+//! - Without such a quorum the leader rejects these proposals, except shortly after one that frees space: a client that
+//!   compacts and then writes should not fail while the members are still reclaiming the space.
 //! - A leader whose disk is full transfers the leadership to a member with room (`leader_transfer.rs`).
 //! - A follower that has no room for committed entries stops serving clients (`lag.rs`).
 
@@ -13,10 +15,14 @@ use std::sync::atomic::Ordering;
 
 use super::RaftCore;
 use crate::error::Error;
+use crate::proposals::batch::ProposalBatch;
 use crate::state_machine::ReplicatedState;
 use crate::status::PeerProgress;
 use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::Message;
+
+/// Election timeouts for which proposals wait for the space that an earlier one may free.
+const RECLAIM_ELECTIONS: u64 = 2;
 
 /// Which proposals of a batch may be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +40,8 @@ pub(super) struct QuorumSpace {
     rejected_cost: u64,
     /// The leader rejects proposals that need space.
     is_exhausted: bool,
+    /// Proposals that need space wait for it until this tick.
+    reclaim_until: u64,
     /// This member's log has only its reserve left.
     is_log_full: bool,
 }
@@ -101,6 +109,25 @@ impl<S: ReplicatedState> RaftCore<S> {
         let has_memory = !has_peers || !self.state.is_memory_exhausted();
         let can_free = has_memory && self.fits_in_log(bytes, Priority::Freeing)?;
         Ok(if can_free { Allowed::OnlyFreeing } else { Allowed::Nothing })
+    }
+
+    /// Records a proposal that frees space. It does not extend a wait, or proposals could wait forever.
+    pub(super) fn expect_space(&mut self) {
+        let space = &mut self.quorum_space;
+        if space.is_exhausted && !self.node.is_sole_voter() && self.tick > space.reclaim_until {
+            space.reclaim_until = self.tick + RECLAIM_ELECTIONS * self.election_ticks;
+        }
+    }
+
+    /// Whether a batch without room is tried again at the next tick.
+    pub(super) fn may_wait_for_space(&self, batch: &ProposalBatch<S::Ticket>) -> bool {
+        self.tick < self.quorum_space.reclaim_until && !batch.frees_space() && batch.term().is_none()
+    }
+
+    /// Returns the batches that wait for space to the other waiting ones.
+    pub(super) fn retry_without_room(&mut self) {
+        let tick = self.tick;
+        self.waiting.extend(self.without_room.drain(..).map(|batch| (tick, batch)));
     }
 
     /// Adds the hints about space and lag, and passes the messages to the transport.

@@ -37,6 +37,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Rejects all proposals and reads. A proposal in flight may still be applied, so it never gets `NoLeader`.
     pub(super) fn reject_callers(&mut self, why: RejectReason) {
         self.reject_in_flight(if why == RejectReason::NoLeader { RejectReason::LeaderChanged } else { why });
+        self.retry_without_room();
         for (_, batch) in mem::take(&mut self.waiting) {
             self.reject_batch(batch, why);
         }

@@ -7,7 +7,9 @@ use std::sync::mpsc::channel;
 use bytes::Bytes;
 use fake_disk::Disk;
 use replication::MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, TimeoutNow};
-use replication::{Config, Lag, MembershipKind, Message, MessageKind, ReadGate, RejectReason, SpaceEffect};
+use replication::{
+    Config, Lag, MembershipKind, Message, MessageKind, Position, ReadGate, RejectReason, SpaceEffect,
+};
 
 use crate::peers::{self, Member, append, entry, message, proposal};
 use crate::support::{self, Callers, FREES, Recorder, Response};
@@ -202,6 +204,30 @@ fn a_leader_accepts_only_what_a_quorum_has_room_for_and_tells_the_proposer() {
         leader.stepper.tick().unwrap();
         assert!(!status.is_out_of_space());
     });
+}
+
+#[test]
+fn a_proposal_waits_two_election_timeouts_for_the_space_that_an_earlier_one_frees() {
+    for (room, expected) in [
+        (None, Response::Applied(Position { index: 6, term: 2 })),
+        (Some(0), Response::Rejected(RejectReason::NoSpace)),
+    ] {
+        with_leader(|mut leader, _| {
+            let callers = Callers::new();
+            tick_with(&mut leader, rooms([Some(0); 2]));
+            propose(&leader, &Callers::new(), 1, b"compaction", SpaceEffect::Frees);
+            leader.step_with([]);
+            leader.step_with([Message { index: 5, reject_hint: 1, ..message(AppendResponse) }]);
+            propose(&leader, &callers, 2, b"put", SpaceEffect::Needs);
+            (2..2 * ELECTION_TICKS).for_each(|_| _ = tick_with(&mut leader, rooms([Some(0); 2])));
+            tick_with(&mut leader, rooms([room, Some(0)]));
+            assert_eq!(responses(&callers), []);
+            leader.stepper.tick().unwrap();
+            let index = leader.stepper.status.last_index();
+            leader.step_with([Message { index, ..message(AppendResponse) }]);
+            assert_eq!(responses(&callers), [(2, expected)]);
+        });
+    }
 }
 
 #[test]
