@@ -127,7 +127,10 @@ impl Member {
             // The task may just have finished.
             let _ = task.send(());
         }
-        self.proposer.cancel(call.to_bits());
+        // The only member never waits for a leader, so its queue counts as proposed.
+        if !self.can_read_locally() {
+            self.proposer.cancel(call.to_bits());
+        }
     }
 
     /// Responds to a call with the result of a task. The task enforces its own timeouts.
