@@ -2,6 +2,8 @@
 
 use anyhow::{Context, ensure};
 use api::etcdserverpb::{MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest};
+use cluster_tests::{Role, eventually};
+use futures_util::future::try_join_all;
 use test_support::Port;
 
 use super::Run;
@@ -22,10 +24,10 @@ impl Run<'_> {
     /// Replaces an etcd member under a Graven leader and a Graven member under an etcd leader.
     pub(super) async fn join_by_snapshots(&mut self) -> anyhow::Result<()> {
         let client = self.cluster[self.cluster.leader().await?].client();
-        for n in 0..ENTRIES_BEFORE_JOIN {
-            cluster_tests::eventually("a put", async || Ok(client.put("early", &n.to_string()).await?))
-                .await?;
-        }
+        let put = async |n: usize| {
+            eventually("a put", async || Ok(client.put("early", &n.to_string()).await?)).await
+        };
+        try_join_all((0..ENTRIES_BEFORE_JOIN).map(put)).await?;
         for is_graven in [false, true] {
             let Some(at) = self.current.iter().position(|n| self.is_graven(*n) == is_graven) else {
                 continue;
@@ -59,7 +61,7 @@ impl Run<'_> {
     /// replays them with other flags.
     pub(super) async fn reject_changes_and_replay(&mut self) -> anyhow::Result<()> {
         let program = self.cluster[self.current[0]].program.clone();
-        let learner = self.cluster.add(&program, cluster_tests::Role::Learner).await?;
+        let learner = self.cluster.add(&program, Role::Learner).await?;
         for at in 0..self.current.len() {
             self.send_invalid_changes(self.current[at], learner).await?;
         }

@@ -147,6 +147,7 @@ impl Run<'_> {
     /// Sends extreme requests and this many oddly encoded writes to each member, as root.
     async fn send_odd(&mut self, root: &Client, writes: usize) -> anyhow::Result<()> {
         let root = eventually("root logs in", async || users::as_root(root).await).await?;
+        let mut clients = Vec::new();
         for n in self.current.clone() {
             let encoded =
                 self.generate().filter_map(|request| odd_requests::oddly_encoded(&request, self.rng));
@@ -155,9 +156,10 @@ impl Run<'_> {
             if self.is_graven(n) {
                 calls.extend(odd_requests::fatal_to_etcd(self.has(|one| one.is_etcd("3.5"))));
             }
-            let accepted = odd_requests::send(&self.cluster[n].client().as_user_of(&root), calls).await;
-            ensure!(accepted > 0, "m{n} accepted none of the odd requests");
+            clients.push(odd_requests::send(self.cluster[n].client().as_user_of(&root), calls));
         }
+        let accepted = join_all(clients).await;
+        ensure!(!accepted.contains(&0), "a member accepted none of the odd requests: {accepted:?}");
         Ok(())
     }
 

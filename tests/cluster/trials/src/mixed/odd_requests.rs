@@ -35,7 +35,7 @@ const MAX_REQUEST_BYTES: usize = 1536 << 10;
 pub(super) type Call = (&'static str, Vec<u8>);
 
 /// Sends the calls in order. Returns how many were accepted.
-pub(super) async fn send(client: &Client, calls: Vec<Call>) -> usize {
+pub(super) async fn send(client: Client, calls: Vec<Call>) -> usize {
     let mut accepted = 0;
     for (path, request) in calls {
         let response = tests::raw::call(client.channel(), path, request.into(), client.token()).await;
