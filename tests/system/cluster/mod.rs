@@ -13,6 +13,7 @@ mod offline_check;
 mod outages;
 mod peer_http;
 mod peer_names;
+mod proposals;
 mod reconfiguration;
 mod repair;
 mod restore;
