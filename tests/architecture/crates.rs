@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text wal",
     ),
     ("server/api", ""),
-    ("server/backup", "api engine files snapshot text"),
+    ("server/backup", "api engine files snapshot text tls"),
     ("server/formats/bolt", ""),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),

@@ -1,11 +1,15 @@
 //! The contents of a history, derived from object names only. Unknown names are ignored.
 
-use std::time::Duration;
+use chrono::NaiveDateTime;
 
 use crate::error::Result;
+use crate::head::{self, Head};
 use crate::object;
 use crate::point::{Point, Time};
-use crate::remote::Remote;
+use crate::remote::{Remote, StoredObject};
+use crate::store_clock;
+
+const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
@@ -14,7 +18,7 @@ pub(crate) enum Name {
         number: usize,
         is_last: bool,
     },
-    /// The entries after `from`, up to and including `to`.
+    /// The entries after `from`, up to and including `to`. An object without entries marks the start of a gap.
     Log {
         from: Point,
         to: Point,
@@ -28,17 +32,27 @@ pub(crate) struct Catalog {
     /// Oldest first, including incomplete ones.
     pub(crate) checkpoints: Vec<Checkpoint>,
     log: Vec<Listed>,
+    /// Oldest first.
+    heads: Vec<StoredObject>,
+    clock_readings: Vec<StoredObject>,
 }
 
 pub(crate) struct Checkpoint {
     pub(crate) at: Point,
     pub(crate) parts: Vec<Listed>,
+    /// When its last part was stored, by the store's clock.
+    pub(crate) modified: Time,
 }
 
-/// A unique history name, such as `20260131T140500Z-1f2e3d4c`.
-pub(crate) fn new_history() -> Result<String> {
+/// A unique history name, such as `20260131T140500Z-1f2e3d4c`. It sorts after `others`, whatever the clock says.
+pub(crate) fn new_history(now: Time, others: &[String]) -> Result<String> {
+    let began =
+        |name: &String| NaiveDateTime::parse_from_str(name.split('-').next()?, HISTORY_TIME_FORMAT).ok();
+    let after_others =
+        others.iter().filter_map(began).map(|date| Time(date.and_utc().timestamp_micros() + 1_000_000));
+    let date = after_others.fold(now, Time::max).date().format(HISTORY_TIME_FORMAT);
     let [a, b, c, d, ..] = object::random()?;
-    Ok(format!("{}-{:08x}", Time::now().date().format("%Y%m%dT%H%M%SZ"), u32::from_be_bytes([a, b, c, d])))
+    Ok(format!("{date}-{:08x}", u32::from_be_bytes([a, b, c, d])))
 }
 
 pub(crate) fn is_history(name: &str) -> bool {
@@ -102,13 +116,46 @@ impl Checkpoint {
 
 impl Catalog {
     pub(crate) fn read(remote: &Remote, history: &str) -> Result<Catalog> {
-        let mut log = remote.list(history, |name, bytes| Some((Name::parse(name)?, bytes)))?;
-        log.sort_unstable();
-        let parts: Vec<Listed> = log.extract_if(.., |(name, _)| matches!(name, Name::Part { .. })).collect();
-        let checkpoints = parts.chunk_by(|(one, _), (next, _)| one.end() == next.end());
-        let checkpoints =
-            checkpoints.map(|parts| Checkpoint { at: parts[0].0.end(), parts: parts.to_vec() }).collect();
-        Ok(Catalog { history: history.to_owned(), checkpoints, log })
+        let mut objects = remote.list(history, None)?;
+        objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        let mut take = |directory| -> Vec<StoredObject> {
+            let prefix = format!("{history}/{directory}/");
+            objects.extract_if(.., |object| object.name.starts_with(&prefix)).collect()
+        };
+        let (mut heads, clock_readings) = (take(head::DIRECTORY), take(store_clock::DIRECTORY));
+        heads.retain(|head| Head::is_name(&head.name));
+        let parse =
+            |object: &StoredObject| Some(((Name::parse(&object.name)?, object.bytes), object.modified));
+        let mut named: Vec<(Listed, Time)> = objects.iter().filter_map(parse).collect();
+        named.sort_unstable();
+        let (parts, log) =
+            named.split_at(named.partition_point(|((name, _), _)| matches!(name, Name::Part { .. })));
+        let checkpoints = parts.chunk_by(|((one, _), _), ((next, _), _)| one.end() == next.end());
+        let checkpoints = checkpoints.map(|parts| {
+            let ((last, _), modified) = parts[parts.len() - 1];
+            Checkpoint { at: last.end(), parts: parts.iter().map(|(part, _)| *part).collect(), modified }
+        });
+        let log = log.iter().map(|(object, _)| *object).collect();
+        Ok(Catalog {
+            history: history.to_owned(),
+            checkpoints: checkpoints.collect(),
+            log,
+            heads,
+            clock_readings,
+        })
+    }
+
+    /// The store's clock when the newest head was written.
+    pub(crate) fn store_time(&self) -> Option<Time> {
+        self.heads.last().map(|head| head.modified)
+    }
+
+    /// The start and end of each log object.
+    pub(crate) fn log_spans(&self) -> impl Iterator<Item = (Point, Point)> {
+        self.log.iter().filter_map(|(name, _)| match *name {
+            Name::Log { from, to } => Some((from, to)),
+            Name::Part { .. } => None,
+        })
     }
 
     pub(crate) fn complete(&self) -> impl DoubleEndedIterator<Item = &Checkpoint> {
@@ -149,13 +196,23 @@ impl Catalog {
         restorable_ranges
     }
 
-    /// Objects that no state within `retention` needs, and checkpoints abandoned by writers up to `term`.
-    pub(crate) fn obsolete(&self, retention: Duration, term: u64) -> Vec<String> {
-        let oldest = self.complete().rfind(|checkpoint| checkpoint.at.time.age() >= retention);
-        let oldest = oldest.map_or_else(Point::default, |checkpoint| checkpoint.at);
-        let is_obsolete = |one: &&Checkpoint| one.at < oldest || !one.was_finished() && one.at.term <= term;
-        let checkpoints = self.checkpoints.iter().filter(is_obsolete);
-        let log = self.log.iter().filter(|(name, _)| name.end().index <= oldest.index);
+    /// The objects that no state from the checkpoint at `oldest` on needs.
+    pub(crate) fn before(&self, oldest: Point) -> Vec<String> {
+        let checkpoints = self.checkpoints.iter().filter(|one| one.at < oldest && one.was_finished());
+        let log = self.log.iter().filter(|(name, _)| name.end() <= oldest);
         checkpoints.flat_map(|one| &one.parts).chain(log).map(|(name, _)| name.path(&self.history)).collect()
+    }
+
+    /// The parts of checkpoints that writers up to `term` have not finished.
+    pub(crate) fn abandoned(&self, term: u64) -> Vec<String> {
+        let checkpoints = self.checkpoints.iter().filter(|one| !one.was_finished() && one.at.term <= term);
+        checkpoints.flat_map(|one| &one.parts).map(|(name, _)| name.path(&self.history)).collect()
+    }
+
+    /// The readings of the store's clock from before `store_time`, and the heads that had a successor by then.
+    pub(crate) fn superseded(&self, store_time: Time) -> Vec<String> {
+        let heads = self.heads.windows(2).filter(|pair| pair[1].modified < store_time).map(|pair| &pair[0]);
+        let readings = self.clock_readings.iter().filter(|reading| reading.modified < store_time);
+        heads.chain(readings).map(|object| object.name.clone()).collect()
     }
 }

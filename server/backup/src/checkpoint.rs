@@ -6,14 +6,19 @@ use engine::{SystemBucket, View};
 
 use crate::buffer::{ChangeBuffer, Entries};
 use crate::catalog::Name;
-use crate::effects::{Effect, Entry, Source, non_record_effects};
+use crate::effects::{Effect, non_record_effects};
 use crate::error::{Error, Result};
 use crate::object::TARGET_OBJECT_BYTES;
 use crate::point::Point;
+use crate::timeline::Timeline;
 
 /// Passes the newest state to `put` in parts. Holds one view until the last part is stored or `put` fails.
-pub(crate) fn write(buffer: &ChangeBuffer, mut put: impl FnMut(Name, &[u8]) -> Result<()>) -> Result<Point> {
-    let (view, at) = between_entries(buffer);
+pub(crate) fn write(
+    buffer: &ChangeBuffer,
+    timeline: &Timeline,
+    mut put: impl FnMut(Name, &[u8]) -> Result<()>,
+) -> Result<Point> {
+    let (view, at) = between_entries(buffer, timeline);
     let (mut part, mut number) = (Vec::new(), 0);
     let mut add = |effect: Effect<'_>| {
         if part.len() >= TARGET_OBJECT_BYTES {
@@ -34,10 +39,10 @@ pub(crate) fn write(buffer: &ChangeBuffer, mut put: impl FnMut(Name, &[u8]) -> R
 }
 
 /// Takes a view between two entries. A compaction publishes a view that has its index but not yet its effect.
-fn between_entries(buffer: &ChangeBuffer) -> (View, Point) {
+fn between_entries(buffer: &ChangeBuffer, timeline: &Timeline) -> (View, Point) {
     loop {
         let view = buffer.reader.view();
-        let at = Point::from_view(&view);
+        let at = Point::from_view(&view, timeline.now(&*buffer.clock));
         while buffer.recent().end().index < at.index {
             std::thread::park_timeout(Duration::from_millis(1));
         }
@@ -47,8 +52,8 @@ fn between_entries(buffer: &ChangeBuffer) -> (View, Point) {
     }
 }
 
-/// Builds one entry that leads from `from` to the start of the change buffer. `None` if those revisions are compacted
-/// or exceed the buffer's size.
+/// The effects that lead from `from` to the start of the change buffer. `None` if those revisions are compacted or
+/// exceed the buffer's size.
 pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) -> Result<Option<Vec<u8>>> {
     let view = buffer.reader.view();
     let is_uncompacted = view.compact_revision() <= from.revision || from.revision == recent.base.revision;
@@ -70,7 +75,5 @@ pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) 
         }
     }
     effects.extend_from_slice(at_end);
-    let mut entry = Vec::new();
-    Entry { point: recent.base, source: Source::Reconstructed, effects: &effects }.encode(&mut entry);
-    Ok(Some(entry))
+    Ok(Some(effects))
 }

@@ -9,8 +9,11 @@ use tracing::info;
 
 use crate::catalog::{Catalog, Listed};
 use crate::checkpoint;
+use crate::clock::micros;
 use crate::error::{Error, Result};
+use crate::point::Time;
 use crate::remote::Remote;
+use crate::retention;
 use crate::shared::{Shared, Task, WriterSession};
 
 /// Maximum time between two rounds.
@@ -24,55 +27,64 @@ const MAX_LOG_BYTES: u64 = 256 << 20;
 pub(crate) struct Checkpointer {
     shared: Arc<Shared>,
     remote: Remote,
-    /// The start of the session in which the last round ran.
-    session_started: Option<Instant>,
-    due: Instant,
+    /// The session in which the last round ran.
+    session_id: Option<u64>,
+    /// An uptime.
+    due: Time,
     backoff: Duration,
 }
 
 impl Checkpointer {
     pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Checkpointer {
-        Checkpointer { shared, remote, session_started: None, due: Instant::now(), backoff: INITIAL_BACKOFF }
+        Checkpointer { shared, remote, session_id: None, due: Time(0), backoff: INITIAL_BACKOFF }
     }
 
     /// Runs a round if one is due or a new session has started.
     pub(crate) fn poll(&mut self) {
         let Some(session) = self.shared.session() else { return self.shared.report(Task::Checkpoints, None) };
-        if self.session_started.replace(session.started) == Some(session.started) && Instant::now() < self.due
-        {
+        let clock = &self.shared.buffer.clock;
+        if self.session_id.replace(session.id) == Some(session.id) && clock.uptime() < self.due {
             return;
         }
         let result = self.round(&session);
         self.shared.report(Task::Checkpoints, result.as_ref().err());
         self.backoff = if result.is_ok() { INITIAL_BACKOFF } else { MAX_BACKOFF.min(2 * self.backoff) };
-        self.due = Instant::now() + result.unwrap_or(self.backoff);
+        self.due = clock.uptime().plus(micros(result.unwrap_or(self.backoff)));
     }
 
     /// Returns the time until the next round.
     pub(crate) fn round(&self, session: &WriterSession) -> Result<Duration> {
-        let options = &self.shared.options;
+        let (options, clock) = (&self.shared.options, &*self.shared.buffer.clock);
         let interval = options.checkpoint_interval.min(options.retention);
         let catalog = Catalog::read(&self.remote, &session.history)?;
-        let newest = catalog
-            .complete()
-            .next_back()
-            .filter(|newest| catalog.reachable_end(newest.at).index >= session.stored.index);
+        let newest = catalog.complete().next_back().filter(|newest| {
+            newest.at.index >= session.digest.since
+                && catalog.reachable_end(newest.at).index >= session.stored.index
+        });
         self.shared.update_session(session, |session| session.has_checkpoint = newest.is_some());
         // Delete first to free space, but still write checkpoints if the store forbids deletes.
-        let deleted = self.remote.delete(&catalog.obsolete(options.retention, session.term));
+        let deleted = retention::delete_expired(&self.remote, &catalog, session, options.retention, clock);
+        self.shared.report(Task::Retention, deleted.err().as_ref());
         let recent = newest.filter(|newest| {
             bytes(catalog.chain(newest.at)) <= bytes(newest.parts.iter().copied()).max(MAX_LOG_BYTES)
         });
-        let left = match recent.and_then(|newest| interval.checked_sub(newest.at.time.age())) {
-            Some(left) => left,
-            None => self.write_checkpoint(session).map(|()| interval)?,
-        };
-        deleted.map(|()| left.min(MAX_ROUND_INTERVAL))
+        let left = recent.and_then(|newest| {
+            let age = Duration::from_micros(session.timeline.now(clock).0.abs_diff(newest.at.time.0));
+            // An unchanged store is copied only once in each retention period.
+            let is_unchanged = newest.at.index >= self.shared.buffer.recent().end().index;
+            if is_unchanged { options.retention } else { interval }
+                .checked_sub(age)
+                .filter(|left| !left.is_zero())
+        });
+        if left.is_none() {
+            self.write_checkpoint(session)?;
+        }
+        Ok(left.unwrap_or(interval).min(interval).min(MAX_ROUND_INTERVAL))
     }
 
     fn write_checkpoint(&self, session: &WriterSession) -> Result<()> {
         let (started, history) = (Instant::now(), &session.history);
-        let at = checkpoint::write(&self.shared.buffer, |name, part| {
+        let at = checkpoint::write(&self.shared.buffer, &session.timeline, |name, part| {
             let name = name.path(history);
             match self.shared.session() {
                 Some(now) if now.history == *history => self.shared.put(&self.remote, &name, part),

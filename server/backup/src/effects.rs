@@ -94,6 +94,10 @@ impl<'a> Effect<'a> {
 }
 
 impl<'a> Entry<'a> {
+    pub(crate) fn reconstructed(point: Point, effects: &'a [u8]) -> Self {
+        Entry { point, source: Source::Reconstructed, effects }
+    }
+
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         out.put_u64(self.point.index);
         out.put_u64(self.point.term);

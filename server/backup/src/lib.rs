@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   store -> buffer (memory, bounded) -> shipper      ->  <history>/log/<from>_<to>
-//!     |                                                   <history>/head
+//!     |                                                   <history>/heads/<term>-<index>-...
 //!     +-> a view ----------------------> checkpointer ->  <history>/checkpoint/<at>_<part>
 //! ```
 //!
@@ -10,49 +10,66 @@
 //! same effects for an empty store. So a restore streams both into a database and needs no state machine.
 //!
 //! A *history* is one cluster's sequence of entries. A restored cluster may have the same IDs, indexes and revisions as
-//! its source. So a member appends only to a history that it can prove is its own (`lineage.rs`), and otherwise starts
-//! a new one.
+//! its source. So a member appends only to a history that it can prove is its own (`descent.rs`), and otherwise starts
+//! a new one. A history also has its own clock, which never jumps (`timeline.rs`).
 //!
 //! # Why a crash or a second writer is harmless
 //!
 //! - Only committed, durable entries leave the buffer. Two members that both believe they lead write objects that
 //!   overlap and agree, and a restore skips duplicates. No lock or conditional write is needed.
-//! - An object appears atomically, and a checkpoint counts only when all its parts exist.
-//! - The head is written after the objects that it refers to. A stale head only causes repeated entries.
+//! - An object appears atomically and is never overwritten. A checkpoint counts only when all its parts exist.
+//! - A head is written after the objects that it refers to. The next writer verifies any objects beyond it.
 //! - Changes that the buffer lacks after a restart or a peer's snapshot are reconstructed from the store's revisions.
 //!   If that fails, the history has a gap, and a new checkpoint is written.
 
 mod archive;
+mod aws_profile;
+mod backoff;
 mod buffer;
 mod catalog;
 mod checkpoint;
 mod checkpointer;
+mod clock;
 #[rustfmt::skip]
 mod deprecated;
+mod descent;
+mod digest;
 mod effects;
 mod error;
+mod freshness;
 mod head;
+mod history;
+mod history_file;
 mod key;
 mod lineage;
 mod location;
+mod log_writer;
 mod object;
 #[cfg(feature = "testing")]
 pub mod parsers;
 mod point;
 mod remote;
 mod replay;
+mod retention;
+mod retrying_client;
+mod schedule;
 mod service;
 mod settings;
 mod shared;
 mod shipper;
+mod store_clock;
 #[cfg(test)]
 mod tests;
+mod time_target;
+mod timeline;
+mod transport;
 
-pub use archive::{Archive, HistoryRange, Plan};
+pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
 #[doc(hidden)]
 pub use deprecated::*;
 pub use error::Error;
+pub use history::HistoryRange;
 pub use key::Key;
 pub use location::Location;
 pub use point::{Point, Target, Time};

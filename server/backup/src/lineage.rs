@@ -1,32 +1,38 @@
 //! Finds this member's history. A wrong match would mix two clusters' entries; a missed one costs a checkpoint.
 //!
-//! A member stores its history's name in its data directory, which a restored member does not inherit. It adopts a
-//! history when it sees a running peer record a state that it has had itself.
+//! A member stores its history's name and an anchor in its data directory, which a restored member does not inherit.
+//! It keeps the history while it can prove its descent (`descent.rs`). It adopts a history when it sees a running peer
+//! record a state that it has in its own buffer.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use engine::View;
-use ring::digest::{SHA256, digest};
-
 use crate::buffer::ChangeBuffer;
-use crate::catalog::{histories, is_history};
+use crate::catalog::histories;
+use crate::descent::{Continuation, Evidence, OwnPast};
 use crate::error::{Error, Result};
-use crate::head::{Head, Writer};
+use crate::head::{Head, HeadReader, Writer, if_valid, is_of_other_key};
+use crate::history_file::{Anchor, HistoryFile};
+use crate::point::Point;
 use crate::remote::Remote;
 
 /// The number of newest histories checked for a peer's.
 const MAX_CANDIDATES: usize = 4;
 
 pub(crate) struct Lineage {
-    file: PathBuf,
+    file: HistoryFile,
     buffer: ChangeBuffer,
-    known: Option<String>,
+    heads: HeadReader,
+    /// The histories that existed when this process first looked, each with the end of the first head that it read.
+    at_start: Option<BTreeMap<String, Option<Point>>>,
+    has_seen_peer: bool,
 }
 
 pub(crate) enum Lookup {
-    /// The history's log ends at a state that this member has had.
+    /// The history's newest head names a state that this member has had.
     Own(String, Head),
+    /// Nothing contradicts that, but the proof needs more than the head.
+    Unproven(String, Head),
     /// A peer has recorded a state that this member lacks: this member is behind, or has diverged.
     BehindOrDiverged,
     NotFound,
@@ -34,82 +40,129 @@ pub(crate) enum Lookup {
 
 impl Lineage {
     pub(crate) fn open(file: PathBuf, buffer: ChangeBuffer) -> Lineage {
-        let known = fs::read_to_string(&file).ok().map(|name| name.trim().to_owned());
-        Lineage { file, buffer, known: known.filter(|name| is_history(name)) }
+        let (file, heads) = (HistoryFile::open(file), HeadReader::default());
+        Lineage { file, buffer, heads, at_start: None, has_seen_peer: false }
     }
 
     pub(crate) fn known(&self) -> Option<&str> {
-        self.known.as_deref()
+        self.file.history()
+    }
+
+    /// Whether this process has seen another member write the history.
+    pub(crate) fn has_seen_peer(&self) -> bool {
+        self.has_seen_peer
+    }
+
+    /// `None` if the newest head is missing, corrupt or encrypted with another key.
+    pub(crate) fn head(&mut self, remote: &Remote, history: &str, me: Writer) -> Result<Option<Head>> {
+        if_valid(self.heads.read(remote, history, me.term))
     }
 
     pub(crate) fn find(&mut self, remote: &Remote, me: Writer) -> Result<Lookup> {
-        let mut found = Lookup::NotFound;
-        if let Some(history) = self.known.clone()
-            && let Some(head) = Head::read_if_valid(remote, &history)?
-        {
-            match self.is_past(&head, me)? {
-                true if head.writer.term == me.term => return Ok(Lookup::Own(history, head)),
-                true => found = Lookup::Own(history, head),
-                false if head.writer.member_id != me.member_id => found = Lookup::BehindOrDiverged,
-                false => {}
+        if self.at_start.is_none() {
+            self.at_start = Some(histories(remote)?.into_iter().map(|name| (name, None)).collect());
+        }
+        let known = self.known().map(str::to_owned);
+        let mut found = match &known {
+            Some(history) => self.examine(remote, history, me)?,
+            None => Lookup::NotFound,
+        };
+        if !matches!(&found, Lookup::Own(_, head) if head.writer.term == me.term) {
+            let candidates = histories(remote)?.into_iter().rev().take(MAX_CANDIDATES);
+            for history in candidates.filter(|history| known.as_ref() != Some(history)) {
+                if let Lookup::Own(history, head) = self.examine(remote, &history, me)?
+                    && !matches!(&found, Lookup::Own(_, best) if best.end.index >= head.end.index && head.writer.term != me.term)
+                {
+                    found = Lookup::Own(history, head);
+                }
             }
         }
-        for history in histories(remote)?.into_iter().rev().take(MAX_CANDIDATES) {
-            if self.known() != Some(&history)
-                && let Some(head) = Head::read_if_valid(remote, &history)?
-                && !matches!(&found, Lookup::Own(_, best) if best.end >= head.end)
-                && self.has_witnessed(&head, me)?
-            {
-                self.remember(&history);
-                found = Lookup::Own(history, head);
-            }
+        if let Lookup::Own(history, head) = &found {
+            self.file.store(history, anchor_at(head));
         }
         Ok(found)
     }
 
+    /// Where this member continues the history as its writer. `None` without proof of descent.
+    pub(crate) fn continuation(
+        &self,
+        remote: &Remote,
+        history: &str,
+        head: &Head,
+        me: Writer,
+    ) -> Result<Option<Continuation>> {
+        OwnPast::new(&self.buffer).continuation(
+            remote,
+            history,
+            head,
+            self.file.anchor(history),
+            me.member_id,
+        )
+    }
+
+    /// Records a head that this member has written.
+    pub(crate) fn remember(&mut self, history: &str, head: &Head) {
+        self.heads.insert(history, head);
+        self.file.store(history, anchor_at(head));
+    }
+
     /// A directory that has lost all its histories is probably the mount point of an unmounted volume.
-    pub(crate) fn reject_empty_directory(&self, remote: &Remote) -> Result<()> {
-        if remote.location.directory().is_none() || !self.file.exists() || !histories(remote)?.is_empty() {
+    pub(crate) fn reject_empty_directory(&self, remote: &Remote, histories: &[String]) -> Result<()> {
+        if remote.location.directory().is_none() || !self.file.path().exists() || !histories.is_empty() {
             return Ok(());
         }
         Err(Error::Setting(format!(
             "{} holds no backup, though this member has had one: mount its volume, or delete {} to start a new one there",
             remote.location,
-            self.file.display()
+            self.file.path().display()
         )))
     }
 
-    /// Stores the history's name. If the file is lost or torn, the next start only begins a new history.
-    pub(crate) fn remember(&mut self, history: &str) {
-        self.known = Some(history.to_owned());
-        if let Err(error) = files::write_synced(&self.file, 0o600, format!("{history}\n").as_bytes()) {
-            tracing::warn!(path = %self.file.display(), %error, "cannot store the name of the backup's history");
+    fn examine(&mut self, remote: &Remote, history: &str, me: Writer) -> Result<Lookup> {
+        let head = self.head(remote, history, me)?;
+        let Some(head) = head.filter(|head| head.writer.cluster_id == me.cluster_id) else {
+            return Ok(Lookup::NotFound);
+        };
+        let (past, is_peer) = (OwnPast::new(&self.buffer), head.writer.member_id != me.member_id);
+        let is_witnessed = self.is_new(history, &head, me) && is_peer && past.has_buffered(head.end);
+        let evidence = match anchor_at(&head) {
+            _ if !past.fits(&head)? => Evidence::Contradicted,
+            Some(end) => past.compare(self.file.anchor(history), end)?,
+            None => Evidence::Unknown,
+        };
+        Ok(match evidence {
+            Evidence::Contradicted if is_peer => Lookup::BehindOrDiverged,
+            Evidence::Contradicted => Lookup::NotFound,
+            _ if evidence == Evidence::Proven || is_witnessed => {
+                self.has_seen_peer |= is_witnessed;
+                Lookup::Own(history.to_owned(), head)
+            }
+            _ => Lookup::Unproven(history.to_owned(), head),
+        })
+    }
+
+    /// Whether the head was written while this process was running.
+    fn is_new(&mut self, history: &str, head: &Head, me: Writer) -> bool {
+        let at_start = self.at_start.as_mut().and_then(|at_start| at_start.get_mut(history));
+        let Some(first) = at_start else { return true };
+        // The clocks are trusted only for the moments between the start and the first look.
+        let written = head.timeline.to_wall(head.end.time);
+        if first.is_none() && me.started < written && written <= self.buffer.clock.wall() {
+            *first = Some(Point::default());
         }
-    }
-
-    fn has_witnessed(&self, head: &Head, me: Writer) -> Result<bool> {
-        let is_peer_now = head.writer.member_id != me.member_id && head.end.time >= me.started;
-        let recent = self.buffer.recent().clone();
-        Ok(is_peer_now && recent.has(head.end) && self.is_past(head, me)?)
-    }
-
-    /// Whether this member has had the head's state. False for a copied data directory whose original has moved on.
-    fn is_past(&self, head: &Head, me: Writer) -> Result<bool> {
-        let (recent, end) = (self.buffer.recent().clone(), head.end);
-        let base = recent.base;
-        let is_before = end.index < base.index && end.term <= base.term && end.revision <= base.revision;
-        let own = fingerprint(&self.buffer.reader.view(), end.revision)?;
-        Ok(head.writer.cluster_id == me.cluster_id
-            && (is_before || recent.has(end))
-            && own.zip(head.fingerprint).is_none_or(|(own, theirs)| own == theirs))
+        *first.get_or_insert(head.end) != head.end
     }
 }
 
+fn anchor_at(head: &Head) -> Option<Anchor> {
+    head.digest.map(|digest| Anchor { point: head.end, digest })
+}
+
 /// Keeps a missing key flag from writing a plaintext copy next to an encrypted backup.
-pub(crate) fn reject_missing_key(remote: &Remote) -> Result<()> {
+pub(crate) fn reject_missing_key(remote: &Remote, histories: &[String]) -> Result<()> {
     if !remote.has_key()
-        && let Some(newest) = histories(remote)?.last()
-        && remote.is_of_other_key(&Head::name(newest))?
+        && let Some(newest) = histories.last()
+        && is_of_other_key(remote, newest)?
     {
         return Err(Error::Setting(format!(
             "the backup at {} is encrypted: give --backup-key-file, or another --backup-url for an unencrypted backup",
@@ -117,14 +170,4 @@ pub(crate) fn reject_missing_key(remote: &Remote) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>> {
-    if revision <= view.compact_revision() {
-        return Ok(None);
-    }
-    let first = view.changes(revision).next().transpose()?.filter(|change| change.revision.main == revision);
-    Ok(first
-        .and_then(|change| digest(&SHA256, change.record).as_ref().first_chunk().copied())
-        .map(u64::from_be_bytes))
 }

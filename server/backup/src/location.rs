@@ -8,12 +8,14 @@ use object_store::path::Path;
 use reqwest::Url;
 
 use crate::error::Error;
+use crate::transport::tls_config;
 
 /// A directory, `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`; no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
     text: String,
     pub(crate) backend: Backend,
+    pub(crate) ca_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,15 @@ pub(crate) enum Cloud {
 }
 
 impl Location {
+    /// Trusts the certificates in a PEM file instead of the system's: the store's CAs, or its self-signed certificate.
+    ///
+    /// # Errors
+    /// If the file cannot be read or has no certificate.
+    pub fn with_ca_file(self, file: PathBuf) -> Result<Location, Error> {
+        tls_config(&file, false).map_err(Error::Setting)?;
+        Ok(Location { ca_file: Some(file), ..self })
+    }
+
     /// The absolute path, if the location is a directory.
     pub fn directory(&self) -> Option<&std::path::Path> {
         match &self.backend {
@@ -45,7 +56,7 @@ impl FromStr for Location {
     /// Errors do not quote the input, which may contain a password.
     fn from_str(text: &str) -> Result<Location, Error> {
         let backend = parse_backend(text).map_err(|why| Error::Setting(why.to_owned()))?;
-        Ok(Location { text: text.trim_end_matches('/').to_owned(), backend })
+        Ok(Location { text: text.trim_end_matches('/').to_owned(), backend, ca_file: None })
     }
 }
 
@@ -62,7 +73,7 @@ fn parse_backend(text: &str) -> Result<Backend, &'static str> {
         return Err("has a control character, or a space at one end");
     }
     let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) else {
-        return absolute(text)
+        return absolute(&expand_home(text, std::env::var_os("HOME"))?)
             .map(Backend::Directory)
             .map_err(|_| "the path is empty, or leads through '..' of a directory that does not exist");
     };
@@ -91,10 +102,23 @@ fn parse_backend(text: &str) -> Result<Backend, &'static str> {
     Ok(Backend::Bucket { cloud, bucket: bucket.to_owned(), prefix })
 }
 
+/// Replaces a leading `~`, which a shell leaves in `--backup-url=~/backups`. An existing path keeps its meaning.
+pub(crate) fn expand_home(text: &str, home: Option<std::ffi::OsString>) -> Result<PathBuf, &'static str> {
+    let path = std::path::Path::new(text);
+    if !text.starts_with('~') || path.exists() {
+        return Ok(path.to_owned());
+    }
+    match (path.strip_prefix("~"), home.filter(|home| !home.is_empty())) {
+        (Ok(rest), Some(home)) => Ok(PathBuf::from(home).join(rest)),
+        (Ok(_), None) => Err("starts with '~', but HOME is not set: give an absolute path"),
+        (Err(_), _) => Err("starts with '~name', which is not expanded: give an absolute path"),
+    }
+}
+
 /// Resolves `..`, which object names cannot contain. The directory itself need not exist.
-fn absolute(text: &str) -> std::io::Result<PathBuf> {
+fn absolute(given: &std::path::Path) -> std::io::Result<PathBuf> {
     let mut path = PathBuf::new();
-    for part in &std::path::absolute(text)? {
+    for part in &std::path::absolute(given)? {
         path.push(part);
         if part == ".." {
             path = path.canonicalize()?;

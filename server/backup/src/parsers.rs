@@ -2,8 +2,10 @@
 
 use engine::{ChangeKind, Revision, SystemBucket};
 
+use crate::aws_profile;
 use crate::catalog::Name;
 use crate::effects::{Effect, Entry, Source};
+use crate::head::Head;
 use crate::key::Key;
 use crate::location::Location;
 use crate::object;
@@ -25,6 +27,7 @@ pub fn examples() -> Vec<Vec<u8>> {
     let names = [Name::Log { from: point, to: point }, Name::Part { at: point, number: 3, is_last: true }];
     all.extend(names.map(|name| name.path("history").into_bytes()));
     all.extend(["s3://bucket/a/b", "file:///a%20b", "2026-01-31T15:05:00,5+01:00"].map(Vec::from));
+    all.push(b"[profile a]\nregion = b # c\ns3 =\n  endpoint_url = d\n".to_vec());
     all.extend([entry, KEY.to_vec()]);
     all
 }
@@ -39,6 +42,7 @@ pub fn feed(bytes: &[u8]) {
     }
     let text = String::from_utf8_lossy(bytes);
     let _ = (Key::parse(bytes), Name::parse(&text), text.parse::<Location>(), text.parse::<Time>());
+    let _ = (aws_profile::parse(&text), Head::is_name(&text));
     if let Some(Entry { point, effects, .. }) = Entry::decode(&mut &*bytes) {
         let (mut rest, mut again) = (effects, Vec::new());
         std::iter::from_fn(|| Effect::decode(&mut rest)).for_each(|effect| effect.encode(&mut again));

@@ -27,6 +27,23 @@ impl Time {
         Duration::from_micros(Time::now().0.saturating_sub(self.0).max(0).cast_unsigned())
     }
 
+    pub(crate) fn plus(self, micros: i64) -> Time {
+        Time(self.0.saturating_add(micros))
+    }
+
+    /// In microseconds.
+    pub(crate) fn minus(self, earlier: Time) -> i64 {
+        self.0.saturating_sub(earlier.0)
+    }
+
+    pub(crate) fn name(self) -> impl fmt::Display {
+        self.date().format(TIME_FORMAT)
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<Time> {
+        Some(Time(NaiveDateTime::parse_from_str(name, TIME_FORMAT).ok()?.and_utc().timestamp_micros()))
+    }
+
     pub(crate) fn date(self) -> DateTime<Utc> {
         DateTime::from_timestamp_micros(self.0).unwrap_or_default()
     }
@@ -66,9 +83,9 @@ pub struct Point {
 }
 
 impl Point {
-    pub(crate) fn from_view(view: &View) -> Point {
+    pub(crate) fn from_view(view: &View, time: Time) -> Point {
         let applied = view.applied();
-        Point { index: applied.index, term: applied.term, revision: view.revision(), time: Time::now() }
+        Point { index: applied.index, term: applied.term, revision: view.revision(), time }
     }
 
     /// Compares all fields except the time, which differs between members.
@@ -78,17 +95,16 @@ impl Point {
 
     pub(crate) fn name(self) -> String {
         let Point { index, term, revision, time } = self;
-        format!("{index:012}-t{term}-r{revision}-{}", time.date().format(TIME_FORMAT))
+        format!("{index:012}-t{term}-r{revision}-{}", time.name())
     }
 
     pub(crate) fn from_name(name: &str) -> Option<Point> {
         let mut parts = name.splitn(4, '-');
-        let parse_time = |text| NaiveDateTime::parse_from_str(text, TIME_FORMAT).ok();
         let point = Point {
             index: parts.next()?.parse().ok()?,
             term: parts.next()?.strip_prefix('t')?.parse().ok()?,
             revision: parts.next()?.strip_prefix('r')?.parse().ok()?,
-            time: Time(parse_time(parts.next()?)?.and_utc().timestamp_micros()),
+            time: Time::from_name(parts.next()?)?,
         };
         (point.name() == name).then_some(point)
     }
@@ -101,7 +117,7 @@ pub enum Target {
     Newest,
     /// The last state at which this was the current revision.
     Revision(i64),
-    /// The state at this time, by the clock of the member that wrote the backup.
+    /// The state at this time.
     Time(Time),
 }
 

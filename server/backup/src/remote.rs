@@ -1,55 +1,95 @@
 //! Blocking access to the directory or object store.
 
 use std::os::unix::fs::DirBuilderExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use object_store::client::HttpConnector;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt as _};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::backoff::{RetryPolicy, Transient, causes};
 use crate::error::{Error, Result};
 use crate::key::Key;
 use crate::location::{Backend, Location};
 use crate::object;
+use crate::point::Time;
+use crate::retrying_client::RetryingConnector;
 use crate::settings::Settings;
+use crate::transport::Transport;
 
-/// Backoff before the second and third attempt. Each attempt has the library's 30 s timeout.
-const RETRY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
+/// Backoff before the second and third attempt in a directory. Buckets have theirs in `backoff.rs`.
+const DIRECTORY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
+/// The most that S3 deletes in one request.
+const DELETE_BATCH: usize = 1000;
 
 /// Seals the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
     pub(crate) location: Location,
     key: Option<Key>,
     settings: Settings,
-    store: Arc<dyn ObjectStore>,
+    policy: Arc<RetryPolicy>,
+    /// Replaces the network in tests.
+    transport: Option<Arc<dyn HttpConnector>>,
+    connection: Mutex<Option<Arc<Connection>>>,
+    /// The name of the last write, if it failed. The object may exist nevertheless.
+    failed_write: Mutex<Option<String>>,
     runtime: Runtime,
+}
+
+/// An entry of a listing.
+pub(crate) struct StoredObject {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    /// By the store's clock.
+    pub(crate) modified: Time,
+}
+
+struct Connection {
+    store: Box<dyn ObjectStore>,
+    /// Including those from a profile.
+    settings: Settings,
 }
 
 impl Remote {
     /// Does no I/O on the location.
-    pub(crate) fn new(location: Location, key: Option<Key>) -> Result<Remote> {
-        let (settings, store, prefix) = match &location.backend {
-            Backend::Directory(directory) => {
-                let store: Box<dyn ObjectStore> = Box::new(LocalFileSystem::new().with_fsync(true));
-                let prefix =
-                    Path::from_absolute_path(directory).map_err(|error| Error::Setting(error.to_string()))?;
-                (Settings::default(), store, prefix)
-            }
-            Backend::Bucket { cloud, bucket, prefix } => {
-                let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-                let settings =
-                    Settings::of(*cloud, std::env::vars_os().map(|(name, value)| (text(name), text(value))));
-                let store = settings.connect(*cloud, bucket)?;
-                (settings, store, prefix.clone())
-            }
+    pub(crate) fn new(location: Location, key: Option<Key>, policy: RetryPolicy) -> Result<Remote> {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        Remote::with_environment(location, key, policy, variables, None)
+    }
+
+    pub(crate) fn with_environment(
+        location: Location,
+        key: Option<Key>,
+        policy: RetryPolicy,
+        variables: impl Iterator<Item = (String, String)>,
+        transport: Option<Arc<dyn HttpConnector>>,
+    ) -> Result<Remote> {
+        let settings = match &location.backend {
+            Backend::Directory(_) => Settings::default(),
+            Backend::Bucket { cloud, .. } => Settings::of(*cloud, variables),
         };
-        let runtime = Builder::new_current_thread().thread_name("graven-backup-io").enable_all().build()?;
-        Ok(Remote { location, key, settings, store: Arc::new(PrefixStore::new(store, prefix)), runtime })
+        let remote = Remote {
+            location,
+            key,
+            settings,
+            policy: Arc::new(policy),
+            transport,
+            connection: Mutex::default(),
+            failed_write: Mutex::default(),
+            runtime: Builder::new_current_thread().thread_name("graven-backup-io").enable_all().build()?,
+        };
+        // A profile's files may appear later, so their errors belong to the requests.
+        if !remote.settings.selects_profile() {
+            remote.connection()?;
+        }
+        Ok(remote)
     }
 
     /// Creates the directory with owner-only permissions. The operator must create buckets.
@@ -58,16 +98,38 @@ impl Remote {
         self.location.directory().map_or(Ok(()), make).map_err(|error| self.failed("make", "", &error))
     }
 
-    /// Returns the stored size.
+    /// Returns the stored size. A retry does not write an object that an earlier attempt has stored.
     pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
         let sealed = Bytes::from(object::seal(name, contents, self.key.as_ref())?);
-        self.request("write", name, async || self.store.put(&name.into(), sealed.clone().into()).await)?;
+        let attempt = async |store: &dyn ObjectStore| {
+            let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
+            if is_retry && if_found(store.get(&name.into()).await)?.is_some() {
+                return Ok(());
+            }
+            store.put(&name.into(), sealed.clone().into()).await.map(drop)
+        };
+        self.request("write", name, async |store| {
+            let mut backoff = self.policy.backoff();
+            loop {
+                let Err(error) = attempt(store).await else { return Ok(()) };
+                let failure = causes(&error).find_map(|cause| cause.downcast_ref::<Transient>()).cloned();
+                let Some(failure) = failure else { return Err(error) };
+                if !backoff.wait(&failure, self.policy.period).await {
+                    return Err(error);
+                }
+            }
+        })?;
+        *lock(&self.failed_write) = None;
         Ok(sealed.len() as u64)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let sealed = self.runtime.block_on(self.fetch(name))?;
         sealed.map(|sealed| object::open(name, &sealed, self.key.as_ref())).transpose()
+    }
+
+    pub(crate) fn get_existing(&self, name: &str) -> Result<Vec<u8>> {
+        self.get(name)?.ok_or_else(|| Error::object(name, "is missing"))
     }
 
     pub(crate) fn has_key(&self) -> bool {
@@ -89,77 +151,132 @@ impl Remote {
     }
 
     pub(crate) fn directories(&self) -> Result<Vec<String>> {
-        let listed = self.request("list", "", async || self.store.list_with_delimiter(None).await)?;
+        let listed = self.request("list", "", async |store| store.list_with_delimiter(None).await)?;
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    /// Maps the name and size of every object under `directory` through `read`.
-    pub(crate) fn list<T>(&self, directory: &str, read: impl Fn(&str, u64) -> Option<T>) -> Result<Vec<T>> {
-        self.request("list", directory, async || {
-            let objects = self.store.list(Some(&directory.into()));
-            objects
-                .try_filter_map(|object| future::ok(read(object.location.as_ref(), object.size)))
-                .try_collect()
-                .await
+    /// The objects under `directory` in any order. Those up to the name `after` may be left out.
+    pub(crate) fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<StoredObject>> {
+        self.request("list", directory, async |store| {
+            let objects = match after {
+                Some(after) => store.list_with_offset(Some(&directory.into()), &after.into()),
+                None => store.list(Some(&directory.into())),
+            };
+            objects.map_ok(StoredObject::from).try_collect().await
         })
     }
 
-    pub(crate) fn delete(&self, names: &[String]) -> Result<()> {
-        let Some(first) = names.first() else { return Ok(()) };
-        self.request("delete", first, async || {
-            let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(name.as_str()))).collect();
-            let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
-            while let Some(result) = deleted.next().await {
-                if_found(result)?;
+    /// Returns the number of deleted objects, and the first error. Continues after a batch that was refused in part.
+    pub(crate) fn delete(&self, names: &[String]) -> (usize, Result<()>) {
+        let (mut deleted, mut result) = (0, Ok(()));
+        for batch in names.chunks(DELETE_BATCH) {
+            let in_batch = std::cell::Cell::new(0);
+            result = result.and(self.request("delete", &batch[0], async |store| {
+                let paths: Vec<_> = batch.iter().map(|name| Ok(Path::from(name.as_str()))).collect();
+                let results: Vec<_> =
+                    store.delete_stream(stream::iter(paths).boxed()).map(if_found).collect().await;
+                in_batch.set(results.iter().flatten().count());
+                results.into_iter().try_for_each(|result| result.map(drop))
+            }));
+            deleted += in_batch.get();
+            if result.is_err() && in_batch.get() == 0 {
+                break;
             }
-            Ok(())
-        })
+        }
+        (deleted, result)
     }
 
     async fn fetch(&self, name: &str) -> Result<Option<Bytes>> {
-        let request = async || match if_found(self.store.get(&name.into()).await)? {
+        let request = async |store: &dyn ObjectStore| match if_found(store.get(&name.into()).await)? {
             None => Ok(Ok(None)),
             Some(found) if found.meta.size > object::MAX_OBJECT_BYTES => {
                 Ok(Err(Error::object(name, "is larger than any backup object")))
             }
             Some(found) => Ok(Ok(Some(found.bytes().await?))),
         };
-        self.with_retries("read", name, request).await?
+        self.send("read", name, request).await?
     }
 
     fn request<T>(
         &self,
         action: &'static str,
         name: &str,
-        request: impl AsyncFn() -> object_store::Result<T>,
+        request: impl AsyncFn(&dyn ObjectStore) -> object_store::Result<T>,
     ) -> Result<T> {
-        self.runtime.block_on(self.with_retries(action, name, request))
+        self.runtime.block_on(self.send(action, name, request))
     }
 
-    async fn with_retries<T>(
+    async fn send<T>(
         &self,
         action: &'static str,
         name: &str,
-        request: impl AsyncFn() -> object_store::Result<T>,
+        request: impl AsyncFn(&dyn ObjectStore) -> object_store::Result<T>,
     ) -> Result<T> {
-        let mut backoffs = RETRY_BACKOFFS.into_iter();
+        let (connection, directory) = (self.connection()?, self.location.directory());
+        let mut backoffs = DIRECTORY_BACKOFFS.into_iter().filter(|_| directory.is_some());
         loop {
             // If the volume is unmounted, the library would recreate the directory on the underlying disk.
-            if let Some(Err(error)) = self.location.directory().map(std::fs::read_dir) {
+            if let Some(Err(error)) = directory.map(std::fs::read_dir) {
                 return Err(self.failed("open", "", &error));
             }
-            match (request().await, backoffs.next()) {
+            match (request(&*connection.store).await, backoffs.next()) {
                 (Ok(response), _) => return Ok(response),
-                (Err(_), Some(backoff)) => tokio::time::sleep(backoff).await,
-                (Err(error), None) => return Err(self.failed(action, name, &error)),
+                (Err(_), Some(backoff)) => self.policy.clock.sleep(backoff).await,
+                (Err(error), None) => {
+                    // The keys or the CA may have been rotated, so read their files again.
+                    if self.settings.selects_profile() || self.ca_file(&connection.settings).is_some() {
+                        *lock(&self.connection) = None;
+                    }
+                    let name = format!("{}/{name}", self.location);
+                    return Err(Error::Remote { action, name, reason: connection.settings.describe(&error) });
+                }
             }
         }
+    }
+
+    fn connection(&self) -> Result<Arc<Connection>> {
+        let mut cached = lock(&self.connection);
+        if let Some(connection) = &*cached {
+            return Ok(Arc::clone(connection));
+        }
+        let settings = self.settings.with_profile()?;
+        let store: Box<dyn ObjectStore> = match &self.location.backend {
+            Backend::Directory(directory) => {
+                let prefix =
+                    Path::from_absolute_path(directory).map_err(|error| Error::Setting(error.to_string()))?;
+                Box::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix))
+            }
+            Backend::Bucket { cloud, bucket, prefix } => {
+                let network = || Arc::new(Transport { ca_file: self.ca_file(&settings) }) as _;
+                let (transport, policy) =
+                    (self.transport.clone().unwrap_or_else(network), Arc::clone(&self.policy));
+                let store = settings.connect(*cloud, bucket, RetryingConnector { transport, policy })?;
+                Box::new(PrefixStore::new(store, prefix.clone()))
+            }
+        };
+        Ok(Arc::clone(cached.insert(Arc::new(Connection { store, settings }))))
+    }
+
+    fn ca_file(&self, settings: &Settings) -> Option<(&'static str, std::path::PathBuf)> {
+        let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", file.into()));
+        self.location.ca_file.clone().map(|file| ("--backup-ca-file", file)).or_else(by_variable)
     }
 
     fn failed(&self, action: &'static str, name: &str, error: &dyn std::error::Error) -> Error {
         let name = format!("{}/{name}", self.location);
         Error::Remote { action, name, reason: self.settings.describe(error) }
     }
+}
+
+impl From<ObjectMeta> for StoredObject {
+    fn from(object: ObjectMeta) -> StoredObject {
+        let modified = Time(object.last_modified.timestamp_micros());
+        StoredObject { name: object.location.into(), bytes: object.size, modified }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {

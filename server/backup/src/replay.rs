@@ -11,6 +11,7 @@ use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
 use crate::error::{Error, Result};
 use crate::point::{Point, Target};
+use crate::timeline::{Jump, Timeline};
 
 /// For a lease granted and revoked within a reconstructed range, whose real TTL is unknown.
 const UNKNOWN_TTL_SECONDS: i64 = 60;
@@ -27,7 +28,9 @@ pub struct Restored {
 
 pub(crate) struct Replay<'s> {
     store: &'s mut Store,
+    /// In history time.
     target: Target,
+    timeline: &'s Timeline,
     /// The state after the last complete entry.
     at: Point,
     last_record: Option<Revision>,
@@ -37,8 +40,16 @@ pub(crate) struct Replay<'s> {
 }
 
 impl<'s> Replay<'s> {
-    pub(crate) fn new(store: &'s mut Store, target: Target) -> Self {
-        Replay { store, target, at: Point::default(), last_record: None, is_done: false, name: String::new() }
+    pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Self {
+        Replay {
+            store,
+            target,
+            timeline,
+            at: Point::default(),
+            last_record: None,
+            is_done: false,
+            name: String::new(),
+        }
     }
 
     pub(crate) fn apply_object(&mut self, history: &str, name: Name, mut contents: &[u8]) -> Result<()> {
@@ -57,6 +68,9 @@ impl<'s> Replay<'s> {
                 while !self.is_done && self.at.index < to.index {
                     let entry = Entry::decode(&mut contents).ok_or_else(|| self.malformed())?;
                     self.apply_entry(entry, from)?;
+                    if self.is_done {
+                        self.reject_backward_jump(entry.point, contents)?;
+                    }
                 }
             }
         }
@@ -88,14 +102,28 @@ impl<'s> Replay<'s> {
         match self.target {
             Target::Revision(revision) if revision > self.at.revision => self.stop_within(effects, revision),
             Target::Time(time) if source != Source::Live && time > from.time => {
+                let [time, after, before] =
+                    [time, from.time, point.time].map(|time| self.timeline.to_wall(time));
                 Err(Error::NotCovered(format!(
-                    "cannot restore {time}: the times of changes between {from} and {} were lost with the member that made them; \
+                    "cannot restore {time}: the times of changes between {} and {before} were lost with the member that made them; \
                  choose a time outside of these, or use --to-revision",
-                    point.time
+                    Point { time: after, ..from }
                 )))
             }
             _ => Ok(()),
         }
+    }
+
+    /// In objects of release cc8e807, an entry after the target's time may be followed by one before it.
+    fn reject_backward_jump(&self, after_target: Point, mut rest: &[u8]) -> Result<()> {
+        let Target::Time(time) = self.target else { return Ok(()) };
+        let Some(earlier) =
+            std::iter::from_fn(|| Entry::decode(&mut rest)).find(|entry| entry.point.time <= time)
+        else {
+            return Ok(());
+        };
+        let jump = Jump { from: after_target.time, to: earlier.point.time };
+        Err(Error::NotCovered(format!("cannot restore {time}: {jump}; use --to-revision")))
     }
 
     /// Checks that adjacent or overlapping objects agree on the current state.

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
+use crate::backoff::RetryPolicy;
 use crate::buffer::ChangeBuffer;
 use crate::checkpointer::Checkpointer;
+use crate::clock;
 use crate::error::Error;
 use crate::key::Key;
 use crate::remote::Remote;
@@ -20,6 +22,10 @@ use crate::shipper::Shipper;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a stopping member waits for its last entries to be stored.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// The next round repeats a failed upload of the log, so its requests are retried only briefly.
+pub(crate) const LOG_RETRY_PERIOD: Duration = Duration::from_secs(2);
+/// A checkpoint starts over after a failed part, so each part is retried for longer.
+pub(crate) const CHECKPOINT_RETRY_PERIOD: Duration = Duration::from_secs(120);
 /// Checkpoints run at a lower priority than requests.
 const CHECKPOINTER_NICENESS: i32 = 5;
 
@@ -40,8 +46,15 @@ pub struct Backup {
 impl Prepared {
     /// Fails only for invalid settings, never for an unreachable store.
     pub fn new(options: Options, key: Option<Key>) -> Result<Prepared, Error> {
-        let remote = || Remote::new(options.location.clone(), key.clone());
-        Ok(Prepared { for_log: remote()?, for_checkpoints: remote()?, encrypted: key.is_some(), options })
+        let remote = |period| {
+            Remote::new(
+                options.location.clone(),
+                key.clone(),
+                RetryPolicy::new(clock::system(), period, |_| {}),
+            )
+        };
+        let (for_log, for_checkpoints) = (remote(LOG_RETRY_PERIOD)?, remote(CHECKPOINT_RETRY_PERIOD)?);
+        Ok(Prepared { for_log, for_checkpoints, encrypted: key.is_some(), options })
     }
 
     /// Starts the threads. Call it after the member has replayed its log.

@@ -2,12 +2,14 @@
 
 use std::str::FromStr;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::HttpConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use reqwest::Url;
 
+use crate::aws_profile;
 use crate::error::Error;
 use crate::location::{Cloud, is_host_label};
 
@@ -20,7 +22,7 @@ pub(crate) struct Settings(Vec<(String, String)>);
 impl Settings {
     pub(crate) fn of(cloud: Cloud, environment: impl Iterator<Item = (String, String)>) -> Settings {
         let prefixes: &[&str] = match cloud {
-            Cloud::S3 => &["AWS_"],
+            Cloud::S3 => &["AWS_", "HOME"],
             Cloud::Google => &["GOOGLE_"],
             Cloud::Azure => &["AZURE_", "IDENTITY_ENDPOINT"],
         };
@@ -30,17 +32,39 @@ impl Settings {
         Settings(own.filter(|(_, value)| !value.is_empty()).collect())
     }
 
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn selects_profile(&self) -> bool {
+        aws_profile::selected(&|name| self.get(name)).is_some()
+    }
+
+    /// These settings, and those of the selected AWS profile.
+    pub(crate) fn with_profile(&self) -> Result<Settings, Error> {
+        let added = aws_profile::read(&|name| self.get(name))?;
+        for (name, value) in &added {
+            check(name, value)
+                .map_err(|why| Error::Setting(format!("the AWS profile's value for {name} {why}")))?;
+        }
+        Ok(Settings(self.0.iter().cloned().chain(added).collect()))
+    }
+
     /// Builds the client without sending a request.
-    pub(crate) fn connect(&self, cloud: Cloud, bucket: &str) -> Result<Box<dyn ObjectStore>, Error> {
-        // Fails if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // Only an endpoint set by the operator can use plain HTTP.
-        let client = ClientOptions::new().with_allow_http(true);
+    pub(crate) fn connect(
+        &self,
+        cloud: Cloud,
+        bucket: &str,
+        connector: impl HttpConnector,
+    ) -> Result<Box<dyn ObjectStore>, Error> {
+        // Only an endpoint set by the operator can use plain HTTP. The connector has the timeouts.
+        let client = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
         // The library's own retries would log the responses.
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         macro_rules! build {
-            ($builder:ty, $name:ident) => {{
-                let builder = <$builder>::new().with_client_options(client).with_retry(retry);
+            ($builder:expr, $name:ident) => {{
+                let builder =
+                    $builder.with_client_options(client).with_retry(retry).with_http_connector(connector);
                 let builder =
                     self.configure(builder, |builder, key, value| builder.with_config(key, value))?;
                 Box::new(
@@ -49,10 +73,18 @@ impl Settings {
             }};
         }
         Ok(match cloud {
-            Cloud::S3 => build!(AmazonS3Builder, with_bucket_name),
-            Cloud::Google => build!(GoogleCloudStorageBuilder, with_bucket_name),
-            Cloud::Azure => build!(MicrosoftAzureBuilder, with_container_name),
+            Cloud::S3 => build!(self.s3_builder(), with_bucket_name),
+            Cloud::Google => build!(GoogleCloudStorageBuilder::new(), with_bucket_name),
+            Cloud::Azure => build!(MicrosoftAzureBuilder::new(), with_container_name),
         })
+    }
+
+    /// Object Lock requires a checksum with every write. AWS's own variable turns it off for stores that reject it.
+    fn s3_builder(&self) -> AmazonS3Builder {
+        match self.get("AWS_REQUEST_CHECKSUM_CALCULATION") {
+            Some(mode) if mode.eq_ignore_ascii_case("when_required") => AmazonS3Builder::new(),
+            _ => AmazonS3Builder::new().with_checksum_algorithm(Checksum::SHA256),
+        }
     }
 
     fn configure<B, K: FromStr>(&self, mut builder: B, set: impl Fn(B, K, &str) -> B) -> Result<B, Error> {
@@ -74,8 +106,7 @@ impl Settings {
         }
         // Error documents can echo the request, including tokens.
         if let Some((before, document)) = text.split_once('<') {
-            let code = document.split_once("<Code>").and_then(|(_, code)| code.split('<').next());
-            text = format!("{before}{}", code.unwrap_or_default());
+            text = format!("{before}{}", error_code(document).unwrap_or_default());
         }
         // A query string may contain a signature or a token.
         let expected = text.split_whitespace().filter_map(|word| word.split('?').next());
@@ -87,6 +118,12 @@ impl Settings {
         }
         text.chars().take(MAX_ERROR_CHARS).collect()
     }
+}
+
+/// The code in a store's XML error document, such as `SlowDown`.
+pub(crate) fn error_code(document: &str) -> Option<&str> {
+    let (code, _) = document.split_once("<Code>")?.1.split_once('<')?;
+    Some(code).filter(|code| code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphanumeric() || c == '.'))
 }
 
 /// Rejects values that cannot go into a request, because the library panics on them.

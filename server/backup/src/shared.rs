@@ -1,17 +1,22 @@
 //! The settings and state that the log shipper and the checkpointer share.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
 use crate::buffer::ChangeBuffer;
+use crate::clock::micros;
+use crate::digest::Digest;
 use crate::error::Error;
+use crate::freshness::Freshness;
+use crate::history_file::Anchor;
 use crate::location::Location;
 use crate::point::Point;
 use crate::remote::Remote;
+use crate::timeline::Timeline;
 
 /// A persistent failure is logged at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -46,7 +51,7 @@ pub struct Member {
 /// A member's raft role. The leader writes the backup; the others track it so that they can take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Role {
-    /// The member's term.
+    /// The member's term, or 0 while it knows no leader.
     pub term: u64,
     /// Whether the member believes that it leads.
     pub leads: bool,
@@ -55,7 +60,7 @@ pub struct Role {
 /// The backup's status. Counters cover only this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Health {
-    /// The newest restorable state, written by any member.
+    /// The newest restorable state, written by any member. Its time is the last at which it was known to be current.
     pub restorable: Option<Point>,
     /// `restorable` is recent, and this member's last requests to the store succeeded.
     pub is_healthy: bool,
@@ -78,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) member: Member,
     pub(crate) buffer: ChangeBuffer,
     pub(crate) is_stopping: AtomicBool,
+    sessions: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -85,9 +91,11 @@ pub(crate) struct Shared {
 pub(crate) struct State {
     /// Present while this member is the writer.
     pub(crate) session: Option<WriterSession>,
+    /// Only its counters are kept here.
     pub(crate) health: Health,
+    pub(crate) freshness: Freshness,
     /// For each failing task, when the failure was last logged.
-    failing: [Option<Instant>; 2],
+    failing: [Option<Instant>; 3],
 }
 
 /// A period in which this member writes the log without a gap.
@@ -95,10 +103,12 @@ pub(crate) struct State {
 pub(crate) struct WriterSession {
     pub(crate) history: String,
     pub(crate) term: u64,
-    /// Identifies the session.
-    pub(crate) started: Instant,
+    pub(crate) id: u64,
     /// The log is stored up to this point.
     pub(crate) stored: Point,
+    /// The digest up to `stored`.
+    pub(crate) digest: Digest,
+    pub(crate) timeline: Timeline,
     /// A checkpoint that reaches `stored` is known to exist.
     pub(crate) has_checkpoint: bool,
 }
@@ -107,18 +117,21 @@ pub(crate) struct WriterSession {
 pub(crate) enum Task {
     Log,
     Checkpoints,
-}
-
-impl WriterSession {
-    pub(crate) fn new(history: String, term: u64, stored: Point) -> WriterSession {
-        WriterSession { history, term, started: Instant::now(), stored, has_checkpoint: false }
-    }
+    /// Its failures do not endanger the backup, and are normal in a locked bucket.
+    Retention,
 }
 
 impl Shared {
     pub(crate) fn new(options: Options, member: Member, buffer: ChangeBuffer) -> Shared {
         buffer.go_live();
-        Shared { options, member, buffer, is_stopping: AtomicBool::new(false), state: Mutex::default() }
+        Shared {
+            options,
+            member,
+            buffer,
+            is_stopping: AtomicBool::new(false),
+            sessions: AtomicU64::new(0),
+            state: Mutex::default(),
+        }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -129,8 +142,33 @@ impl Shared {
         self.state().session.clone()
     }
 
+    /// Returns a session that starts at `end` and is not yet the current one.
+    pub(crate) fn new_session(
+        &self,
+        history: String,
+        term: u64,
+        end: Anchor,
+        timeline: Timeline,
+    ) -> WriterSession {
+        let (id, Anchor { point: stored, digest }) = (self.sessions.fetch_add(1, Ordering::Relaxed), end);
+        WriterSession { history, term, id, stored, digest, timeline, has_checkpoint: false }
+    }
+
+    /// Makes the shipper's progress visible to the checkpointer and to later rounds.
+    pub(crate) fn publish_session(&self, session: &WriterSession) {
+        self.update_session(session, |now| {
+            (now.stored, now.digest, now.timeline) =
+                (session.stored, session.digest, session.timeline.clone());
+        });
+    }
+
+    /// The newest restorable state, in history time.
+    pub(crate) fn restorable(&self) -> Option<Point> {
+        self.state().freshness.restorable()
+    }
+
     pub(crate) fn update_session(&self, session: &WriterSession, change: impl FnOnce(&mut WriterSession)) {
-        self.state().session.as_mut().filter(|now| now.started == session.started).map(change);
+        self.state().session.as_mut().filter(|now| now.id == session.id).map(change);
     }
 
     pub(crate) fn put(&self, remote: &Remote, name: &str, contents: &[u8]) -> Result<(), Error> {
@@ -147,7 +185,12 @@ impl Shared {
         match error {
             Some(error) if last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL) => {
                 *last_logged = Some(Instant::now());
-                warn!(?task, %error, "backup failed; the member keeps running and retries");
+                match task {
+                    Task::Retention => {
+                        warn!(%error, "cannot delete expired objects of the backup; they are kept")
+                    }
+                    _ => warn!(?task, %error, "backup failed; the member keeps running and retries"),
+                }
             }
             None if last_logged.is_some() => {
                 *last_logged = None;
@@ -158,14 +201,24 @@ impl Shared {
     }
 
     pub(crate) fn health(&self) -> Health {
-        let buffered_bytes = self.buffer.recent().bytes;
-        let state = self.state();
-        let is_writer = state.session.is_some();
+        let (clock, has_leader) = (&self.buffer.clock, (self.member.role)().term != 0);
+        let now = clock.uptime();
+        let recent = self.buffer.recent();
+        let (index, buffered_bytes) = (recent.end().index, recent.total_bytes());
+        drop(recent);
+        let mut state = self.state();
+        if has_leader {
+            state.freshness.confirm(index, now);
+        }
+        let (is_writer, age) = (state.session.is_some(), state.freshness.age(now));
         // Followers see the writer's progress one round later.
-        let max_age = self.options.max_lag * if is_writer { 1 } else { 2 };
-        let is_recent = state.health.restorable.is_some_and(|point| point.time.age() <= max_age);
+        let max_age = micros(self.options.max_lag).saturating_mul(if is_writer { 1 } else { 2 });
+        let is_failing =
+            [Task::Log, Task::Checkpoints].iter().any(|task| state.failing[*task as usize].is_some());
+        let restorable = state.freshness.restorable().zip(age);
         Health {
-            is_healthy: is_recent && state.failing == [None; 2],
+            restorable: restorable.map(|(point, age)| Point { time: clock.wall().plus(-age), ..point }),
+            is_healthy: age.is_some_and(|age| age <= max_age) && !is_failing,
             is_writer,
             buffered_bytes,
             ..state.health

@@ -23,11 +23,17 @@ pub struct Backup {
 impl Backup {
     pub(super) fn from_flags(flags: &Flags, data_dir: &Path) -> Result<Option<Backup>, ConfigError> {
         let key_file = Some(flags.text("backup-key-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
-        let location: Location = match flags.text("backup-url") {
+        let ca_file = Some(flags.text("backup-ca-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
+        let mut location: Location = match flags.text("backup-url") {
             "" if key_file.is_some() => return reject("--backup-key-file needs --backup-url"),
+            "" if ca_file.is_some() => return reject("--backup-ca-file needs --backup-url"),
             "" => return Ok(None),
             url => url.parse().or_else(|error| reject(format!("--backup-url: {error}")))?,
         };
+        if let Some(file) = ca_file {
+            location =
+                location.with_ca_file(file).or_else(|error| reject(format!("--backup-ca-file: {error}")))?;
+        }
         // This usually means that a shell variable was not set.
         if key_file.is_none() && flags.is_given("backup-key-file") {
             return reject(

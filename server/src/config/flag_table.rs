@@ -331,6 +331,7 @@ pub const FLAGS: &[Flag] = &[
         "Directory, s3://, gs:// or az:// URL to back up to continuously; off when empty.",
     ),
     own("backup-key-file", Text, "", "File of 64 hexadecimal digits that the backup is encrypted with."),
+    own("backup-ca-file", Text, "", "PEM file of the CAs that the backup's object store is verified with."),
     own("backup-max-lag", Duration, "10s", "Maximum lag of the backup."),
     own(
         "backup-retention",

@@ -48,7 +48,10 @@ impl BackupSetup {
             member_id: member.member_id,
             history_file: config.storage.data_dir.join(HISTORY_FILE),
             doubt: STALE_LEADER_ELECTIONS * config.cluster.election,
-            role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
+            role: Box::new(move || match status.leader() {
+                0 => Role::default(),
+                _ => Role { term: status.term(), leads: status.is_leader() },
+            }),
         };
         let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
         let health = backup.health_reader();

@@ -1,5 +1,6 @@
 //! The state besides keys that a restore brings back; outages, retention and invalid input.
 
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
@@ -11,7 +12,7 @@ use api::etcdserverpb::{
 use test_support::Server;
 use tests::{Clients, VisibleState, dir_contents, enable_auth, visible_state};
 
-use super::{BackupStore, KEY, metrics, until, wait_for_metric};
+use super::{BackupStore, KEY, metrics, succeeds, until, wait_for_metric};
 use crate::member::{Launcher, Outcome};
 
 async fn put(endpoint: &str, bytes: usize, lease: i64) {
@@ -94,6 +95,7 @@ async fn old_moments_expire() {
     let server = store.member(&["--backup-retention=1s"]);
     put(&server.endpoint(), 10, 0).await;
     until(&server, "revision 1 to expire", || store.ranges() == [(2, 2, false)]);
+    until(&server, "a log line", || server.log().contains("deleted expired objects of the backup"));
     let before = everything(&server).await;
     server.kill().unwrap();
     assert_eq!(everything(&store.restored(&[])).await, before);
@@ -114,6 +116,49 @@ async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() 
     assert_eq!(member.terminate().unwrap().signal(), Some(15));
 }
 
+#[test]
+fn a_member_without_system_cas_starts_and_signs_with_its_profiles_key() {
+    let (store, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+    let (url, home) = (format!("http://{}", store.local_addr().unwrap()), dir.path().display());
+    let profile = "[backup]\naws_access_key_id = from-profile\naws_secret_access_key = dummy\n";
+    std::fs::write(dir.path().join("credentials"), profile).unwrap();
+    let variables = [
+        format!("AWS_ENDPOINT={url}"),
+        // If the profile were ignored, the library would ask this address for keys.
+        format!("AWS_METADATA_ENDPOINT={url}"),
+        "AWS_PROFILE=backup".to_owned(),
+        format!("AWS_SHARED_CREDENTIALS_FILE={home}/credentials"),
+        format!("HOME={home}"),
+        format!("SSL_CERT_FILE={home}/none"),
+        format!("SSL_CERT_DIR={home}/none"),
+    ];
+    let wrapper = ["env".to_owned(), "-i".to_owned()].into_iter().chain(variables).collect();
+    let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
+    let Outcome::Serving(_member, _) = launcher.serve(&dir.path().join("data")).unwrap() else {
+        panic!("the member exited")
+    };
+    store.set_nonblocking(true).unwrap();
+    let (connection, _) = test_support::poll(|| store.accept().ok()).expect("a request");
+    let lines = BufReader::new(connection).lines().map(Result::unwrap);
+    let request: String = lines.take_while(|line| !line.is_empty()).collect();
+    assert!(request.contains("Credential=from-profile/"), "{request}");
+}
+
+#[tokio::test]
+async fn the_list_names_the_cluster_and_a_tilde_means_the_home_directory() {
+    let store = BackupStore::new();
+    let server = store.member(&[]);
+    let request = PutRequest { key: "key".into(), ..PutRequest::default() };
+    let response = Clients::connect(&server.endpoint()).await.unwrap().kv.put(request).await.unwrap();
+    let cluster_id = format!("{:x}", response.into_inner().header.unwrap().cluster_id);
+    let (home, name) = store.url.rsplit_once('/').unwrap();
+    for format in ["-w=table", "-w=json"] {
+        let flags = [&format!("--backup-url=~/{name}"), "--list", format];
+        let listed = String::from_utf8(succeeds(store.restore().env("HOME", home).args(flags))).unwrap();
+        assert!(listed.contains(&cluster_id), "{listed}");
+    }
+}
+
 #[tokio::test]
 async fn a_failed_restore_changes_nothing() {
     let store = BackupStore::new();
@@ -131,6 +176,7 @@ async fn a_failed_restore_changes_nothing() {
         ("--backup-key-file=other", "is encrypted with another key"),
         ("--backup-key-file= --to-revision=2", "is encrypted: name its key"),
         ("--backup-key-file=none", "--backup-key-file: none: No such file"),
+        ("--backup-ca-file=other", "--backup-ca-file: "),
         ("--backup-url=", "restore needs --backup-url"),
         ("--backup-url=none", "cannot open none"),
         ("--backup-url=.", "holds no backup"),
@@ -155,6 +201,7 @@ fn rejects_invalid_settings_before_creating_anything() {
         (format!("{url}/data/backups").as_str(), "must not lie in the data directory"),
         ("--backup-url=ftp://user:hush@127.0.0.1", "--backup-url: takes no credentials"),
         ("--backup-key-file=", "--backup-key-file is empty"),
+        ("--backup-ca-file=/dev/null", "--backup-ca-file: "),
         ("--backup-max-lag=0", "--backup-max-lag must be at least 100ms"),
         ("--backup-retention=-1h", "--backup-retention must be at least 1s"),
         ("--backup-buffer-bytes=1", "--backup-buffer-bytes must be from"),

@@ -1,37 +1,60 @@
-//! Members without threads: each test applies entries to real stores and runs the rounds itself.
+//! Members without threads and in simulated time: each test applies entries to real stores and runs the rounds itself.
 
+mod access;
+mod bucket;
+mod clocks;
+mod copies;
+mod machine;
+mod overflows;
 mod rejections;
 mod restores;
+mod simulation;
+mod stores;
 mod writers;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Applied, OsFile, Store, SystemBucket};
+use engine::{Applied, KeyRange, OsFile, Store, SystemBucket};
 use snapshot::Compacted;
 use tempfile::{TempDir, tempdir};
 
-use crate::archive::Archive;
+use self::bucket::{Bucket, Fault, VARIABLES};
+use self::machine::{Machine, advance, distinct_time, true_time};
+use crate::archive::{Archive, RETRY_PERIOD};
+use crate::backoff::RetryPolicy;
 use crate::buffer::ChangeBuffer;
+use crate::catalog::{Name, histories};
 use crate::checkpointer::Checkpointer;
-use crate::effects::BUCKETS;
+use crate::clock::micros;
+use crate::effects::{BUCKETS, Entry, Source};
 use crate::error::Error;
+use crate::head::HeadReader;
 use crate::key::Key;
 use crate::location::Location;
-use crate::point::{Target, Time};
+use crate::point::{Point, Target, Time};
 use crate::remote::Remote;
 use crate::replay::Restored;
+use crate::service::{CHECKPOINT_RETRY_PERIOD, LOG_RETRY_PERIOD};
 use crate::shared::{Member, Options, Role, Shared};
-use crate::shipper::Shipper;
+use crate::shipper::{IdleHead, Shipper};
+use crate::time_target::RetainedTimeline;
 
+const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(86_400);
 
-/// A backup directory, and the settings for members started later.
+/// A backup directory or bucket, and the settings for members started later.
 struct Site {
     dir: TempDir,
+    bucket: Option<Bucket>,
+    /// Where members and restores run.
+    machine: Arc<Machine>,
+    cluster_id: u64,
     key: Option<Key>,
+    max_lag: Duration,
+    retention: Duration,
     buffer_bytes: usize,
     checkpoint_interval: Duration,
     doubt: Duration,
@@ -57,13 +80,32 @@ struct Contents {
     revision: i64,
     compacted: i64,
     history: u32,
+    keys: Vec<(Vec<u8>, Vec<u8>)>,
     buckets: [Vec<(Bytes, Bytes)>; 5],
 }
 
 impl Site {
     fn new() -> Site {
-        let dir = tempdir().unwrap();
-        Site { dir, key: None, buffer_bytes: 64 << 20, checkpoint_interval: LONG, doubt: LONG }
+        Site {
+            dir: tempdir().unwrap(),
+            bucket: None,
+            machine: Machine::new(),
+            cluster_id: 7,
+            key: None,
+            max_lag: LONG,
+            retention: LONG,
+            buffer_bytes: 64 << 20,
+            checkpoint_interval: LONG,
+            doubt: LONG,
+        }
+    }
+
+    fn with_bucket() -> Site {
+        Site { bucket: Some(Bucket::new(Machine::new())), ..Site::new() }
+    }
+
+    fn bucket(&self) -> MutexGuard<'_, bucket::State> {
+        self.bucket.as_ref().unwrap().state()
     }
 
     fn directory(&self) -> PathBuf {
@@ -71,29 +113,43 @@ impl Site {
     }
 
     fn location(&self) -> Location {
-        self.directory().to_str().unwrap().parse().unwrap()
+        if self.bucket.is_some() { "s3://bucket".parse() } else { self.directory().to_str().unwrap().parse() }
+            .unwrap()
     }
 
     fn remote(&self) -> Remote {
-        Remote::new(self.location(), self.key.clone()).unwrap()
+        self.remote_on(&self.machine, RETRY_PERIOD)
     }
 
-    fn start(&self, member_id: u64, mut data: Data) -> Running {
-        let (location, checkpoint_interval) = (self.location(), self.checkpoint_interval);
-        let options = Options { location, max_lag: LONG, checkpoint_interval, retention: LONG };
+    fn remote_on(&self, machine: &Arc<Machine>, retry_period: Duration) -> Remote {
+        let policy = RetryPolicy::new(Arc::clone(machine) as _, retry_period, |_| {});
+        let transport = self.bucket.clone().map(|bucket| Arc::new(bucket) as _);
+        Remote::with_environment(self.location(), self.key.clone(), policy, owned(&VARIABLES), transport)
+            .unwrap()
+    }
+
+    fn start(&self, member_id: u64, data: Data) -> Running {
+        self.start_on(&self.machine, member_id, data)
+    }
+
+    fn start_on(&self, machine: &Arc<Machine>, member_id: u64, mut data: Data) -> Running {
+        let Site { max_lag, checkpoint_interval, retention, .. } = *self;
+        let options = Options { location: self.location(), max_lag, checkpoint_interval, retention };
         let role = Arc::<Mutex<Role>>::default();
         let (current_role, history_file) = (Arc::clone(&role), data.dir.path().join("history"));
         let member = Member {
-            cluster_id: 7,
+            cluster_id: self.cluster_id,
             member_id,
             history_file,
             doubt: self.doubt,
             role: Box::new(move || *current_role.lock().unwrap()),
         };
-        let shared =
-            Arc::new(Shared::new(options, member, ChangeBuffer::attach(&mut data.store, self.buffer_bytes)));
-        let shipper = Shipper::new(Arc::clone(&shared), self.remote());
-        let checkpointer = Checkpointer::new(Arc::clone(&shared), self.remote());
+        let buffer =
+            ChangeBuffer::attach_with_clock(&mut data.store, self.buffer_bytes, Arc::clone(machine) as _);
+        let shared = Arc::new(Shared::new(options, member, buffer));
+        let shipper = Shipper::new(Arc::clone(&shared), self.remote_on(machine, LOG_RETRY_PERIOD));
+        let checkpointer =
+            Checkpointer::new(Arc::clone(&shared), self.remote_on(machine, CHECKPOINT_RETRY_PERIOD));
         Running { data, role, shipper, checkpointer, shared }
     }
 
@@ -106,7 +162,7 @@ impl Site {
     }
 
     fn archive(&self, history: Option<&str>) -> Archive {
-        Archive::open(self.location(), self.key.clone(), history).unwrap()
+        Archive::read(self.remote(), Arc::clone(&self.machine) as _, history).unwrap()
     }
 
     fn restore(&self, history: Option<&str>, target: Target) -> Result<(Data, Restored), Error> {
@@ -133,8 +189,9 @@ impl Site {
     }
 
     fn names(&self, with: &str) -> Vec<String> {
-        let mut names =
-            self.remote().list("", |name, _| name.contains(with).then(|| name.to_owned())).unwrap();
+        let listed = self.remote().list("", None).unwrap().into_iter();
+        let mut names: Vec<String> =
+            listed.map(|object| object.name).filter(|name| name.contains(with)).collect();
         names.sort();
         names
     }
@@ -148,22 +205,82 @@ fn without(path: &Path, meanwhile: impl FnOnce()) {
     std::fs::rename(aside, path).unwrap();
 }
 
-/// A time strictly after all earlier events and before all later ones.
-fn distinct_time() -> Time {
-    let next = |time| std::iter::repeat_with(Time::now).find(|now| *now > time).unwrap();
-    let time = next(Time::now());
-    next(time);
-    time
+fn owned(variables: &[(&str, &str)]) -> impl Iterator<Item = (String, String)> {
+    variables.iter().map(|(name, value)| (name.to_string(), value.to_string()))
+}
+
+/// Member 1 leads and has written up to revision 3. Member 2 follows.
+fn pair(site: &Site) -> [Running; 2] {
+    let mut members = [1, 2].map(|id| site.start(id, Data::new()));
+    for member in &mut members {
+        member.elected(1);
+        member.rounds();
+        member.work(2);
+    }
+    members
+}
+
+/// Polls as the members' threads do.
+fn run(members: &mut [Running], duration: Duration, step: Duration) {
+    let end = true_time().plus(micros(duration));
+    while true_time() < end {
+        advance(step);
+        for member in &mut *members {
+            member.shipper.poll();
+            member.checkpointer.poll();
+        }
+    }
+}
+
+fn long_key(number: u64) -> String {
+    format!("long/{number:01000}")
+}
+
+/// Deletes the keys of [`Data::fill`], of which there are at least `keys`, in one revision.
+fn delete_filled(store: &mut Store, keys: u64) {
+    let filled = keys_in(store).into_iter().filter(|(key, _)| key.starts_with(b"long/"));
+    let mut write = store.begin();
+    assert!(filled.map(|(key, _)| write.delete(&key).unwrap()).count() as u64 >= keys);
+    write.finish().unwrap();
+}
+
+/// The current keys, with their records.
+fn keys_in(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let view = store.reader().view();
+    let (mut items, mut keys) = (view.range(&KeyRange::all(), view.revision()), Vec::new());
+    while let Some(item) = items.try_next().unwrap() {
+        keys.push((item.key.to_vec(), item.record().unwrap().to_vec()));
+    }
+    keys
 }
 
 impl Data {
     fn new() -> Data {
-        let dir = tempdir().unwrap();
+        Data::open(tempdir().unwrap(), 0)
+    }
+
+    fn open(dir: TempDir, term: u64) -> Data {
         let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
-        Data { store: Store::open(file, engine::Options::default()).unwrap(), dir, term: 0 }
+        Data { store: Store::open(file, engine::Options::default()).unwrap(), dir, term }
+    }
+
+    /// Copies the data directory.
+    fn copy(&mut self) -> Data {
+        self.store.checkpoint_now().unwrap();
+        let dir = tempdir().unwrap();
+        for file in std::fs::read_dir(&self.dir).unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
+        }
+        Data::open(dir, self.term)
+    }
+
+    /// Puts new keys of 1 KB.
+    fn fill(&mut self, keys: u64) {
+        (0..keys).for_each(|_| self.put(&long_key(self.store.applied().index), b"", 0));
     }
 
     fn entry<T>(&mut self, apply: impl FnOnce(&mut Store) -> T) {
+        advance(Duration::from_micros(10));
         self.store.set_applied(Applied { index: self.store.applied().index + 1, term: self.term });
         apply(&mut self.store);
         self.store.publish();
@@ -205,6 +322,7 @@ impl Data {
             revision: view.revision(),
             compacted: view.compact_revision(),
             history: view.hash_kv(0).unwrap().hash,
+            keys: keys_in(&self.store),
             buckets: BUCKETS.map(|bucket| view.system_range(bucket).unwrap()),
         }
     }
@@ -219,11 +337,16 @@ impl Running {
         self.data.entry(|_| ());
     }
 
+    fn round(&mut self) -> Result<(), Error> {
+        advance(Duration::from_micros(10));
+        self.shipper.round(IdleHead::Write)
+    }
+
     fn rounds(&mut self) {
-        self.shipper.round().unwrap();
+        self.round().unwrap();
         if let Some(session) = self.shared.session() {
             self.checkpointer.round(&session).unwrap();
-            self.shipper.round().unwrap();
+            self.round().unwrap();
         }
     }
 

@@ -13,7 +13,9 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
     (0..5).for_each(|_| data.put("long", &vec![7; 1 << 20], 0));
     let mut member = site.start_single(data);
     (0..2).for_each(|_| member.work(1));
-    let names = site.names("/");
+    let mut heads = site.names("/heads/");
+    let names = [site.names("/checkpoint/"), heads.split_off(heads.len() - 1), site.names("/log/")].concat();
+    site.remote().delete(&heads).1.unwrap();
     assert_eq!(names.len(), 5, "two parts, the head, two of the log");
     for (name, other) in names.iter().zip(names.iter().cycle().skip(1)) {
         let path = site.directory().join(name);
@@ -26,7 +28,7 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
         }
         fs::write(&path, good).unwrap();
         without(&path, || {
-            site.assert_rejects(Target::Newest, &format!("object {}", name.split("-t").next().unwrap()))
+            site.assert_rejects(Target::Newest, &format!("object {}", name.split("/0").next().unwrap()))
         });
     }
     assert_eq!(site.contents(Target::Newest), member.data.contents());
@@ -101,7 +103,8 @@ fn variables_are_validated_and_errors_omit_their_secrets() {
         Settings::of(Cloud::S3, all.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())))
     };
     for bad in [("AWS_ENDPOINT", "127.0.0.1:1"), ("AWS_REGION", "a b"), ("AWS_SESSION_TOKEN", "hush\nhush")] {
-        let error = settings(bad).connect(Cloud::S3, "bucket").unwrap_err().to_string();
+        let error =
+            settings(bad).connect(Cloud::S3, "bucket", Bucket::new(Machine::new())).unwrap_err().to_string();
         assert!(error.contains(bad.0) && !error.contains("hush"), "{error}");
     }
     let error = std::io::Error::other(

@@ -1,7 +1,6 @@
 //! Restores from the backup of a single member.
 
 use super::*;
-use crate::catalog::Catalog;
 
 #[test]
 fn restores_every_revision_and_time_across_compactions_and_checkpoints() {
@@ -15,7 +14,7 @@ fn restores_every_revision_and_time_across_compactions_and_checkpoints() {
         states.push((distinct_time(), member.data.contents()));
         match step {
             7 | 12 => member.rounds(),
-            3 | 9 | 20 => member.shipper.round().unwrap(),
+            3 | 9 | 20 => member.round().unwrap(),
             _ => {}
         }
     }
@@ -97,10 +96,8 @@ fn an_outage_leaves_a_gap_only_if_the_buffer_overflows() {
     let mut member = site.start_single(Data::new());
     for revisions in [10, 100] {
         without(&site.directory(), || {
+            assert!(matches!(member.round(), Err(Error::Remote { .. })) && !site.directory().exists());
             member.data.work(revisions);
-            assert!(
-                matches!(member.shipper.round(), Err(Error::Remote { .. })) && !site.directory().exists()
-            );
             assert!(member.shared.health().buffered_bytes <= site.buffer_bytes);
         });
         member.work(1);
@@ -122,7 +119,7 @@ fn an_empty_mount_point_is_rejected_until_the_history_file_is_deleted() {
     without(&site.directory(), || {
         std::fs::create_dir(site.directory()).unwrap();
         member.data.work(2);
-        assert!(member.shipper.round().unwrap_err().to_string().contains("mount its volume"));
+        assert!(member.round().unwrap_err().to_string().contains("mount its volume"));
         std::fs::remove_dir(site.directory()).unwrap();
     });
     member.rounds();
@@ -150,28 +147,10 @@ fn the_backup_recovers_from_deleted_objects() {
     let mut member = site.start_single(Data::new());
     for part in ["/log/", "/checkpoint/", "/"] {
         member.work(2);
-        site.remote().delete(&site.names(part)).unwrap();
+        site.remote().delete(&site.names(part)).1.unwrap();
         member.work(1);
         assert_eq!(site.contents(Target::Newest), member.data.contents());
     }
-}
-
-#[test]
-fn retention_keeps_the_checkpoint_that_the_oldest_state_needs() {
-    use crate::catalog::Name;
-    let (site, hour) = (Site::new(), 3_600_000_000);
-    let (remote, now) = (site.remote(), Time::now().0);
-    let point =
-        |index, hours: i64| crate::Point { index, term: index, revision: 1, time: Time(now - hours * hour) };
-    let part = |at, is_last| Name::Part { at, number: 0, is_last }.path("h");
-    let log = |from, to| Name::Log { from, to }.path("h");
-    let [a, b, c, d] = [point(1, 50), point(2, 30), point(3, 25), point(4, 1)];
-    let obsolete = [part(a, true), part(c, false), log(a, b)];
-    let kept =
-        [part(b, true), log(b, c), log(c, d), part(d, true), part(point(5, 0), false), "h/log/notes".into()];
-    remote.create_directory().unwrap();
-    obsolete.iter().chain(&kept).for_each(|name| _ = remote.put(name, b"").unwrap());
-    assert_eq!(Catalog::read(&remote, "h").unwrap().obsolete(LONG, 4), obsolete);
 }
 
 /// The fixture's member was stopped once and killed once. The hash is the one that it reported.
@@ -182,6 +161,6 @@ fn restores_a_backup_of_format_1() {
         .unwrap();
     let [leases, .., roles] = site.contents(Target::Revision(3)).buckets;
     assert_eq!((leases.len(), roles.len()), (1, 1));
-    let Contents { revision, compacted, history, buckets: [leases, ..] } = site.contents(Target::Newest);
+    let Contents { revision, compacted, history, buckets: [leases, ..], .. } = site.contents(Target::Newest);
     assert_eq!((revision, compacted, history, leases.len()), (5, 4, 250_386_249, 0));
 }

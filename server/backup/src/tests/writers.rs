@@ -2,17 +2,6 @@
 
 use super::*;
 
-/// Member 1 leads and has written up to revision 3. Member 2 follows.
-fn pair(site: &Site) -> [Running; 2] {
-    let mut members = [1, 2].map(|id| site.start(id, Data::new()));
-    for member in &mut members {
-        member.elected(1);
-        member.rounds();
-        member.work(2);
-    }
-    members
-}
-
 #[test]
 fn a_new_leader_uploads_the_entries_that_the_old_one_missed() {
     let site = Site::new();
@@ -42,15 +31,16 @@ fn a_stopping_follower_uploads_its_buffer_without_disturbing_the_leader() {
 fn two_concurrent_leaders_write_one_consistent_history() {
     let site = Site::new();
     let [mut first, mut second] = pair(&site);
-    let head = site.directory().join(first.history()).join("head");
-    let read_before = std::fs::read(&head).unwrap();
     first.data.work(2);
     second.data.work(3);
     second.elected(2);
     second.work(1);
     // The first member read the head before it was deposed, and writes afterwards.
-    std::fs::write(&head, read_before).unwrap();
+    let of_second = site.names("/heads/000000000002-").into_iter().map(|name| site.directory().join(name));
+    let moved: Vec<_> = of_second.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
+    moved.iter().for_each(|(_, path)| std::fs::remove_file(path).unwrap());
     first.rounds();
+    moved.iter().for_each(|(contents, path)| std::fs::write(path, contents).unwrap());
     assert_eq!(site.contents(Target::Newest), second.data.contents());
     second.work(1);
     first.rounds();
@@ -93,6 +83,21 @@ fn another_cluster_with_equal_ids_and_numbers_has_a_history_of_its_own() {
 }
 
 #[test]
+fn a_target_that_only_one_of_two_clusters_has_needs_a_history_too() {
+    for other_id in [7, 8] {
+        let site = Site::new();
+        let mut first = site.start_single(Data::new());
+        let site = Site { cluster_id: other_id, ..site };
+        let mut second = site.start_single(Data::new());
+        second.work(1);
+        first.work(5);
+        site.assert_rejects(Target::Revision(5), "several clusters have written to this URL");
+        assert_eq!(site.archive(None).cluster_id(&second.history()), Some(other_id));
+        assert_eq!(site.restore(Some(&first.history()), Target::Revision(5)).unwrap().1.revision, 5);
+    }
+}
+
+#[test]
 fn a_copied_data_directory_and_its_original_get_separate_histories() {
     for original_goes_first in [true, false] {
         let site = Site { doubt: Duration::ZERO, ..Site::new() };
@@ -120,7 +125,7 @@ fn a_missing_key_does_not_cause_a_plaintext_backup() {
     let site = Site { key: None, ..site };
     let (before, mut member) = (site.names("/"), site.start(1, data));
     member.elected(1);
-    assert!(member.shipper.round().unwrap_err().to_string().contains("give --backup-key-file"));
+    assert!(member.round().unwrap_err().to_string().contains("give --backup-key-file"));
     assert_eq!(site.names("/"), before);
     assert!(site.archive(None).ranges()[0].is_locked);
 }

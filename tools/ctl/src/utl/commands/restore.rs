@@ -1,6 +1,6 @@
 //! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
-use backup::{Archive, HistoryRange, Key, Point, Restored, Target};
+use backup::{Archive, HistoryRange, Key, Location, Point, Restored, Target};
 use serde_json::json;
 use snapshot::NewMember;
 
@@ -19,10 +19,12 @@ pub(super) static RESTORE: Command = Command {
     flags: &[
         Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members"),
         Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup"),
+        Flag::new("backup-ca-file", Kind::Text(""), "PEM file of the CAs that the object store is verified with"),
         Flag::new("list", Kind::Bool(false), "List the restorable ranges instead of restoring"),
         Flag::new("history", Kind::Text(""), "The history to restore from, if --list shows several"),
         Flag::new("to-revision", Kind::Int(0), "Restore the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
+        Flag::new("ignore-clock-jumps", Kind::Bool(false), "Take --to-time as the member's clock showed it, even if that clock jumped"),
         destination::DATA_DIR,
         destination::WAL_DIR,
         destination::CLUSTER,
@@ -84,23 +86,40 @@ fn target(invocation: &Invocation<'_>) -> Result<Target, Exit> {
 fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
     let given = |name| Some(invocation.flags.text(name)).filter(|text| !text.is_empty());
     let url = given("backup-url").ok_or_else(|| Exit::bad_args("restore needs --backup-url"))?;
-    let location = url.parse().map_err(bad_flag("backup-url"))?;
+    let mut location: Location = url.parse().map_err(bad_flag("backup-url"))?;
+    if let Some(file) = given("backup-ca-file") {
+        location = location.with_ca_file(file.into()).map_err(bad_flag("backup-ca-file"))?;
+    }
     let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
-    Archive::open(location, key.map_err(bad_flag("backup-key-file"))?, given("history")).map_err(Exit::error)
+    let key = key.map_err(bad_flag("backup-key-file"))?;
+    let archive = Archive::open_with_notes(location, key, given("history"), note).map_err(Exit::error)?;
+    Ok(if invocation.flags.bool("ignore-clock-jumps") { archive.ignoring_clock_jumps() } else { archive })
+}
+
+fn note(text: &str) {
+    write_err(&format!("note: {text}\n"));
 }
 
 fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
-    let stretches = archive.ranges().into_iter();
+    let ranges = archive.ranges().into_iter();
+    let cluster = |history: &str| archive.cluster_id(history).map(|id| format!("{id:x}"));
     let text = match format {
         "json" => {
             let moment = |mark: Point| json!({ "revision": mark.revision, "time": mark.time.to_string() });
-            let rows = stretches.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
-                json!({ "history": history, "from": moment(from), "to": moment(to), "gap": is_gap, "wrong_key": is_locked })
+            let rows = ranges.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
+                json!({
+                    "history": history,
+                    "from": moment(from),
+                    "to": moment(to),
+                    "gap": is_gap,
+                    "wrong_key": is_locked,
+                    "cluster_id": cluster(&history),
+                })
             });
             format!("{}\n", rows.collect::<serde_json::Value>())
         }
         "simple" | "table" => {
-            let rows = stretches.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
+            let rows = ranges.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
                 let revisions = format!("{} to {}", from.revision, to.revision);
                 let state = if is_gap {
                     "GAP"
@@ -109,14 +128,25 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
                 } else {
                     "restorable"
                 };
-                vec![history, revisions, from.time.to_string(), to.time.to_string(), state.to_owned()]
+                let cluster = cluster(&history).unwrap_or_default();
+                vec![
+                    history,
+                    revisions,
+                    from.time.to_string(),
+                    to.time.to_string(),
+                    state.to_owned(),
+                    cluster,
+                ]
             });
-            table::draw(&["history", "revisions", "from", "to", "state"], &rows.collect::<Vec<_>>())
+            table::draw(
+                &["history", "revisions", "from", "to", "state", "cluster id"],
+                &rows.collect::<Vec<_>>(),
+            )
         }
         _ => return Err(Exit::bad_args("unsupported output format")),
     };
     write_out(text.as_bytes());
-    archive.faults().for_each(|fault| write_err(&format!("note: {fault}\n")));
+    archive.faults().for_each(|fault| note(&fault));
     Ok(())
 }
 
