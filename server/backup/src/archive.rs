@@ -73,7 +73,7 @@ impl Archive {
         }
     }
 
-    /// Makes [`Archive::plan`] take a time as the writer's clock last showed it, even if that clock may have been wrong.
+    /// Makes [`Archive::plan`] take a time as the writer's clock last showed it, even if that clock jumped.
     #[must_use]
     pub fn ignoring_clock_jumps(self) -> Archive {
         Archive { jumps: ClockJumps::Ignore, ..self }

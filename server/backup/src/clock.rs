@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use ring::digest::{SHA256, digest};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::object;
 use crate::point::Time;
 
 pub(crate) trait Clock: Debug + Send + Sync {
@@ -59,7 +58,7 @@ impl Clock for SystemClock {
         *BOOT.get_or_init(|| {
             // Without /proc, each process counts as another boot.
             let mut id = std::fs::read("/proc/sys/kernel/random/boot_id")
-                .unwrap_or_else(|_| object::random().unwrap_or_default().into());
+                .unwrap_or_else(|_| format!("{} {}", std::process::id(), Time::now()).into());
             // A time namespace shifts the uptime.
             id.extend(std::fs::read("/proc/self/timens_offsets").unwrap_or_default());
             u64::from_be_bytes(*digest(&SHA256, &id).as_ref().first_chunk().expect("it has 32 bytes")).max(1)
