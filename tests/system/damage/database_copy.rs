@@ -18,12 +18,17 @@ async fn put_keys(cluster: &Cluster) -> Result<String> {
     Ok(format!("{}, {}, {}", hash.hash, hash.hash_revision, hash.compact_revision))
 }
 
+/// Restores a copy of the first member's database, and hashes the result.
 fn hash_of_copy(cluster: &Cluster) -> Result<String> {
-    let copy = cluster.dir().join("copy");
-    fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
-    let output = Command::new(binary("gravenutl")).arg("hashkv").arg(&copy).output()?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    let dir = tempfile::tempdir()?;
+    fs::copy(cluster[0].data_dir().join("member/db"), dir.path().join("copy"))?;
+    let run = |args: &[&str]| {
+        let output = Command::new(binary("gravenutl")).args(args).current_dir(&dir).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    };
+    run(&["snapshot", "restore", "copy", "--skip-hash-check", "--data-dir", "restored"])?;
+    run(&["hashkv", "restored/member/db"])
 }
 
 #[tokio::test]
