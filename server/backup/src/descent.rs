@@ -195,7 +195,13 @@ pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>> {
     if revision <= view.compact_revision() {
         return Ok(None);
     }
-    let first = view.changes(revision).next().transpose()?.filter(|change| change.revision.main == revision);
+    let first = view
+        .contents()
+        .verifying()
+        .changes(revision)
+        .next()
+        .transpose()?
+        .filter(|change| change.revision.main == revision);
     Ok(first
         .and_then(|change| digest(&SHA256, change.record).as_ref().first_chunk().copied())
         .map(u64::from_be_bytes))

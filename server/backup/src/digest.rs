@@ -43,7 +43,7 @@ impl Digest {
         if view.compact_revision() > after {
             return Ok(None);
         }
-        for change in view.changes(after + 1) {
+        for change in view.contents().verifying().changes(after + 1) {
             let change = change?;
             if change.revision.main > until {
                 break;
