@@ -138,7 +138,6 @@ impl Shared {
             entries: settings.checkpoint_entries,
             spacing: Duration::from_millis(200),
             interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
-            ..CheckpointPolicy::default()
         };
         let mut maintainer = Maintainer::start(MaintainerParts {
             checkpoints,

@@ -71,7 +71,7 @@ mod tests {
             ("c.example", "no such host"),
             ("none.example", "no such host"),
             ("b.", "no such host"),
-            ("broken.example", "server misbehaving"),
+            ("broken.example.", "server misbehaving"),
         ] {
             let of = |service: &str| format!("lookup _{service}._tcp.{domain} on {server}: {why}");
             let expected =

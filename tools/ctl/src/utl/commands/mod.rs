@@ -21,12 +21,14 @@ use super::report::Report;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
+use crate::cli::removed::Removed;
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::cli::{completion, help, usage_error};
 
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
     inherited: &GLOBAL,
+    removed: &[Removed { parent: "", names: &["backup"], replacement: "`gravenctl snapshot save`" }],
     subcommands: &[
         &check::CHECK,
         &defrag::DEFRAG,
