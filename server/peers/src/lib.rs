@@ -29,7 +29,6 @@ mod dial;
 mod error;
 mod handlers;
 mod headers;
-mod log;
 mod membership;
 mod metrics;
 mod options;

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::log;
-use crate::peer::Peer;
+use crate::peer::{Peer, log};
 use crate::url::Url;
 
 /// The oldest is evicted.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{Frame, Method, Status};
+use front::grpc::{Frame, Status};
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
 use tracing::warn;
@@ -246,7 +246,7 @@ pub(crate) fn warn_failed_apply(
 }
 
 /// The path of the RPC that makes this kind of request. Empty for the member's own requests.
-fn method_path(kind: Request) -> String {
+fn method_path(kind: Request) -> &'static str {
     let kind = format!("{kind:?}");
     let name = match kind.as_str() {
         "ReadonlyTxn" => "Txn",
@@ -254,8 +254,8 @@ fn method_path(kind: Request) -> String {
         name if name.starts_with("AuthUser") || name.starts_with("AuthRole") => &name["Auth".len()..],
         name => name,
     };
-    let method = Method::ALL.iter().find(|method| method.name() == name);
-    method.map(|method| format!("/{}/{name}", method.service())).unwrap_or_default()
+    let mut paths = api::METHODS.iter().map(|rpc| rpc.path);
+    paths.find(|path| path.rsplit('/').next() == Some(name)).unwrap_or_default()
 }
 
 fn message_of(response: Option<&Frame>) -> Bytes {

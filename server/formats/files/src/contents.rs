@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 
 use crate::{MARKER, RESTORED, UNFINISHED, WAL_LOCK};
 
+/// The marker until it is complete.
+pub(crate) const NEW_MARKER: &str = "GRAVEN.new";
+
 /// The contents of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
@@ -160,7 +163,7 @@ fn first_file(dir: &Path, depth: u32) -> io::Result<Option<PathBuf>> {
     names.sort();
     let is_ignored = |name: &OsStr| {
         name.as_encoded_bytes().starts_with(b".")
-            || ["lost+found", MARKER, crate::lock::NEW_MARKER, WAL_LOCK].iter().any(|known| name == *known)
+            || ["lost+found", MARKER, NEW_MARKER, WAL_LOCK].iter().any(|known| name == *known)
     };
     let mut paths = names.iter().filter(|name| !is_ignored(name)).map(|name| dir.join(name));
     Ok(paths.find_map(|path| match depth {

@@ -5,10 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::contents::exists;
-
-/// The marker until it is complete.
-pub(crate) const NEW_MARKER: &str = "GRAVEN.new";
+use crate::contents::{NEW_MARKER, exists};
 
 /// A file could not be locked.
 #[derive(Debug, thiserror::Error)]

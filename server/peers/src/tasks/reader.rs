@@ -11,10 +11,10 @@ use crate::codec::{DecodeError, Decoder, StreamKind};
 use crate::dial::Connection;
 use crate::error::Error;
 use crate::handlers::Raft;
-use crate::log::{self, StreamEnd};
 use crate::peer::Peer;
+use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
-use crate::shared::Shared;
+use crate::shared::{self, Shared};
 use crate::url::Url;
 use crate::{admission, body, headers};
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
     loop {
         match peer.at_url(|url| reader.open(url)).await {
             Ok((_connection, stream)) => reader.read_stream(stream).await,
-            Err(error) => log::unreachable(&shared, &peer, &error),
+            Err(error) => shared::log::unreachable(&shared, &peer, &error),
         }
         // Always back off a little, or two members whose streams keep failing would wake each other in a tight loop.
         tokio::time::sleep(RETRY_INTERVAL / 10).await;
@@ -56,7 +56,7 @@ impl Reader<'_> {
         let response = timeout(options.read_timeout, connection.requests.send_request(request)).await??;
         if response.status() != 200 {
             let response = Response::read(response, options.read_timeout).await?;
-            log::stream_refused(shared, peer, &response);
+            shared::log::stream_refused(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
         if let Err(rejection) = admission::check_cluster(response.headers(), options) {

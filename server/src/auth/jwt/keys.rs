@@ -54,7 +54,7 @@ pub(super) struct Key {
 
 /// A signing method that uses a key pair.
 #[derive(Clone, Copy)]
-enum Method {
+enum SignMethod {
     Rsa(RsaScheme),
     Es256,
     Es384,
@@ -68,16 +68,16 @@ impl Key {
             "HS256" => return Key::hmac(options, hmac::HMAC_SHA256),
             "HS384" => return Key::hmac(options, hmac::HMAC_SHA384),
             "HS512" => return Key::hmac(options, hmac::HMAC_SHA512),
-            "RS256" => Method::Rsa(RsaScheme::Pkcs1Sha256),
-            "RS384" => Method::Rsa(RsaScheme::Pkcs1Sha384),
-            "RS512" => Method::Rsa(RsaScheme::Pkcs1Sha512),
-            "PS256" => Method::Rsa(RsaScheme::PssSha256),
-            "PS384" => Method::Rsa(RsaScheme::PssSha384),
-            "PS512" => Method::Rsa(RsaScheme::PssSha512),
-            "ES256" => Method::Es256,
-            "ES384" => Method::Es384,
-            "ES512" => Method::Es512,
-            "EdDSA" => Method::EdDsa,
+            "RS256" => SignMethod::Rsa(RsaScheme::Pkcs1Sha256),
+            "RS384" => SignMethod::Rsa(RsaScheme::Pkcs1Sha384),
+            "RS512" => SignMethod::Rsa(RsaScheme::Pkcs1Sha512),
+            "PS256" => SignMethod::Rsa(RsaScheme::PssSha256),
+            "PS384" => SignMethod::Rsa(RsaScheme::PssSha384),
+            "PS512" => SignMethod::Rsa(RsaScheme::PssSha512),
+            "ES256" => SignMethod::Es256,
+            "ES384" => SignMethod::Es384,
+            "ES512" => SignMethod::Es512,
+            "EdDSA" => SignMethod::EdDsa,
             _ => return Err(KeyError::Unsupported),
         };
         let private = load(options, options.private_key.as_deref(), |text| {
@@ -153,15 +153,17 @@ macro_rules! ecdsa_verifier {
     }};
 }
 
-impl Method {
+impl SignMethod {
     /// `None` if the key is of another kind.
     fn signer(self, key: PrivateKey) -> Option<Sign> {
         Some(match (self, key) {
-            (Method::Rsa(scheme), PrivateKey::Rsa(key)) => Box::new(move |message| key.sign(scheme, message)),
-            (Method::Es256, PrivateKey::P256(key)) => ecdsa_signer!(p256, key),
-            (Method::Es384, PrivateKey::P384(key)) => ecdsa_signer!(p384, key),
-            (Method::Es512, PrivateKey::P521(key)) => ecdsa_signer!(p521, key),
-            (Method::EdDsa, PrivateKey::Ed25519(seed)) => {
+            (SignMethod::Rsa(scheme), PrivateKey::Rsa(key)) => {
+                Box::new(move |message| key.sign(scheme, message))
+            }
+            (SignMethod::Es256, PrivateKey::P256(key)) => ecdsa_signer!(p256, key),
+            (SignMethod::Es384, PrivateKey::P384(key)) => ecdsa_signer!(p384, key),
+            (SignMethod::Es512, PrivateKey::P521(key)) => ecdsa_signer!(p521, key),
+            (SignMethod::EdDsa, PrivateKey::Ed25519(seed)) => {
                 let key = Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a seed");
                 Box::new(move |message| Some(key.sign(message).as_ref().to_vec()))
             }
@@ -171,13 +173,13 @@ impl Method {
 
     fn verifier(self, key: PublicKey) -> Result<Verify, String> {
         Ok(match (self, key) {
-            (Method::Rsa(scheme), PublicKey::Rsa(key)) => {
+            (SignMethod::Rsa(scheme), PublicKey::Rsa(key)) => {
                 Box::new(move |message, signature| key.verify(scheme, message, signature))
             }
-            (Method::Es256, PublicKey::P256(key)) => ecdsa_verifier!(p256, key),
-            (Method::Es384, PublicKey::P384(key)) => ecdsa_verifier!(p384, key),
-            (Method::Es512, PublicKey::P521(key)) => ecdsa_verifier!(p521, key),
-            (Method::EdDsa, PublicKey::Ed25519(key)) => {
+            (SignMethod::Es256, PublicKey::P256(key)) => ecdsa_verifier!(p256, key),
+            (SignMethod::Es384, PublicKey::P384(key)) => ecdsa_verifier!(p384, key),
+            (SignMethod::Es512, PublicKey::P521(key)) => ecdsa_verifier!(p521, key),
+            (SignMethod::EdDsa, PublicKey::Ed25519(key)) => {
                 let key = UnparsedPublicKey::new(&ED25519, key);
                 Box::new(move |message, signature| key.verify(message, signature).is_ok())
             }

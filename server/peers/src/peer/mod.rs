@@ -1,5 +1,7 @@
 //! One remote member: its URLs, its activity, and the streams and pipeline to it.
 
+pub(crate) mod log;
+
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,11 +12,11 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 use tracing::{info, warn};
 
+use self::log::StreamEnd;
 use crate::codec::StreamKind;
 use crate::error::Error;
 use crate::headers::hex;
 use crate::lock;
-use crate::log::{self, StreamEnd};
 use crate::metrics::Metrics;
 use crate::stream_writer::StreamWriter;
 use crate::url::Url;

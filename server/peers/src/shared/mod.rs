@@ -1,5 +1,7 @@
 //! The state shared by all tasks of the transport.
 
+pub(crate) mod log;
+
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
@@ -8,12 +10,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::client::{Client, Response};
 use crate::error::Error;
 use crate::handlers::Raft;
+use crate::lock;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::UNKNOWN_LABEL;
 use crate::rejection::{LogLimiter, Rejection, Topic};
-use crate::{lock, log};
 
 pub(crate) struct Shared {
     pub(crate) client: Client,
