@@ -86,8 +86,10 @@ fn parse_backend(text: &str) -> Result<Backend, &'static str> {
         "gs" => Cloud::Google,
         "az" => Cloud::Azure,
         "file" => {
-            let directory =
-                Url::parse(text).ok().filter(|_| rest.len() > 1).and_then(|url| url.to_file_path().ok());
+            // Another host is never valid, and the library asserts on some of their names.
+            let is_local = |(host, _): (&str, _)| host.is_empty() || host.eq_ignore_ascii_case("localhost");
+            let is_path = rest.len() > 1 && rest.split_once('/').is_some_and(is_local);
+            let directory = is_path.then(|| Url::parse(text).ok()?.to_file_path().ok()).flatten();
             return directory.map(Backend::Directory).ok_or("a file URL needs an absolute path: file:///dir");
         }
         _ => return Err(FORMS),
