@@ -75,7 +75,7 @@ mod tests {
         assert!(check_entry(entry(EntryKind::Proposal as u8, b"")).is_ok());
         assert!(check_entry(entry(EntryKind::FormerProposals as u8, b"")).is_ok());
         assert!(check_entry(entry(EntryKind::FormerProposals as u8, b"?")).is_err());
-        assert!(check_entry(entry(EntryKind::Membership as u8, b"")).is_err());
+        assert!(check_entry(entry(EntryKind::Membership as u8, b"\x10")).is_err());
         assert!(check_entry(entry(EntryKind::FormerMembership as u8, b"")).is_err());
         assert!(check_entry(entry(99, b"")).is_err());
     }
