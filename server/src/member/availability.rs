@@ -16,7 +16,7 @@ use super::Member;
 
 /// The error for a write that was not proposed. etcd's Go client sends a write to another endpoint only after this
 /// text, with which gRPC reports that a request was not sent.
-pub(super) const NOT_PROPOSED: Status = Status::fixed(Code::Unavailable, "there is no connection available");
+pub(crate) const NOT_PROPOSED: Status = Status::fixed(Code::Unavailable, "there is no connection available");
 
 /// The state is sampled this many times per election timeout.
 const SAMPLES_PER_ELECTION: u32 = 4;
@@ -119,8 +119,9 @@ impl Member {
         let mut unavailable_since = None;
         loop {
             sleep(election / SAMPLES_PER_ELECTION).await;
-            // The clients of the only member have no alternative to waiting.
-            let is_stalled = self.members.get().members.len() > 1 && self.log_disk.check().is_err();
+            // The clients of the only voter have no alternative to waiting.
+            let voters = self.members.get().members.iter().filter(|member| !member.is_learner).count();
+            let is_stalled = voters > 1 && self.log_disk.check().is_err();
             availability.is_stalled.store(is_stalled, Ordering::Relaxed);
             let unavailable = self.unavailable();
             let mut has_changed = unavailable.is_some() != unavailable_since.is_some();

@@ -38,6 +38,7 @@ use crate::metrics::Metrics;
 use crate::watch::Hub;
 
 pub use crate::deprecated::member::*;
+pub(crate) use availability::NOT_PROPOSED;
 pub use hub_sink::HubSink;
 use leadership::LeaderLossListeners;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};

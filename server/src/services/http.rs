@@ -42,7 +42,7 @@ pub(super) fn rpc(browsers: &HttpOptions, head: &HttpRequest) -> Option<GatewayR
 /// presents its user's certificate for any page, so the certificate does not authenticate such a request.
 fn is_from_foreign_page(browsers: &HttpOptions, request: &HttpRequest) -> bool {
     let Some(origin) = request.header("origin").map(String::from_utf8_lossy) else { return false };
-    let authority = origin.split_once("://").map(|(_, authority)| authority.as_bytes());
+    let authority = origin.strip_prefix("https://").map(str::as_bytes);
     let is_own = authority.is_some() && authority == request.header("host");
     let is_listed = !browsers.origins.allows_all() && browsers.origins.allows(&origin);
     !is_own && !is_listed

@@ -31,7 +31,7 @@ use crate::member::Member;
 /// A member's services, as the front end calls them.
 #[derive(Clone)]
 pub struct Router {
-    member: Arc<Member>,
+    pub(super) member: Arc<Member>,
     browsers: Arc<HttpOptions>,
 }
 

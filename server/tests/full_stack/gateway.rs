@@ -18,6 +18,7 @@ fn s13_a_certificate_does_not_authenticate_a_foreign_page() {
             (None, true),
             (Some("https://member:2379"), true),
             (Some("https://member:2380"), false),
+            (Some("http://member:2379"), false),
             (Some("https://elsewhere.example"), false),
             (Some("null"), false),
         ] {

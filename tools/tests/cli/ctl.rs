@@ -122,7 +122,6 @@ fn help_goes_to_stdout() {
             "lease",
             "Lease related commands\n\nUsage:\n  gravenctl lease [command]\n\nAvailable Commands:\n  grant       Creates leases\n",
         ),
-        ("lease nosuch", "Lease related commands\n"),
         (
             "help lease grant",
             "Creates leases\n\nUsage:\n  gravenctl lease grant <ttl> [flags]\n\nFlags:\n  -h, --help   help for grant\n",

@@ -105,7 +105,11 @@ impl Reclaimer {
     }
 
     fn cluster_state(&self) -> ClusterState {
-        let Ok(Some(known)) = super::peers::read(&self.member_dir) else { return ClusterState::Left };
+        let known = match super::peers::read(&self.member_dir) {
+            Ok(Some(known)) => known,
+            Err(error) if error.downcast_ref::<io::Error>().is_some() => return ClusterState::Unknown,
+            _ => return ClusterState::Left,
+        };
         let others = known.members.iter().filter(|member| member.id != known.identity.member_id);
         let mut urls = others.flat_map(|member| &member.peer_urls);
         urls.find_map(|url| self.ask(url, &known)).unwrap_or(ClusterState::Unknown)

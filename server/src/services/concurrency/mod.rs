@@ -22,6 +22,7 @@ mod waiters;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -33,6 +34,7 @@ use front::grpc::{
 
 use super::admission::Handler;
 use super::router::Router;
+use crate::member::{Member, NOT_PROPOSED};
 use local_client::{Action, LocalClient};
 
 pub(super) use election::{campaign, leader, observe, proclaim, resign};
@@ -54,6 +56,7 @@ pub(super) struct MultiStepCall<M> {
 }
 
 /// The original caller, as the inner requests present it.
+#[derive(Clone)]
 struct CallContext {
     router: Router,
     id: CallId,
@@ -160,14 +163,24 @@ impl<M> MultiStepCall<M> {
 }
 
 impl<M> MultiStepCall<M> {
-    /// Deletes the key of an abandoned call.
+    /// Deletes the key of an abandoned call. A member that rejects writes does so once it has caught up.
     fn run_cleanup(&self) {
-        if let Some((method, request)) = self.client.take_cleanup() {
+        let Some((method, request)) = self.client.take_cleanup() else { return };
+        let (context, member) = (self.context.clone(), &self.context.router.member);
+        let cleanup = move |_: &Arc<Member>| {
             let (laps, mut buffer) = (CallTimer::default(), BytesMut::new());
-            let call = self.context.call(method, Instant::now(), &laps, &mut buffer);
+            let call = context.call(method, Instant::now(), &laps, &mut buffer);
             // Ignore errors: the key is also deleted when its lease expires.
-            let _ = self.context.router.unary(Call { id: CallId::none(), ..call }, request);
+            let _ = context.router.unary(Call { id: CallId::none(), ..call }, request);
+        };
+        if member.unavailable().is_none() {
+            return cleanup(member);
         }
+        let (id, lagging) = (self.context.id, Arc::clone(member));
+        member.peering.spawn(async move {
+            lagging.wait_until_available().await;
+            lagging.resume_on_loop(id, cleanup);
+        });
     }
 }
 
@@ -212,6 +225,24 @@ impl<M> Handler<M> for MultiStepCall<M> {
 
 /// Converts an error as etcd's client library does: it keeps the text and loses the code.
 fn as_client_error(status: Status) -> Status {
+    // Clients resend a call after this text, but earlier steps of the call may have been applied.
+    if status == NOT_PROPOSED {
+        return Status::fixed(
+            Code::Unavailable,
+            "etcdserver: this member cannot keep up; use another member",
+        );
+    }
     let is_known = status.message.starts_with("etcdserver: ");
     if is_known { Status { code: Code::Unknown, ..status } } else { status }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_step_does_not_invite_the_client_to_resend_the_call() {
+        let status = as_client_error(NOT_PROPOSED);
+        assert!(status.code == Code::Unavailable && status.message != NOT_PROPOSED.message);
+    }
 }
