@@ -28,7 +28,7 @@ fn eager() -> CheckpointPolicy {
     CheckpointPolicy {
         dirty_bytes: 1 << 20,
         entries: u64::MAX,
-        spacing: Duration::ZERO,
+        spacing: Duration::from_secs(3600),
         interval: Duration::MAX,
     }
 }

@@ -104,11 +104,13 @@ fn metrics_report_a_hung_database_disk() {
     });
 }
 
-/// Quota alerts use the size, and the next checkpoint may be a minute away.
+/// Quota alerts use the size, and the next checkpoint may be far away.
 #[test]
 fn the_size_of_the_database_follows_the_data() {
     run(|dir| async move {
-        let checkpoints = server::maintenance::CheckpointPolicy::default();
+        let never = std::time::Duration::from_secs(3600);
+        let checkpoints =
+            server::maintenance::CheckpointPolicy { spacing: never, interval: never, ..Default::default() };
         let member = Running::start_with(dir.path(), Setup { checkpoints, ..Setup::default() });
         let channel = member.channel().await;
         let (mut kv, mut maintenance) = (KvClient::new(channel.clone()), MaintenanceClient::new(channel));

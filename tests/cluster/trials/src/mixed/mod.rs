@@ -149,6 +149,8 @@ impl Run<'_> {
         let root = eventually("root logs in", async || users::as_root(root).await).await?;
         let mut clients = Vec::new();
         for n in self.current.clone() {
+            // A member that lags rejects all writes at once.
+            users::wait_until_caught_up(&self.cluster[n].client()).await?;
             let encoded =
                 self.generate().filter_map(|request| odd_requests::oddly_encoded(&request, self.rng));
             let mut calls: Vec<_> = encoded.take(writes).collect();
