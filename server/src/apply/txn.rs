@@ -57,7 +57,7 @@ pub(super) fn execute(
 
 /// Finds every error that the chosen branches could return, before the first write.
 fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Result<(), Failure> {
-    // etcd and earlier releases may propose a put that keeps the value of a key which a delete without an upper end
+    // An entry may have a put that keeps the value of a key which a delete without an upper end
     // removes first. Reject it. (etcd panics in this case.)
     let mut open_ended: Vec<&DeleteRangeRequest> = Vec::new();
     for step in path.steps() {

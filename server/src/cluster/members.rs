@@ -116,8 +116,8 @@ struct Shared {
     newest: ArcSwap<Membership>,
     options: ClusterOptions,
     observers: Mutex<Vec<Observer>>,
-    /// The peers that were etcd in their last response.
-    etcd_peers: Mutex<BTreeMap<u64, EtcdRelease>>,
+    /// Each peer's release of etcd in its last response; `None` for Graven.
+    etcd_peers: Mutex<BTreeMap<u64, Option<EtcdRelease>>>,
 }
 
 impl Members {
@@ -146,12 +146,9 @@ impl Members {
     /// Records what a peer runs; `None` is Graven. Logs an error when an outdated etcd appears.
     pub(crate) fn set_release(&self, id: u64, release: Option<EtcdRelease>) {
         let mut peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(release) = release else {
-            peers.remove(&id);
-            return;
-        };
         let is_new = peers.insert(id, release) != Some(release);
         drop(peers);
+        let Some(release) = release else { return };
         if is_new && let Some(upgrade) = release.required_upgrade() {
             tracing::error!(
                 "remote-member-id" = format!("{id:x}"),
@@ -164,7 +161,13 @@ impl Members {
     /// Whether a current member is known to be an etcd of such a release.
     pub(crate) fn has_etcd(&self, is_match: impl Fn(EtcdRelease) -> bool) -> bool {
         let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.iter().any(|(id, release)| is_match(*release) && self.get().member(*id).is_some())
+        peers.iter().any(|(id, release)| release.is_some_and(&is_match) && self.get().member(*id).is_some())
+    }
+
+    /// Whether a member other than `own_id` is not known to be Graven.
+    pub(crate) fn may_have_etcd(&self, own_id: u64) -> bool {
+        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        self.get().members.iter().any(|member| member.id != own_id && peers.get(&member.id) != Some(&None))
     }
 
     /// With `--allow-outdated-etcd` this is true even before the peers have responded.

@@ -33,6 +33,7 @@ pub(crate) use flat_txn::Op;
 pub use flat_txn::Txn;
 pub use hash::CompactionHashes;
 pub(crate) use hash::{hash_all, hash_kv};
+pub(crate) use overlap::check_kept_keys;
 pub use proposal::{Header, Operation, Proposal, ProposalDecodeError, RequestIds};
 pub use quota::Quota;
 pub(crate) use quota::QuotaCost;

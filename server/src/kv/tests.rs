@@ -458,6 +458,6 @@ fn a_put_must_not_keep_what_an_open_ended_delete_may_remove() {
         (vec![nested(vec![delete()], vec![keep("z")])], true),
     ] {
         let expected = if is_valid { Ok(()) } else { Err(front::grpc::KEY_NOT_FOUND) };
-        assert_eq!(check_message(&txn(vec![], branch.clone()), 128), expected, "{branch:?}");
+        assert_eq!(super::check_kept_keys(&flat(&txn(vec![], branch.clone()))), expected, "{branch:?}");
     }
 }

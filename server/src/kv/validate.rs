@@ -58,8 +58,7 @@ pub(crate) fn check_delete(request: &DeleteRangeRequest) -> Result<(), Status> {
 /// Checks a transaction's size, each operation, and that no branch writes a key twice.
 pub(crate) fn check_txn(request: &Txn, max_ops: usize) -> Result<(), Status> {
     check_operations(request, max_ops)?;
-    overlap::check(request)?;
-    overlap::check_kept_keys(request)
+    overlap::check(request)
 }
 
 /// Checks the operations in order, because the first error is returned. A nested transaction may use only what its

@@ -10,7 +10,7 @@ use replication::SpaceEffect;
 
 use super::admission::Admitted;
 use super::tracing_spans;
-use crate::kv::{Canonical, Operation, Txn, append_range, append_read_only};
+use crate::kv::{Canonical, Operation, Txn, append_range, append_read_only, check_kept_keys};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 use crate::metrics::{Operations, Request};
@@ -78,6 +78,11 @@ impl Member {
         let Admitted { request, bytes, caller } = admitted;
         tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
         if !request.is_read_only() {
+            if let Err(status) = check_kept_keys(&request)
+                && self.members.may_have_etcd(self.member_id)
+            {
+                return status.into();
+            }
             // An outdated etcd would apply it in spite of the alarm.
             if request.has_only_nested_puts()
                 && self.alarms.get().any(AlarmType::Nospace)
