@@ -28,7 +28,7 @@ fn eager() -> CheckpointPolicy {
     CheckpointPolicy {
         dirty_bytes: 1 << 20,
         entries: u64::MAX,
-        spacing: Duration::from_secs(3600),
+        spacing: Duration::ZERO,
         interval: Duration::MAX,
     }
 }
@@ -249,7 +249,7 @@ fn idle() -> CheckpointPolicy {
     CheckpointPolicy {
         dirty_bytes: usize::MAX,
         entries: u64::MAX,
-        spacing: Duration::ZERO,
+        spacing: Duration::from_secs(3600),
         interval: Duration::MAX,
     }
 }
