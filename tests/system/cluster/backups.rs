@@ -7,6 +7,8 @@ use cluster_tests::{Cluster, Member, Plan, eventually};
 use serde_json::Value;
 use test_support::binary;
 
+use super::metrics::counter;
+
 fn restore(flags: &[&str]) -> Result<Vec<u8>> {
     let output = Command::new(binary("gravenutl")).arg("restore").args(flags).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -14,12 +16,18 @@ fn restore(flags: &[&str]) -> Result<Vec<u8>> {
 }
 
 /// Writes a value, and waits until the backup contains it and consists of this many histories without a gap.
+///
+/// It also waits until all members have seen that, because only such a member continues the history as the next leader.
 async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) -> Result<i64> {
     let revision = cluster.put("key", value).await?;
     eventually("the backup has the write", async || {
         let rows: Vec<Value> = serde_json::from_slice(&restore(&[url, "--list", "-w=json"])?)?;
         let has_it = rows.iter().all(|row| row["to"]["revision"].as_i64() >= Some(revision));
         ensure!(rows.len() == histories && has_it, "{rows:?}");
+        for n in cluster.up() {
+            let seen = counter(&cluster[n], "graven_backup_revision")?;
+            ensure!(i64::try_from(seen)? >= revision, "m{n} has seen the backup up to revision {seen}");
+        }
         Ok(revision)
     })
     .await

@@ -11,7 +11,7 @@ use super::retry::until;
 /// Several heartbeat intervals, but less than an election timeout.
 const STALL: Duration = Duration::from_millis(400);
 
-fn counter(member: &Member, name: &str) -> Result<u64> {
+pub(super) fn counter(member: &Member, name: &str) -> Result<u64> {
     let page = http::get(member.endpoint(), "/metrics")?.body;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no {name}"))?.parse()?)
