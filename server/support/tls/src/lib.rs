@@ -10,6 +10,7 @@
 mod bundle;
 mod certificate;
 mod chain;
+mod crl;
 mod der;
 mod distinguished_name;
 mod files;
@@ -41,6 +42,7 @@ use rustls::sign::SingleCertAndKey;
 pub use bundle::{Bundle, certificates};
 pub use certificate::ParsedCertificate;
 pub use chain::{PresentedChain, Side, TrustAnchors};
+pub use crl::parse_crl_file;
 pub use deprecated::*;
 pub use error_text::error_text;
 pub use files::FileError;
