@@ -46,7 +46,7 @@ pub(crate) struct Entries {
     chunks: VecDeque<(Point, Arc<Vec<u8>>)>,
     /// The segments before `base`, oldest first. Each is followed by lost entries.
     earlier: Vec<Entries>,
-    /// In such a segment, when the first lost entry was applied.
+    /// In such a segment, when the first lost entry was applied. Unknown if it was replayed.
     pub(crate) next_lost_at: Option<Time>,
 }
 
@@ -171,11 +171,11 @@ impl Entries {
     }
 
     /// Loses the entries from `lost_at` up to `to`, and keeps those before them.
-    fn lose_new(&mut self, lost_at: Time, to: Point) {
+    fn lose_new(&mut self, lost_at: Option<Time>, to: Point) {
         let earlier = std::mem::take(&mut self.earlier);
         let segment = std::mem::replace(self, Entries { base: to, earlier, ..Entries::default() });
         if self.earlier.len() < MAX_EARLIER_SEGMENTS {
-            self.earlier.push(Entries { next_lost_at: Some(lost_at), ..segment });
+            self.earlier.push(Entries { next_lost_at: lost_at, ..segment });
         }
     }
 
@@ -183,12 +183,12 @@ impl Entries {
     fn push_each(&mut self, mut entries: &[u8], max_bytes: usize, prefers_old: bool) {
         loop {
             let before = entries;
-            let Some(Entry { point, .. }) = Entry::decode(&mut entries) else { return };
+            let Some(Entry { point, source, .. }) = Entry::decode(&mut entries) else { return };
             let entry = &before[..before.len() - entries.len()];
             let room = self.room(max_bytes);
             let keeps_old = entry.len() > room / 2 || prefers_old && self.earlier.is_empty();
             if keeps_old && self.bytes + entry.len() > room {
-                self.lose_new(point.time, point);
+                self.lose_new((source == Source::Live).then_some(point.time), point);
                 continue;
             }
             while self.bytes + entry.len() > room {
@@ -258,6 +258,10 @@ impl Recorder {
         self.reset();
     }
 
+    fn source(&self) -> Source {
+        if self.buffer.is_live.load(Ordering::Relaxed) { Source::Live } else { Source::Replayed }
+    }
+
     /// Once true, it stays true until the batch ends.
     fn overflows(&self) -> bool {
         self.batch.len() + self.effects.len() > self.buffer.max_bytes
@@ -277,9 +281,7 @@ impl Recorder {
             self.lost_at.get_or_insert(self.point.time);
             return;
         }
-        let source =
-            if self.buffer.is_live.load(Ordering::Relaxed) { Source::Live } else { Source::Replayed };
-        Entry { point: self.point, source, effects: &self.effects }.encode(&mut self.batch);
+        Entry { point: self.point, source: self.source(), effects: &self.effects }.encode(&mut self.batch);
         self.batch_end = self.point;
         self.effects.clear();
     }
@@ -295,7 +297,7 @@ impl Recorder {
             recent.push(self.batch_end, &self.batch);
         }
         if let Some(lost_at) = self.lost_at {
-            recent.lose_new(lost_at, self.point);
+            recent.lose_new((self.source() == Source::Live).then_some(lost_at), self.point);
         }
         drop(recent);
         self.reset();

@@ -48,7 +48,11 @@ impl<'a> RetainedTimeline<'a> {
                 (false, None) => !has_jumps && by_store != Some(false),
             }
         };
-        let mut confirmed = self.matches(wall).filter(|(_, _, span)| is_confirmed(span));
+        // A clock that has jumped back confirms itself. Unless it has returned to an earlier setting, nothing tells
+        // which of the two moments that it showed as `wall` is meant.
+        let first_confirmed = self.spans.iter().find(|(_, span)| is_confirmed(span)).map(|(from, _)| *from);
+        let is_repeated = !asks_store && self.matches(wall).any(|(_, from, _)| Some(from) < first_confirmed);
+        let mut confirmed = self.matches(wall).filter(|(_, _, span)| !is_repeated && is_confirmed(span));
         let why = match confirmed.next_back() {
             Some((time, _, span)) if !span.is_unmeasured => return Ok(time),
             Some((_, from, span)) => format!(

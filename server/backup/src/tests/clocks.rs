@@ -197,3 +197,14 @@ fn a_backward_jump_in_a_backup_of_cc8e807_is_named() {
     put_log(point(5, HOUR), &[point(6, 30), point(7, 40)]);
     site.assert_rejects(Target::Time(point(0, 35).time), JUMPED);
 }
+
+#[test]
+fn a_time_that_a_shared_clock_showed_twice_is_rejected() {
+    let site = Site::with_bucket();
+    site.bucket().machine = Arc::clone(&site.machine);
+    let mut member = site.start_single(Data::new());
+    let (twice, _) = moment(&mut member);
+    site.machine.set_error(-15);
+    moment(&mut member);
+    site.assert_rejects(twice, JUMPED);
+}

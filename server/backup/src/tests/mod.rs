@@ -132,7 +132,17 @@ impl Site {
         self.start_on(&self.machine, member_id, data)
     }
 
-    fn start_on(&self, machine: &Arc<Machine>, member_id: u64, mut data: Data) -> Running {
+    fn start_on(&self, machine: &Arc<Machine>, member_id: u64, data: Data) -> Running {
+        self.start_replaying(machine, member_id, data, |_| {})
+    }
+
+    fn start_replaying(
+        &self,
+        machine: &Arc<Machine>,
+        member_id: u64,
+        mut data: Data,
+        replay: impl FnOnce(&mut Data),
+    ) -> Running {
         let Site { max_lag, checkpoint_interval, retention, .. } = *self;
         let options = Options { location: self.location(), max_lag, checkpoint_interval, retention };
         let role = Arc::<Mutex<Role>>::default();
@@ -146,6 +156,7 @@ impl Site {
         };
         let buffer =
             ChangeBuffer::attach_with_clock(&mut data.store, self.buffer_bytes, Arc::clone(machine) as _);
+        replay(&mut data);
         let shared = Arc::new(Shared::new(options, member, buffer));
         let shipper = Shipper::new(Arc::clone(&shared), self.remote_on(machine, LOG_RETRY_PERIOD));
         let checkpointer =

@@ -80,3 +80,23 @@ fn the_next_leader_stores_the_moment_before_a_mass_deletion() {
         member.elected(2);
     });
 }
+
+#[test]
+fn a_replayed_mass_deletion_does_not_extend_the_state_before_it() {
+    for keys in [8, 16] {
+        let (site, mut data) = (site(), Data::new());
+        data.fill(keys);
+        let killed = site.start_single(data).data;
+        let before = killed.contents();
+        advance(10 * SECOND);
+        let while_down = distinct_time();
+        advance(10 * SECOND);
+        let mut member = site.start_replaying(&site.machine, 1, killed, |data| {
+            data.entry(|store| delete_filled(store, keys));
+        });
+        member.elected(1);
+        member.rounds();
+        assert_eq!(site.contents(Target::Revision(before.revision)), before);
+        site.assert_rejects(Target::Time(while_down), "gap");
+    }
+}
