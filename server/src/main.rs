@@ -54,8 +54,9 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            let fatal = server::is_failed_start_fatal(&config);
-            error!(error = server::error_chain(error.as_ref()), fatal, "failed to start or run");
+            let error = server::error_chain(error.as_ref());
+            let fatal = server::is_failed_start_fatal(&config, &error);
+            error!(error, fatal, "failed to start or run");
             ExitCode::from(1)
         }
     }

@@ -162,14 +162,14 @@ pub(super) fn published(config: &Config, identity: Identity) {
 /// Whether a failed start is logged at level `fatal`, as etcd logs every one.
 ///
 /// Some start scripts read that level as "this member has left the cluster", and delete the data directory. So it is
-/// used only if there is no data to lose, or if a certificate or key is missing, where etcd stops too. A directory
+/// used only if there is no data to lose, or if `error` is a missing certificate or key, where etcd stops too. A directory
 /// that is etcd's, newer, corrupt or in use is reported at level `error`.
-pub fn is_failed_start_fatal(config: &Config) -> bool {
+pub fn is_failed_start_fatal(config: &Config, error: &str) -> bool {
     let lacks_file = |tls: &Tls| {
         let files = [&tls.settings.certificate, &tls.settings.key];
         tls.made.is_none()
             && !tls.is_empty()
-            && files.iter().any(|file| matches!(file.try_exists(), Ok(false)))
+            && files.iter().any(|file| error.contains(&format!("open {}: no such file", file.display())))
     };
     match Contents::of(&config.storage.data_dir, config.storage.wal_dir.as_deref()) {
         Ok(Contents::Vacant) if !has_log(config) => true,

@@ -81,6 +81,7 @@ fn a_failed_start_is_fatal_only_without_data_or_without_a_certificate() {
     assert_eq!(level(&[]), None);
     assert_eq!(level(&[&taken]), Some(json!("error")));
     let absent = ["cert", "key"].map(|kind| format!("--{kind}-file={}/absent", dir.path().display()));
+    assert_eq!(level(&[&taken, &absent[0], &absent[1]]), Some(json!("error")), "the files are not needed");
     assert_eq!(
         level(&["--listen-client-urls=https://127.0.0.1:0", &absent[0], &absent[1]]),
         Some(json!("fatal"))
