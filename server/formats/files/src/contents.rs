@@ -47,6 +47,8 @@ pub enum Unusable {
     Incomplete,
     /// The path is `member/` itself.
     MemberDirectory,
+    /// A `member/` was moved into an existing one.
+    Nested,
 }
 
 impl Unusable {
@@ -58,6 +60,9 @@ impl Unusable {
             }
             Unusable::Incomplete => "put the missing files back, or restore into another directory",
             Unusable::MemberDirectory => "name it `member`, and give its parent as the data directory",
+            Unusable::Nested => {
+                "move the inner `member` in place of the outer one, or out of the data directory"
+            }
         }
     }
 }
@@ -70,6 +75,7 @@ impl fmt::Display for Unusable {
             }
             Unusable::Incomplete => write!(f, "holds a database or a log, but no member/{MARKER} file"),
             Unusable::MemberDirectory => write!(f, "holds the files of a directory `member`, such as db"),
+            Unusable::Nested => write!(f, "holds a database in member/member"),
         }
     }
 }
@@ -88,6 +94,9 @@ impl Contents {
         };
         if exists(&member.join(UNFINISHED)) {
             return Ok(Contents::Unusable(Unusable::Unfinished));
+        }
+        if exists(&crate::database(&member)) || exists(&member.join("member/snap/db")) {
+            return Ok(Contents::Unusable(Unusable::Nested));
         }
         if !exists(&database)
             && let Some(found) = file_of_etcd(&member, &wal)
@@ -214,6 +223,8 @@ mod tests {
             ("member/wal/SEGMENT", "Unusable(Incomplete)"),
             ("GRAVEN member/GRAVEN member/UNFINISHED member/db member/wal/RESTORED", "Unusable(Unfinished)"),
             ("GRAVEN db quota wal/SEGMENT", "Unusable(MemberDirectory)"),
+            ("member/member/GRAVEN member/member/db", "Unusable(Nested)"),
+            ("member/GRAVEN member/db member/member/db", "Unusable(Nested)"),
             ("member/snap/db", "Etcd"),
             ("GRAVEN member/snap/db member/wal/ETCD", "Etcd"),
             ("member/GRAVEN member/wal/ETCD", "Etcd"),
