@@ -182,6 +182,14 @@ fn open_log_and_database(
     info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
     let store = engine::Store::open(Arc::new(file), engine::Options::default()).with_context(cannot_open)?;
     check_restored(&path, store.revision(), stored.restored)?;
+    if files::is_of_another_restore(stored.applied.index, store.revision(), stored.restored) {
+        bail!(
+            "{} was restored, but the log in {} is from before: they do not belong together; move that log away, and \
+             restore again with the member's --wal-dir",
+            path.display(),
+            data_dir.wal_dir().display()
+        );
+    }
     Ok((store, opener))
 }
 

@@ -88,6 +88,13 @@ pub fn restored(wal_dir: &Path) -> io::Result<Option<i64>> {
     }
 }
 
+/// Whether a database comes from another restore than its log. Replaying that log would give a state that never was.
+///
+/// Only a restore or an import stores revisions in a database that has applied no entry. `restored` is the log's.
+pub fn is_of_another_restore(applied_index: u64, revision: i64, restored: Option<i64>) -> bool {
+    applied_index == 0 && revision > restored.unwrap_or(1)
+}
+
 /// The contents of a new directory's marker.
 pub fn new_marker() -> String {
     format!("{FIRST_LINE}\nformat {FORMAT}\n")

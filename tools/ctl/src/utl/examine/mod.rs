@@ -129,7 +129,7 @@ fn check_consistency(
     let resets_log = marks.contains(&Marker::Installing(at)) && summary.term_at(at.index) != Some(at.term);
     if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
         findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::REUNITE));
-    } else if let Some(reason) = missing_restored_revisions(dir, opened) {
+    } else if let Some(reason) = mismatch_with_restore(dir, opened) {
         findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::COPY));
     } else if !has_database {
         let reason =
@@ -145,15 +145,26 @@ fn check_consistency(
     }
 }
 
-/// Restored or imported revisions are not in the log, so the database must contain them.
-fn missing_restored_revisions(dir: &DataDir, opened: Option<&OpenDatabase>) -> Option<String> {
+/// Restored or imported revisions are not in the log, so the database must contain them, and no others.
+fn mismatch_with_restore(dir: &DataDir, opened: Option<&OpenDatabase>) -> Option<String> {
     let restored = match files::restored(&dir.wal) {
-        Ok(restored) => restored?,
+        Ok(restored) => restored,
         Err(error) => return Some(format!("{}: {error}", dir.wal.join(files::RESTORED).display())),
     };
+    let applied_index = opened.map_or(0, |opened| opened.applied.index);
+    if restored.is_none() && applied_index > 0 {
+        return None;
+    }
     let store = opened.map(|opened| Arc::clone(&opened.file) as Arc<dyn engine::File>);
     let store = store.and_then(|file| engine::Store::open(file, engine::Options::default()).ok());
     let revision = store.map_or(0, |store| store.revision());
+    if files::is_of_another_restore(applied_index, revision, restored) {
+        let log = dir.wal.display();
+        return Some(format!(
+            "it was restored, but the log in {log} is from before: they do not belong together"
+        ));
+    }
+    let restored = restored?;
     let reason = format!(
         "it ends at revision {revision}; the member was restored up to {restored}, which is not in its log"
     );
