@@ -53,7 +53,7 @@ pub use config::{
     Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Clients, Cluster,
     ClusterOptions, Config, ConfigError, ConfigNote, FeatureGate, FlagError, Flags, HttpOptions,
     InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed,
-    Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, Storage, Tls, help,
+    Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, StartOptions, Storage, Tls, help,
 };
 pub use data_dir::{DataDir, DataDirError};
 pub use deprecated::{root::*, upkeep};

@@ -73,7 +73,7 @@ fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
     server::raise_descriptor_limit();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     server::allow_repair(config);
-    let server = Server::start(config)?;
+    let server = Server::start_with(config, server::StartOptions::from_flags(flags))?;
     manager.ready();
     manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
     let signal = signals.wait(server.removal()).context("cannot start the removal thread")?;

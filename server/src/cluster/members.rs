@@ -1,6 +1,7 @@
 //! The members and the cluster version: their stored form, and the copy that all threads read.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use api::etcdserverpb;
@@ -115,6 +116,7 @@ pub struct Members(Arc<Shared>);
 struct Shared {
     newest: ArcSwap<Membership>,
     options: ClusterOptions,
+    allows_outdated_etcd: AtomicBool,
     observers: Mutex<Vec<Observer>>,
     /// Each peer's release of etcd in its last response; `None` for Graven.
     etcd_peers: Mutex<BTreeMap<u64, Option<EtcdRelease>>>,
@@ -170,9 +172,14 @@ impl Members {
         self.get().members.iter().any(|member| member.id != own_id && peers.get(&member.id) != Some(&None))
     }
 
+    pub(crate) fn allow_outdated_etcd(&self) {
+        self.0.allows_outdated_etcd.store(true, Ordering::Relaxed);
+    }
+
     /// With `--allow-outdated-etcd` this is true even before the peers have responded.
     pub(crate) fn may_have_outdated_etcd(&self) -> bool {
-        self.options().allow_outdated_etcd || self.has_etcd(|release| release.required_upgrade().is_some())
+        self.0.allows_outdated_etcd.load(Ordering::Relaxed)
+            || self.has_etcd(|release| release.required_upgrade().is_some())
     }
 
     pub(crate) fn set(&self, membership: Membership) {

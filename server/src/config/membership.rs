@@ -32,8 +32,6 @@ pub struct ClusterOptions {
     pub compact_hash_check: Duration,
     /// The feature gate `LeaseCheckpoint`: etcd members keep lease checkpoints up to date too.
     pub lease_checkpoint_gate: bool,
-    /// Join etcd members of releases that apply some entries differently.
-    pub allow_outdated_etcd: bool,
 }
 
 impl Default for ClusterOptions {
@@ -48,7 +46,6 @@ impl Default for ClusterOptions {
             corrupt_check: Duration::ZERO,
             compact_hash_check: Duration::ZERO,
             lease_checkpoint_gate: false,
-            allow_outdated_etcd: false,
         }
     }
 }
@@ -71,7 +68,6 @@ pub(super) fn from_flags(
             false => Duration::ZERO,
         },
         lease_checkpoint_gate: is_on(gates, "LeaseCheckpoint"),
-        allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
     })
 }
 

@@ -29,6 +29,7 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
+        let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -44,7 +45,7 @@ impl Member {
             advance_counter(&families.loop_turns_total, status.inline_iterations());
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
-            families.quota_used_bytes.set(signed(sizes.data_bytes()));
+            quota_used_bytes.set(signed(sizes.data_bytes()));
             families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());

@@ -1,10 +1,13 @@
-//! The table of metrics that other modules update, with etcd's names and help texts. Add a new metric here.
+//! The table of metrics that other modules update, with etcd's names and help texts. Add a new metric to
+//! `PrivateFamilies`, because a new field of the public struct would break programs that construct it.
 //!
 //! Some of etcd's gauges end in `_total`. The types here are etcd's.
 
 use super::registry::families;
 
 families! {
+    pub struct Families;
+
     cluster_version: IntGaugeVec "etcd_cluster_version" "Which version is running. 1 for 'cluster_version' label with current cluster version" ["cluster_version"] ;
     debugging_auth_revision: IntGauge "etcd_debugging_auth_revision" "The current revision of auth store." [] ;
     debugging_disk_backend_commit_rebalance_duration_seconds: Histogram "etcd_debugging_disk_backend_commit_rebalance_duration_seconds" "The latency distributions of commit.rebalance called by bboltdb backend." [] (0.001, 2.0, 14);
@@ -101,13 +104,11 @@ families! {
     logins_refused_total: IntCounter "graven_logins_refused_total" "Logins rejected after too many wrong passwords." [] ;
     refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests rejected because too many changes wait in memory for the next checkpoint." [] ;
     auto_defragments_total: IntCounter "graven_auto_defragments_total" "Automatic defragmentations of the database file." [] ;
-    certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     checkpoint_no_space_total: IntCounter "graven_checkpoint_no_space_total" "Checkpoints aborted because the file system had no space for the database to grow." [] ;
     database_stalls_total: IntCounter "graven_database_stalls_total" "Times that a database write was observed to exceed --disk-stall-warning." [] ;
     database_stall_seconds: Gauge "graven_database_stall_seconds" "Elapsed time of the database write in flight; 0 if there is none." [] ;
     disk_stalls_total: IntCounter "graven_disk_stalls_total" "Times that a durable log write was observed to exceed --disk-stall-warning." [] ;
     disk_stall_seconds: Gauge "graven_disk_stall_seconds" "Elapsed time of the durable log write in flight; 0 if there is none." [] ;
-    quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     held_by_views_bytes: IntGauge "graven_held_by_views_bytes" "Memory and file space retained only for readers of an older state, such as a snapshot transfer." [] ;
     last_repair_seconds: IntGauge "graven_last_repair_seconds" "Unix time at which the member last replaced corrupt files with the state of its peers; 0 if never." [] ;
     log_renewals_total: IntCounter "graven_log_renewals_total" "Times that a corrupt log was replaced after a checkpoint had stored all its entries." [] ;
@@ -118,4 +119,11 @@ families! {
     scrub_last_completed_seconds: IntGauge "graven_scrub_last_completed_seconds" "Unix time at which the last full scrub completed. Resets to 0 on start." [] ;
     wal_probe_median_seconds: GaugeVec "graven_wal_probe_median_seconds" "Median latency of a durable one-block write with each method, measured at the first start on a device." ["method"] ;
     wal_sync_method: IntGaugeVec "graven_wal_sync_method" "Which durable-write method the log uses. 1 for the 'method' label in use." ["method"] ;
+}
+
+families! {
+    pub(crate) struct PrivateFamilies;
+
+    certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
+    quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
 }

@@ -21,6 +21,7 @@ mod traced;
 mod wal_sync;
 
 pub use definitions::Families;
+use definitions::PrivateFamilies;
 pub(crate) use initial_series::{init_for_member, init_for_peer};
 pub(crate) use operations::{Executed, Operations};
 pub use requests::Request;
@@ -41,6 +42,7 @@ type Text = Box<dyn Fn(&mut String) + Send + Sync>;
 /// All metrics of a member.
 pub struct Metrics {
     families: Families,
+    pub(crate) private: PrivateFamilies,
     registry: Registry,
     front: Arc<Counters>,
     /// One for each event loop, and the last for the driver thread.
@@ -70,6 +72,7 @@ impl Metrics {
         initial_series::begin(&families);
         Metrics {
             families,
+            private: PrivateFamilies::register(&registry),
             registry,
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),

@@ -82,16 +82,16 @@ fn histogram(opts: Opts, buckets: Buckets) -> prometheus::Result<HistogramOpts> 
 }
 
 macro_rules! families {
-    ($($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
-        /// Handles to all metrics. Each is cheap to clone.
-        pub struct Families {
-            $(#[doc = $help] pub $field: prometheus::$kind,)+
+    ($visibility:vis struct $families:ident; $($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
+        /// Handles to metrics. Each is cheap to clone.
+        $visibility struct $families {
+            $(#[doc = $help] $visibility $field: prometheus::$kind,)+
         }
 
-        impl Families {
-            pub(crate) fn register(registry: &prometheus::Registry) -> Families {
+        impl $families {
+            pub(crate) fn register(registry: &prometheus::Registry) -> Self {
                 use super::registry::Family;
-                Families {
+                Self {
                     $($field: <prometheus::$kind>::register(
                         registry,
                         $name,

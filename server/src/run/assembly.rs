@@ -20,7 +20,7 @@ use crate::apply::{Applier, FailStop, Parts, TaskNotifier};
 use crate::auth::Authorizer;
 use crate::cluster::Members;
 use crate::compaction::AutoCompactionResult;
-use crate::config::Config;
+use crate::config::{Config, StartOptions};
 use crate::data_dir::DataDir;
 use crate::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
 use crate::lease::{Clock, Lessor};
@@ -70,13 +70,14 @@ impl Assembled {
 /// Replays the log and starts the driver.
 pub(super) fn assemble(
     config: &Config,
+    options: StartOptions,
     opened: Opened,
     client: peers::Client,
     authorizer: Arc<Authorizer>,
     metrics: Arc<Metrics>,
 ) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
-    let links = PeerLinks::new(config, first, client, &metrics);
+    let links = PeerLinks::new(config, options, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
@@ -85,6 +86,9 @@ pub(super) fn assemble(
     crate::logging::events::set_member(identity, &data_dir.engine_file());
     let components =
         Components::new(config, identity, store.reader(), (quota, sizes), (authorizer, metrics), hooks);
+    if options.allow_outdated_etcd {
+        components.members.allow_outdated_etcd();
+    }
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
     let (mut machine, database_watch) = components.machine(config, store, scrub)?;
     let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;

@@ -62,11 +62,11 @@ impl ListenerTls {
     /// Exports when the certificates in use expire. Each scrape also reloads changed files.
     pub(super) fn export_expiries(&self, metrics: &Metrics) {
         let ListenerTls { clients, peers, peer_client } = self.clone();
-        metrics.on_scrape(move |families| {
+        let gauge = metrics.private.certificate_expiry_seconds.clone();
+        metrics.on_scrape(move |_| {
             let of_listeners = clients.iter().chain(&peers).flat_map(|tls| tls.expiries());
             let expiries: Vec<_> =
                 of_listeners.chain(peer_client.iter().flat_map(|pair| pair.expiries())).collect();
-            let gauge = &families.certificate_expiry_seconds;
             gauge.reset();
             for expiry in expiries {
                 let labels = [&*expiry.file.to_string_lossy(), &expiry.common_name, &expiry.serial];

@@ -25,7 +25,7 @@ use spans::Exporter;
 use tracing::info;
 
 use crate::auth::Authorizer;
-use crate::config::Config;
+use crate::config::{Config, StartOptions};
 use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::LivenessProbe;
@@ -56,10 +56,15 @@ impl Server {
     /// # Errors
     /// The error may be [`Removed`].
     pub fn start(config: &Config) -> Result<Server> {
-        Server::try_start(config).inspect_err(|error| repair::attempt(error.as_ref()))
+        Server::start_with(config, StartOptions::default())
     }
 
-    fn try_start(config: &Config) -> Result<Server> {
+    /// Like [`Server::start`], with further settings.
+    pub fn start_with(config: &Config, options: StartOptions) -> Result<Server> {
+        Server::try_start(config, options).inspect_err(|error| repair::attempt(error.as_ref()))
+    }
+
+    fn try_start(config: &Config, options: StartOptions) -> Result<Server> {
         // Bind first, so that an address in use fails before any file is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut listener_tls = ListenerTls::open(config)?;
@@ -70,12 +75,13 @@ impl Server {
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
-        let mut opened = storage::open(config, &client, &metrics)?;
+        let mut opened = storage::open(config, options, &client, &metrics)?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         listener_tls.export_expiries(&metrics);
-        let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(authorizer), metrics)?;
+        let (assembled, loops) =
+            assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));

@@ -12,6 +12,7 @@ use replication::{Message, Snapshot, Transport};
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::removal::Removal;
 use crate::cluster::{Members, Membership};
+use crate::config::StartOptions;
 use crate::config::{Config, MemberSource};
 use crate::descriptors;
 use crate::metrics::Metrics;
@@ -55,12 +56,18 @@ pub(super) struct PeerLinks {
     pub(super) peers: Peers,
     pub(super) removal: Removal,
     first: InitialPeers,
-    options: crate::config::ClusterOptions,
+    start_options: StartOptions,
     may_send: Arc<AtomicBool>,
 }
 
 impl PeerLinks {
-    pub(super) fn new(config: &Config, first: InitialPeers, client: Client, metrics: &Metrics) -> PeerLinks {
+    pub(super) fn new(
+        config: &Config,
+        start_options: StartOptions,
+        first: InitialPeers,
+        client: Client,
+        metrics: &Metrics,
+    ) -> PeerLinks {
         let cluster = &config.cluster;
         let options = peers::Options {
             member_id: first.identity.member_id,
@@ -79,7 +86,7 @@ impl PeerLinks {
         peers.on_removed(move || reported.announce());
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
-        PeerLinks { peers, removal, first, options: config.membership.clone(), may_send }
+        PeerLinks { peers, removal, first, start_options, may_send }
     }
 
     /// Keeps the transport's list of members up to date.
@@ -107,7 +114,7 @@ impl PeerLinks {
     /// records a confirmation in `file`.
     pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
         if self.first.origin == Origin::Unconfirmed
-            && bootstrap::confirm(&self.first, &self.options, self.peers.client(), CONFIRM_TIMEOUT)?
+            && bootstrap::confirm(&self.first, self.start_options, self.peers.client(), CONFIRM_TIMEOUT)?
         {
             // Persist first: once the member sends, its peers report that it has run.
             self.first.confirm(file)?;

@@ -22,6 +22,10 @@ pub struct Removal {
     member: Arc<OnceLock<Weak<Member>>>,
 }
 
+// Both fields are set once, so a panic cannot leave them half changed.
+impl std::panic::UnwindSafe for Removal {}
+impl std::panic::RefUnwindSafe for Removal {}
+
 impl Removal {
     /// Blocks until the member is removed and should stop.
     pub fn wait(&self) {

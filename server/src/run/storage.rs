@@ -12,7 +12,7 @@ use tracing::{error, info, warn};
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::repair::{self, DataLost};
 use super::start_log;
-use crate::config::{Config, MemberSource};
+use crate::config::{Config, MemberSource, StartOptions};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
 use crate::logging;
@@ -30,10 +30,15 @@ pub(super) struct Opened {
 }
 
 /// Locks the data directory, and bootstraps a member if it is new.
-pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
+pub(super) fn open(
+    config: &Config,
+    options: StartOptions,
+    client: &peers::Client,
+    metrics: &Metrics,
+) -> Result<Opened> {
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
-    let (data_dir, mut first) = lock_directory(config, client)?;
+    let (data_dir, mut first) = lock_directory(config, options, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
     let stored = Stored::find(&data_dir, &*io)?;
@@ -82,7 +87,11 @@ fn has_log(config: &Config) -> bool {
 
 /// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.
 /// An existing directory is locked first, so that no peer is contacted for a directory that is etcd's or in use.
-fn lock_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, InitialPeers)> {
+fn lock_directory(
+    config: &Config,
+    options: StartOptions,
+    client: &peers::Client,
+) -> Result<(DataDir, InitialPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
     if has_log(config) {
@@ -95,8 +104,10 @@ fn lock_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, I
         return Ok((taken, first.unwrap_or_else(|| bootstrap::single_member(config))));
     }
     let taken = path.join("member").exists().then(take).transpose()?;
-    let first =
-        taken.as_ref().and_then(repair::in_progress).map_or_else(|| bootstrap::begin(config, client), Ok)?;
+    let first = taken
+        .as_ref()
+        .and_then(repair::in_progress)
+        .map_or_else(|| bootstrap::begin(config, options, client), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;

@@ -6,11 +6,11 @@ use anyhow::{Result, ensure};
 
 use super::peer_queries;
 use crate::cluster::EtcdRelease;
-use crate::config::ClusterOptions;
+use crate::config::StartOptions;
 
 /// Fails if an outdated etcd responds at one of the `urls`, unless `--allow-outdated-etcd` is set.
 pub(super) fn reject_outdated(
-    options: &ClusterOptions,
+    options: StartOptions,
     client: &peers::Client,
     urls: &[String],
     limit: Duration,

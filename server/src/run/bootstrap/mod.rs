@@ -25,13 +25,13 @@ use discovery::Resolver;
 pub(super) use first_peers::{InitialPeers, Origin};
 pub(super) use new_cluster::{confirm, single_member};
 
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
 
 /// How long to wait for the host names in URLs to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Queries the sources that the flags name. Writes nothing.
-pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<InitialPeers> {
+pub(super) fn begin(config: &Config, options: StartOptions, client: &peers::Client) -> Result<InitialPeers> {
     let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
     let listed = match &config.cluster.bootstrap.source {
         MemberSource::Listed(listed) => listed.clone()?,
@@ -44,8 +44,8 @@ pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<InitialPe
         }
     };
     match config.cluster.bootstrap.joins {
-        true => join::join(config, listed, client),
-        false => new_cluster::found(config, listed, client),
+        true => join::join(config, options, listed, client),
+        false => new_cluster::found(config, options, listed, client),
     }
 }
 

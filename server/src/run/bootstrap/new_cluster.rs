@@ -11,13 +11,14 @@ use super::{
     InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, peer_queries, reject_duplicate_urls,
 };
 use crate::cluster::{cluster_id, member_id};
-use crate::config::{ClusterOptions, Config, InitialCluster, InitialMember, MemberSource};
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
 
 /// Short, because founders that start together already listen, but respond only after their own queries.
 const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn found(
     config: &Config,
+    options: StartOptions,
     mut listed: InitialCluster,
     client: &peers::Client,
 ) -> Result<InitialPeers> {
@@ -36,7 +37,7 @@ pub(super) fn found(
         "discovery cluster {listed} has another member called {:?}: each needs a --name of its own",
         config.name
     );
-    if !confirm(&first, &config.membership, client, FIRST_QUERY_TIMEOUT)? {
+    if !confirm(&first, options, client, FIRST_QUERY_TIMEOUT)? {
         first.origin = Origin::Unconfirmed;
     }
     Ok(first)
@@ -51,7 +52,7 @@ pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
 /// is an outdated etcd.
 pub(in crate::run) fn confirm(
     first: &InitialPeers,
-    options: &ClusterOptions,
+    options: StartOptions,
     client: &peers::Client,
     limit: Duration,
 ) -> Result<bool> {

@@ -1,0 +1,18 @@
+//! Settings beside `Config`, whose structs cannot get new fields without breaking the programs that construct them.
+
+use super::Flags;
+
+/// Further settings for [`Server::start_with`](crate::Server::start_with).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// Join etcd members of releases that apply some entries differently.
+    pub allow_outdated_etcd: bool,
+}
+
+impl StartOptions {
+    /// Takes the settings from the flags.
+    pub fn from_flags(flags: &Flags) -> StartOptions {
+        StartOptions { allow_outdated_etcd: flags.bool("allow-outdated-etcd") }
+    }
+}
