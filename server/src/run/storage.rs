@@ -136,6 +136,9 @@ impl Stored {
         let applied = match std::fs::symlink_metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 check_restored(&path, 0, restored)?;
+                if has_log {
+                    warn!(path = %path.display(), "the database is missing; rebuilding it if the log is complete");
+                }
                 engine::Applied::default()
             }
             Err(error) => return Err(error).with_context(cannot_open),

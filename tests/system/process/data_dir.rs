@@ -73,3 +73,32 @@ fn a_member_does_not_start_empty_beside_etcds_default_directory() {
     assert!(member.log().contains("gravenutl import --from m1.etcd"), "{}", member.log());
     assert!(!dir.path().join("m1.graven").exists());
 }
+
+#[test]
+fn a_restored_database_does_not_take_the_log_from_before() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (data, wal_dir) = (path("data"), format!("--wal-dir={}", path("log")));
+    let start = || {
+        let mut command = graven(Path::new(&data));
+        command.arg(&wal_dir);
+        Member::start(command)
+    };
+    let mut member = start();
+    let address = member.address();
+    gravenctl(address, &["put", "key", "saved"]);
+    gravenctl(address, &["snapshot", "save", &path("snapshot")]);
+    gravenctl(address, &["del", "key"]);
+    member.kill().unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    let gravenutl = |args: &[&str]| Command::new(binary("gravenutl")).args(args).output().unwrap();
+    assert!(gravenutl(&["snapshot", "restore", &path("snapshot"), "--data-dir", &data]).status.success());
+
+    let member = start();
+    assert_eq!(member.exit_code(), 1);
+    let checked = String::from_utf8(gravenutl(&["check", &data, &wal_dir]).stdout).unwrap();
+    for text in [member.log(), checked] {
+        assert!(text.contains("was restored, but the log in"), "{text}");
+    }
+    next_step(Path::new(&data), 0);
+}

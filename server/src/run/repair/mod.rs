@@ -65,7 +65,9 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     let Some(dir) = process.as_deref().filter(|_| corruption::is_corruption(failure)) else { return };
     let reason = logging::error_chain(failure);
     match decide(dir, &reason, since_epoch().as_secs()) {
-        Ok(false) => {}
+        Ok(false) => {
+            error!("there is no peer to repair from: see `gravenutl check`, and restore from a backup")
+        }
         Ok(true) => {
             error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
             let error = restart::exec();
