@@ -37,7 +37,7 @@ fn only_etcd_followers_wait_at_the_leader_for_a_revocation() {
         }));
         let clock = Arc::new(move || Instant::now() + Duration::from_secs(passed.load(Ordering::SeqCst)));
         // Longer than a test may take.
-        let request_timeout = Some(Duration::from_secs(3600));
+        let request_timeout = Duration::from_secs(3600);
         let member =
             Running::start_with(dir.path(), Setup { io, clock, request_timeout, ..Setup::default() });
         LeaseClient::new(member.channel().await)

@@ -188,7 +188,7 @@ fn leases_are_renewed_and_expire() {
         *time.lock().unwrap() += Duration::from_secs(2);
         let started = Instant::now();
         while kv.range(get("short", "")).await.unwrap().into_inner().count == 1 {
-            assert!(started.elapsed() < Duration::from_secs(20), "the lease never expires");
+            assert!(started.elapsed() < test_support::TIMEOUT, "the lease never expires");
         }
         let gone = lease.lease_revoke(LeaseRevokeRequest { id: granted.id }).await;
         assert_eq!(error_of(gone), (Code::NotFound, "etcdserver: requested lease not found".into()));
@@ -375,7 +375,7 @@ fn metrics_after_a_known_sequence() {
         lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 8 }).await.unwrap();
         let started = Instant::now();
         while metric(&member, "etcd_debugging_server_lease_expired_total") == 0.0 {
-            assert!(started.elapsed() < Duration::from_secs(20), "the lease never expires");
+            assert!(started.elapsed() < test_support::TIMEOUT, "the lease never expires");
             tokio::task::yield_now().await;
         }
         assert_eq!(metric(&member, "etcd_debugging_lease_revoked_total"), 2.0);

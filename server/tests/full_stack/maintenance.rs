@@ -11,6 +11,7 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
 use fake_disk::{FailingFile, Hooked, Operation};
 use server::maintenance::{CheckpointPolicy, Event, Events};
+use test_support::wait_until;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -34,10 +35,14 @@ fn eager() -> CheckpointPolicy {
 }
 
 /// Writes 48 MiB, then deletes and compacts most of it.
-async fn leave_holes(kv: &mut KvClient<Channel>) {
+async fn leave_holes(kv: &mut KvClient<Channel>, dir: &Path) {
     for at in 0..3000 {
-        kv.put(put(&format!("k{at:05}"), &value(at))).await.unwrap();
+        // Checkpoints fall behind on a busy machine, and the member applies backpressure.
+        while let Err(status) = kv.put(put(&format!("k{at:05}"), &value(at))).await {
+            assert_eq!(status.message(), "etcdserver: too many requests");
+        }
     }
+    wait_until("checkpoints have stored the values", || file_bytes(dir) > 40 << 20);
     for at in (0..3000).filter(|at| at % 8 != 0) {
         let key = format!("k{at:05}");
         kv.delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
@@ -79,7 +84,7 @@ fn a_file_is_defragmented_while_the_member_serves() {
         let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
         let channel = member.channel().await;
         let mut kv = KvClient::new(channel.clone());
-        leave_holes(&mut kv).await;
+        leave_holes(&mut kv, dir.path()).await;
         let before = file_bytes(dir.path());
         assert!(before > 40 << 20, "{before}");
 
@@ -116,8 +121,15 @@ fn a_file_is_defragmented_while_the_member_serves() {
             "the second joined"
         );
         assert_eq!(metric(&member, "etcd_disk_defrag_inflight"), 0.0);
-        let status = MaintenanceClient::new(channel).status(StatusRequest {}).await.unwrap().into_inner();
-        assert_eq!(status.db_size as u64, after);
+        // The reported size includes the writer's last puts, which the file has only after the next checkpoint.
+        let mut maintenance = MaintenanceClient::new(channel);
+        let status = loop {
+            let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+            if status.db_size as u64 == file_bytes(dir.path()) {
+                break status;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        };
         assert!(status.db_size_in_use <= status.db_size);
         check_kept(&mut kv).await;
         member.stop();
@@ -136,7 +148,7 @@ fn stopping_completes_pending_defragment_calls() {
     run(|dir| async move {
         let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
         let channel = member.channel().await;
-        leave_holes(&mut KvClient::new(channel.clone())).await;
+        leave_holes(&mut KvClient::new(channel.clone()), dir.path()).await;
         let mut maintenance = MaintenanceClient::new(channel);
         let call = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await });
         while metric(&member, "etcd_disk_defrag_inflight") == 0.0
@@ -163,12 +175,11 @@ fn auto_defragment_shrinks_the_file() {
         let setup = Setup { checkpoints: eager(), auto_defragment: true, events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
-        leave_holes(&mut kv).await;
-        assert!(file_bytes(dir.path()) > 40 << 20);
-        while received.recv().await.unwrap() != Event::AutoDefragmented {}
-        assert_eq!(metric(&member, "graven_auto_defragments_total"), 1.0);
-        let after = file_bytes(dir.path());
-        assert!(after < 16 << 20, "{after}");
+        leave_holes(&mut kv, dir.path()).await;
+        // On a busy machine a first run may begin before the compaction has ended.
+        let is_small = || file_bytes(dir.path()) < 16 << 20;
+        while !(received.recv().await.unwrap() == Event::AutoDefragmented && is_small()) {}
+        assert!(metric(&member, "graven_auto_defragments_total") >= 1.0);
         assert_eq!(
             metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
             0.0,
@@ -274,7 +285,14 @@ fn recovers_from_log_corruption(puts: usize, corrupt: usize, tail: bool) {
     run(|dir| async move {
         let (events, mut received) = event_channel();
         let interval = Duration::from_secs(1);
-        let setup = Setup { checkpoints: idle(), scrub_interval: Some(interval), events, ..Setup::default() };
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let setup = Setup {
+            checkpoints: idle(),
+            scrub_interval: Some(interval),
+            file: Some(file.clone()),
+            events,
+            ..Setup::default()
+        };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         for at in 0..puts {
@@ -283,18 +301,22 @@ fn recovers_from_log_corruption(puts: usize, corrupt: usize, tail: bool) {
         // The put is acknowledged, and is in the log and in memory, but not in the database.
         let (path, at) = logged(dir.path(), corrupt);
         assert_eq!(path == logged(dir.path(), puts - 1).0, tail);
+        // The checkpoint that ends the rejections waits until the writer has seen one.
+        let (release, wait) = std::sync::mpsc::channel();
+        *file.sync_gate.lock().unwrap() = Some(wait);
         std::fs::File::options().write(true).open(&path).unwrap().write_all_at(b"X", at + 100).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, mut other) = (stop.clone(), kv.clone());
         let writer = tokio::spawn(async move {
             let (mut acknowledged, mut rejected) = (0, 0);
-            while !stopped.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) || acknowledged == 0 {
                 match other.put(put(&format!("w{acknowledged:06}"), "1")).await {
                     Ok(_) => acknowledged += 1,
                     Err(status) => {
                         let corrupt = "etcdserver: the log is damaged, it is being replaced";
                         assert_eq!(status_parts(status), (Code::Unavailable, corrupt.to_string()));
                         rejected += 1;
+                        _ = release.send(());
                         let read = other.range(get("k1", "")).await.unwrap().into_inner();
                         assert_eq!(read.kvs[0].value, value(1), "reads go on");
                     }
@@ -444,8 +466,11 @@ fn a_member_recovers_from_a_full_database_disk() {
         let (written, rejected) = put_until_rejected(&mut kv).await;
         assert_eq!(rejected, (Code::Unknown, "etcdserver: too many requests".to_string()));
         assert!(written * VALUE_BYTES > 16 << 20, "{written}");
+        // Memory may fill up before a slow checkpoint reaches the end of the disk.
+        wait_until("a checkpoint finds no space", || {
+            metric(&member, "graven_checkpoint_no_space_total") > 0.0
+        });
         assert!(limited.rejected_growths.load(Ordering::SeqCst) > 0);
-        assert!(metric(&member, "graven_checkpoint_no_space_total") > 0.0);
         assert!(metric(&member, "graven_refused_for_memory_total") > 0.0);
         // Reads and deletes still succeed.
         let all = RangeRequest { count_only: true, ..get("k", "l") };

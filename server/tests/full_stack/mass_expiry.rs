@@ -18,11 +18,7 @@ fn one_scan_revokes_all_expired_leases() {
     run(|dir| async move {
         let time = Arc::new(Mutex::new(Instant::now()));
         let clock = Arc::clone(&time);
-        let setup = Setup {
-            clock: Arc::new(move || *clock.lock().unwrap()),
-            request_timeout: Some(Duration::from_secs(120)),
-            ..Setup::default()
-        };
+        let setup = Setup { clock: Arc::new(move || *clock.lock().unwrap()), ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let client = LeaseClient::new(member.channel().await);
         for first in (1..=LEASES).step_by(100) {

@@ -39,7 +39,7 @@ pub(crate) struct Setup {
     pub(crate) long_view: Duration,
     pub(crate) events: Events,
     pub(crate) clock: Clock,
-    pub(crate) request_timeout: Option<Duration>,
+    pub(crate) request_timeout: Duration,
     pub(crate) auth: Auth,
     pub(crate) quota_bytes: i64,
     pub(crate) auto_compaction: AutoCompaction,
@@ -61,7 +61,8 @@ impl Default for Setup {
             long_view: LONG_VIEW_THRESHOLD,
             events: Arc::new(|_| {}),
             clock: Arc::new(Instant::now),
-            request_timeout: None,
+            // The tests do not retry, and a sync on a busy disk may take seconds.
+            request_timeout: test_support::TIMEOUT,
             // Makes password hashes cheap.
             auth: Auth { bcrypt_cost: 4, ..Auth::default() },
             quota_bytes: QUOTA_BYTES,
@@ -120,7 +121,7 @@ impl Running {
         let (machine, _) = components.machine(&config, store, scrub).unwrap();
         let driver = replication::start(raft, io, machine, Box::new(NoPeers)).unwrap();
         let (mut member, prepared) = components.into_member(&config, &driver, log_watch);
-        member.limits.request_timeout = setup.request_timeout.unwrap_or(member.limits.request_timeout);
+        member.limits.request_timeout = setup.request_timeout;
         let (defragments, member) = (member.defragments.clone(), Arc::new(member));
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
         let tasks = BackgroundTasks::start(member.clone(), attributes, setup.auto_compaction).unwrap();

@@ -9,6 +9,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
 use fake_disk::{FailingFile, Hooked, Operation};
+use test_support::wait_until;
 
 use crate::http_get;
 use crate::member::{Running, Setup, get, metric, put, run};
@@ -35,7 +36,7 @@ fn probes_report_a_hung_wal_disk() {
         let mut kv = KvClient::new(member.channel().await);
         kv.put(put("a", "1")).await.unwrap();
         assert_eq!(http_get(member.address, "/readyz").0, 200);
-        assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
+        wait_until("no write is in flight", || metric(&member, "graven_disk_stall_seconds") == 0.0);
 
         let (release, wait) = channel();
         *held.lock().unwrap() = Some(wait);
@@ -65,8 +66,9 @@ fn probes_report_a_hung_wal_disk() {
         }
         release.send(()).unwrap();
         writing.await.unwrap().unwrap();
-        assert_eq!(http_get(member.address, "/health").0, 200);
-        assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
+        // The clock is ahead, so any other write counts as hung while it is in flight.
+        wait_until("the member is healthy", || http_get(member.address, "/health").0 == 200);
+        wait_until("no write is in flight", || metric(&member, "graven_disk_stall_seconds") == 0.0);
         member.stop();
     });
 }
@@ -120,19 +122,22 @@ fn the_size_of_the_database_follows_the_data() {
         }
         let on_disk = std::fs::metadata(dir.path().join("db")).unwrap().len();
         assert!(on_disk < 100_000, "a checkpoint came between: {on_disk}");
-        // The driver updates the size when it is idle.
+        // The driver updates the size when it is idle, which may be between the status and the metrics.
         let started = Instant::now();
-        let status = loop {
+        let (status, exported) = loop {
             let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
-            if status.db_size_in_use >= 200_000 || started.elapsed() > TIMEOUT {
-                break status;
+            let exported = ["etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"]
+                .map(|name| metric(&member, name) as i64);
+            let is_settled =
+                status.db_size_in_use >= 200_000 && exported == [status.db_size, status.db_size_in_use];
+            if is_settled || started.elapsed() > TIMEOUT {
+                break (status, exported);
             }
             tokio::task::yield_now().await;
         };
         assert!((200_000..400_000).contains(&status.db_size_in_use), "{status:?}");
         assert!((status.db_size_in_use..1_000_000).contains(&status.db_size), "{status:?}");
-        assert_eq!(metric(&member, "etcd_mvcc_db_total_size_in_bytes"), status.db_size as f64);
-        assert_eq!(metric(&member, "etcd_mvcc_db_total_size_in_use_in_bytes"), status.db_size_in_use as f64);
+        assert_eq!(exported, [status.db_size, status.db_size_in_use]);
         member.stop();
     });
 }
@@ -141,7 +146,7 @@ fn the_size_of_the_database_follows_the_data() {
 #[test]
 fn a_physical_compaction_outlasts_the_request_timeout() {
     run(|dir| async move {
-        let request_timeout = Some(Duration::from_nanos(1));
+        let request_timeout = Duration::from_nanos(1);
         let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
         for value in ["1", "2", "3"] {
