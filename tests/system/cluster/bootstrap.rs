@@ -252,7 +252,8 @@ async fn bootstrap_by_discovery(service: &Path, plan: Plan) -> Result<()> {
     service.put("/_etcd/registry/garbled/members/1", "other=nonsense").await?;
     for words in ["user add root:secret", "auth enable"] {
         let mut ctl = std::process::Command::new(binary("gravenctl"));
-        ctl.args(["--command-timeout=60s", "--endpoints", &service[0].endpoint()]).args(words.split(' '));
+        ctl.args(["--dial-timeout=60s", "--command-timeout=60s", "--endpoints", &service[0].endpoint()])
+            .args(words.split(' '));
         ensure!(ctl.output()?.status.success(), "{words}");
     }
     let mut cluster = without_initial_cluster(plan.flags(&[

@@ -181,9 +181,6 @@ async fn events_are_logged_as_in_etcd() -> Result<()> {
     post(&cluster[0], "cluster/member/update", &update).await?;
 
     let cluster_id = cluster[0].client().status().await?.header.context("no header")?.cluster_id;
-    request_stream(&cluster[0], cluster_id, ids[1], ids[2])?;
-    request_stream(&cluster[0], cluster_id, 0xabc, ids[0])?;
-    request_stream(&cluster[0], 0xdef, 0xabd, ids[0])?;
 
     cluster[1].kill()?;
     cluster[2].kill()?;
@@ -192,6 +189,10 @@ async fn events_are_logged_as_in_etcd() -> Result<()> {
     ensure!(http::get(cluster[0].endpoint(), "/health")?.status == 503);
     let is_graven = is_graven();
     eventually("all lines are logged", async || {
+        // Repeated, because Graven logs only one rejection of each peer a minute.
+        request_stream(&cluster[0], cluster_id, ids[1], ids[2])?;
+        request_stream(&cluster[0], cluster_id, 0xabc, ids[0])?;
+        request_stream(&cluster[0], 0xdef, 0xabd, ids[0])?;
         let differences = differences(&shapes(&cluster, &ids), is_graven);
         ensure!(differences.is_empty(), "DIFFERENCE\n{}", differences.join("\n"));
         Ok(())

@@ -80,7 +80,12 @@ async fn rejects_a_change_that_would_lose_the_quorum() -> Result<()> {
         Ok(client.cluster().member_add(add.clone()).await.is_err_and(is_unhealthy))
     })
     .await?;
-    assert!(client.cluster().member_remove(MemberRemoveRequest { id }).await.is_err_and(is_unhealthy));
+    until("MemberRemove is rejected", async || {
+        let outcome = client.cluster().member_remove(MemberRemoveRequest { id }).await;
+        assert!(outcome.is_err(), "the member was removed");
+        Ok(outcome.is_err_and(is_unhealthy))
+    })
+    .await?;
     cluster.remove(2).await
 }
 

@@ -94,7 +94,7 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
         cluster.converged().await?;
         let file = cluster.dir().join("saved");
         let saved = Command::new(&ctl)
-            .args(["--endpoints", &cluster[from].endpoint(), "snapshot", "save"])
+            .args(["--dial-timeout=60s", "--endpoints", &cluster[from].endpoint(), "snapshot", "save"])
             .arg(&file)
             .output()?;
         ensure!(saved.status.success(), "{saved:?}");

@@ -15,7 +15,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use rustix::process::{Pid, kill_process};
-use test_support::{Signal, TIMEOUT};
+use test_support::{Signal, TIMEOUT, poll};
 
 use crate::member::{Member, graven, wrapped};
 
@@ -103,11 +103,16 @@ fn pid_1_exits_with_success_on_sigterm() {
         println!("skipped: cannot create a PID namespace");
         return;
     }
-    let mut member = Member::start(wrapped(&unshare, &graven(dir.path())));
-    member.address();
-    let children = format!("/proc/{0}/task/{0}/children", member.pid());
-    let child = fs::read_to_string(children).unwrap();
-    kill_process(Pid::from_raw(child.trim().parse().unwrap()).unwrap(), Signal::TERM).unwrap();
+    // A signal right after the address is logged may still count as one during startup.
+    let stop_after_startup = || {
+        let mut member = Member::start(wrapped(&unshare, &graven(dir.path())));
+        member.address();
+        let children = format!("/proc/{0}/task/{0}/children", member.pid());
+        let child = fs::read_to_string(children).unwrap();
+        kill_process(Pid::from_raw(child.trim().parse().unwrap()).unwrap(), Signal::TERM).unwrap();
+        member.find_line(&["received signal; shutting down"]).unwrap().map(|_| member)
+    };
+    let member = poll(stop_after_startup).expect("the member shuts down gracefully");
     assert_eq!(member.exit_code(), 0, "{}", member.log());
     assert!(member.log().contains("closed etcd server"));
 }

@@ -146,11 +146,13 @@ impl Run<'_> {
 
     /// Sends extreme requests and this many oddly encoded writes to each member, as root.
     async fn send_odd(&mut self, root: &Client, writes: usize) -> anyhow::Result<()> {
+        // A member that lags rejects all writes at once. The login follows, because a snapshot invalidates tokens.
+        for n in &self.current {
+            users::wait_until_caught_up(&self.cluster[*n].client()).await?;
+        }
         let root = eventually("root logs in", async || users::as_root(root).await).await?;
         let mut clients = Vec::new();
         for n in self.current.clone() {
-            // A member that lags rejects all writes at once.
-            users::wait_until_caught_up(&self.cluster[n].client()).await?;
             let encoded =
                 self.generate().filter_map(|request| odd_requests::oddly_encoded(&request, self.rng));
             let mut calls: Vec<_> = encoded.take(writes).collect();
