@@ -98,7 +98,9 @@ class Etcd:
              "--advertise-client-urls", client, "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
              "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
              "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-             "--initial-cluster", f"default={peer}", "--watch-progress-notify-interval", "100ms"],
+             "--initial-cluster", f"default={peer}", "--watch-progress-notify-interval", "100ms",
+             # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
+             "--unsafe-no-fsync"],
             stdout=self.log, stderr=self.log)
         deadline = time.monotonic() + 120
         while not self.ready(directory):

@@ -89,6 +89,7 @@ def environments(bins: Path, count: int) -> list[dict[str, str]]:
             "ETCD_LISTEN_CLIENT_URLS": f"http://127.0.0.1:{client}",
             "ETCD_ADVERTISE_CLIENT_URLS": f"http://127.0.0.1:{client}",
             "ETCDCTL_ENDPOINTS": f"127.0.0.1:{client}",
+            "ETCDCTL_DIAL_TIMEOUT": "300s",
         }
         for client, peer in zip(ports[:count], ports[count:], strict=True)
     ]

@@ -26,6 +26,8 @@ def machines(programs: Path, count: int) -> list[dict[str, str]]:
     envs = environments(programs, count)
     for number, env in enumerate(envs, 1):
         env.update(NAME=f"m{number}", PEER_URL=env["ETCD_LISTEN_PEER_URLS"])
+        # Requests are not retried, so a slow sync must not change the leader.
+        env.update(ETCD_ELECTION_TIMEOUT="3000", ETCD_DISK_STALL_WARNING="0")
     return [{**env, "CLUSTER": ",".join(f"{env['NAME']}={env['PEER_URL']}" for env in envs)} for env in envs]
 
 

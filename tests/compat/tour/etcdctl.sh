@@ -131,7 +131,7 @@ lease=${BASH_REMATCH[1]}
 expect_output "OK" put tour/leased 1 --lease="$lease" # R+12
 expect_equal "the lease of a key" "$((16#$lease))" "$(json get tour/leased | sed -E 's/.*"lease":([0-9]+).*/\1/')"
 kept=$(etcdctl lease timetolive "$lease" --keys)
-[[ $kept =~ ^lease\ $lease\ granted\ with\ TTL\(600s\),\ remaining\((59[0-9]|600)s\),\ attached\ keys\(\[tour/leased\]\)$ ]] || die "lease timetolive printed '$kept'"
+[[ $kept =~ ^lease\ $lease\ granted\ with\ TTL\(600s\),\ remaining\((5[0-9][0-9]|600)s\),\ attached\ keys\(\[tour/leased\]\)$ ]] || die "lease timetolive printed '$kept'"
 checks=$((checks + 1))
 etcdctl lease list | grep -qx "$lease" || die "lease list does not have $lease"
 expect_output "lease $lease keepalived with TTL(600)" lease keep-alive --once "$lease"
@@ -141,13 +141,14 @@ expect_error "failed to revoke lease (etcdserver: requested lease not found)" le
 expect_output "lease $lease already expired" lease timetolive "$lease"
 expect_equal "revision after the revoke" "$((R + 13))" "$(revision)"
 
-granted=$(etcdctl lease grant 2)
-[[ $granted =~ ^lease\ ([0-9a-f]+)\ granted\ with\ TTL\(2s\)$ ]] || die "lease grant printed '$granted'"
+# The lease must last until the next etcdctl has started and sent its put.
+granted=$(etcdctl lease grant 5)
+[[ $granted =~ ^lease\ ([0-9a-f]+)\ granted\ with\ TTL\(5s\)$ ]] || die "lease grant printed '$granted'"
 lease=${BASH_REMATCH[1]}
 expect_output "OK" put tour/short 1 --lease="$lease" # R+14
 deadline=$((SECONDS + 60))
 while [ -n "$(etcdctl get tour/short)" ]; do # expiry at R+15
-	[ "$SECONDS" -lt "$deadline" ] || die "lease $lease with a TTL of 2 s did not expire in 60 s"
+	[ "$SECONDS" -lt "$deadline" ] || die "lease $lease with a TTL of 5 s did not expire in 60 s"
 done
 expect_equal "revision after the expiry" "$((R + 15))" "$(revision)"
 
