@@ -110,6 +110,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.published = true;
         }
         if mem::take(&mut self.members_changed) {
+            self.quorum_space.retain_voters(&self.node.membership().voters);
             self.transport.members(&self.node.membership().members());
         }
         self.reads.published(self.applied.index);

@@ -55,6 +55,11 @@ impl QuorumSpace {
     pub(super) fn forget_followers(&mut self) {
         self.reports.clear();
     }
+
+    /// For a membership change: a removed member never reports that it has room again.
+    pub(super) fn retain_voters(&mut self, voters: &[u64]) {
+        self.reports.retain(|member, _| voters.contains(member));
+    }
 }
 
 impl<S: ReplicatedState> RaftCore<S> {

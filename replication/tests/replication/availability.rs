@@ -2,13 +2,17 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
 use bytes::Bytes;
-use fake_disk::Disk;
-use replication::MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, TimeoutNow};
+use fake_disk::{Disk, Hooked, Operation};
+use replication::MessageKind::{
+    Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, TimeoutNow, VoteResponse,
+};
 use replication::{
-    Config, Lag, MembershipKind, Message, MessageKind, Position, ReadGate, RejectReason, SpaceEffect,
+    Bootstrap, Config, InitialMember, Lag, MembershipKind, Message, MessageKind, Position, ReadGate,
+    RejectReason, SpaceEffect,
 };
 
 use crate::peers::{self, Member, append, entry, message, proposal};
@@ -16,6 +20,7 @@ use crate::support::{self, Callers, FREES, Recorder, Response};
 
 const SEGMENT: usize = 256 << 10;
 const ELECTION_TICKS: usize = 10;
+const ENOSPC: i32 = 28;
 
 fn config(dir: &Path) -> Config {
     let mut config = peers::config(dir);
@@ -241,6 +246,62 @@ fn a_leader_steps_down_if_no_quorum_can_store_its_uncommitted_entries() {
             assert_eq!(leader.stepper.status.is_leader(), expected.is_empty());
             assert_eq!(receivers(&sent, TimeoutNow), expected);
         });
+    }
+}
+
+/// A new leader that knows of a full disk waits for its followers' progress before it appends.
+#[test]
+fn a_leader_forgets_the_full_disk_of_a_removed_member() {
+    for (kind, appended) in [(MembershipKind::Update, 0), (MembershipKind::Remove, 1)] {
+        with_leader(|mut leader, _| {
+            let (status, callers) = (leader.stepper.status.clone(), Callers::new());
+            leader.step_with(rooms([None, Some(0)]));
+            leader.stepper.proposer.propose_membership(support::change(kind, 3), callers.ticket(0)).unwrap();
+            leader.step_with([]);
+            leader.step_with([Message { index: 5, ..message(AppendResponse) }]);
+            leader.step_with([Message { term: 3, ..message(TimeoutNow) }]);
+            leader.step_with([Message { term: 4, ..message(VoteResponse) }]);
+            assert_eq!((status.is_leader(), status.applied(), status.last_index()), (true, 5, 6));
+            propose(&leader, &callers, 1, b"put", SpaceEffect::Needs);
+            leader.step_with([]);
+            assert_eq!(status.last_index(), 6 + appended, "{kind:?}");
+        });
+    }
+}
+
+#[test]
+fn the_only_voter_neither_lags_nor_has_a_successor_while_its_write_is_blocked() {
+    for (kind, successor, lag) in
+        [(MembershipKind::AddLearner, None, None), (MembershipKind::AddVoter, Some(2), Some(Lag::DiskFull))]
+    {
+        let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let fails = Arc::clone(&is_full);
+        let io = Hooked::new(move |operation| match operation {
+            Operation::WriteDurable if fails.load(Ordering::SeqCst) => {
+                Err(std::io::Error::from_raw_os_error(ENOSPC))
+            }
+            _ => Ok(()),
+        });
+        let mut config = config(dir.path());
+        config.bootstrap = Bootstrap::New(vec![InitialMember { id: 1, context: Bytes::new() }]);
+        let mut leader = Member::open(&config, Arc::new(io), Recorder::default());
+        let (status, callers) = (leader.stepper.status.clone(), Callers::new());
+        leader.stepper.proposer.propose_membership(support::change(kind, 2), callers.ticket(0)).unwrap();
+        leader.step_with([]);
+        let (_, Position { index, term }) = callers.applied();
+        tick_with(&mut leader, [Message { index, term, ..message(AppendResponse) }]);
+        leader.stepper.tick().unwrap();
+        assert_eq!((status.matched(2), status.successor()), (Some(index), successor));
+
+        is_full.store(true, Ordering::SeqCst);
+        propose(&leader, &callers, 1, b"put", SpaceEffect::Needs);
+        (0..3 * ELECTION_TICKS).for_each(|_| _ = leader.stepper.tick().unwrap());
+        assert_eq!((status.lag(), status.applied()), (lag, index));
+        if lag.is_none() {
+            is_full.store(false, Ordering::SeqCst);
+            tick_with(&mut leader, []);
+            assert_eq!(responses(&callers), [(1, Response::Applied(Position { index: index + 1, term }))]);
+        }
     }
 }
 
