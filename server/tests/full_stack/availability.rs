@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -11,12 +12,15 @@ use api::etcdserverpb::*;
 use api::health::HealthCheckRequest;
 use api::health::health_check_response::ServingStatus;
 use api::health::health_client::HealthClient;
+use api::v3lockpb::LockRequest;
+use api::v3lockpb::lock_client::LockClient;
 use replication::{Message, MessageKind};
 use test_support::http;
+use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::codegen::tokio_stream;
 
-use crate::member::{Running, error_of, get, put, run};
+use crate::member::{Running, error_of, get, metric, put, run};
 
 async fn watch(member: &Running) -> Result<tonic::Streaming<WatchResponse>, tonic::Status> {
     let create = RequestUnion::CreateRequest(WatchCreateRequest { key: "key".into(), ..Default::default() });
@@ -64,31 +68,83 @@ fn range_op() -> RequestOp {
     RequestOp { request: Some(request_op::Request::RequestRange(get("key", ""))) }
 }
 
+/// Adds a second voter. Returns the template of its messages.
+async fn add_voter(member: &Running) -> Message {
+    let add = MemberAddRequest { peer_urls: vec!["http://127.0.0.1:1".into()], is_learner: false };
+    let added = ClusterClient::new(member.channel().await).member_add(add).await.unwrap().into_inner();
+    let (from, to) = (added.member.unwrap().id, added.header.unwrap().member_id);
+    Message { from, to, ..Message::empty(MessageKind::Heartbeat) }
+}
+
+/// Plays a leader that reports a commit index, but sends no entries.
+fn lead_without_entries(member: &Running, voter: &Message) -> JoinHandle<()> {
+    let (peers, heartbeat) = (member.peers(), Message { term: 100, reject_hint: 1000, ..voter.clone() });
+    tokio::spawn(async move {
+        loop {
+            peers.deliver(vec![heartbeat.clone()]);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+}
+
+/// Plays one step of a follower that elects the member and acknowledges its entries.
+fn follow(member: &Running, voter: &Message) {
+    let status = member.status();
+    let (term, index) = (status.term(), status.last_index());
+    let message = |kind, term| Message { kind, term, ..voter.clone() };
+    member.peers().deliver(match status.is_leader() {
+        true => vec![Message { index, ..message(MessageKind::AppendResponse, term) }],
+        false => {
+            vec![message(MessageKind::TimeoutNow, term + 1), message(MessageKind::VoteResponse, term + 2)]
+        }
+    });
+}
+
+async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    while !condition().await {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 #[test]
 fn a_lagging_member_rejects_requests_ends_watches_and_fails_its_probes() {
     run(|dir| async move {
         let member = Running::start(dir.path());
         KvClient::new(member.channel().await).put(put("key", "old")).await.unwrap();
         let open_watch = watch(&member).await.unwrap();
-        let add = MemberAddRequest { peer_urls: vec!["http://127.0.0.1:1".into()], is_learner: false };
-        let added = ClusterClient::new(member.channel().await).member_add(add).await.unwrap().into_inner();
-        // The leader reports a commit index, but sends no entries.
-        let heartbeat = Message {
-            from: added.member.unwrap().id,
-            to: added.header.unwrap().member_id,
-            term: 100,
-            reject_hint: 1000,
-            ..Message::empty(MessageKind::Heartbeat)
-        };
-        let peers = member.peers();
-        let leader = tokio::spawn(async move {
-            loop {
-                peers.deliver(vec![heartbeat.clone()]);
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        });
+        let leader = lead_without_entries(&member, &add_voter(&member).await);
         check_lagging(&member, open_watch).await;
         leader.abort();
+        member.stop();
+    });
+}
+
+#[test]
+fn a_lagging_member_deletes_the_key_of_a_departed_lock_waiter_once_it_has_caught_up() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let channel = member.channel().await;
+        let (mut kv, mut locks) = (KvClient::new(channel.clone()), LockClient::new(channel.clone()));
+        LeaseClient::new(channel).lease_grant(LeaseGrantRequest { id: 1, ttl: 3600 }).await.unwrap();
+        kv.put(put("lock/holder", "")).await.unwrap();
+        let waiter =
+            tokio::spawn(async move { locks.lock(LockRequest { name: "lock".into(), lease: 1 }).await });
+        let watchers = || metric(&member, "etcd_debugging_mvcc_watcher_total");
+        until(async || watchers() > 0.0).await;
+        let voter = add_voter(&member).await;
+        let leader = lead_without_entries(&member, &voter);
+        until(async || member.status().lag().is_some()).await;
+
+        waiter.abort();
+        until(async || watchers() == 0.0).await;
+        let queue = RangeRequest { serializable: true, ..get("lock/", "lock0") };
+        assert_eq!(kv.range(queue.clone()).await.unwrap().into_inner().count, 2);
+        leader.abort();
+        until(async || {
+            follow(&member, &voter);
+            kv.range(queue.clone()).await.unwrap().into_inner().count == 1
+        })
+        .await;
         member.stop();
     });
 }

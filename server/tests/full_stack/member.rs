@@ -151,6 +151,10 @@ impl Running {
         self.driver.peers().clone()
     }
 
+    pub(crate) fn status(&self) -> replication::Status {
+        self.driver.status().clone()
+    }
+
     /// The writes that an event loop executed instead of the driver.
     pub(crate) fn inline_writes(&self) -> u64 {
         self.driver.status().inline_iterations()
