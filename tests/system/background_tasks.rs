@@ -58,11 +58,20 @@ async fn flags_enable_stall_warnings_scrubbing_and_slow_request_logs() {
             "graven_scrub_last_completed_seconds",
         ],
     );
+    for call in ["defragment", "hashkv"] {
+        let path = format!("/v3/maintenance/{call}");
+        assert_eq!(http::call(server.endpoint(), "POST", &path, &[], "{}").unwrap().status, 200);
+    }
     server.terminate().unwrap();
     let log = server.log();
     assert!(log.contains("slow fdatasync"), "{log}");
     assert!(log.contains("slow write of the database"), "{log}");
     assert!(log.contains("apply request took too long"), "{log}");
+    for method in ["Defragment", "HashKV"] {
+        let fields = format!(r#""response type":"/etcdserverpb.Maintenance/{method}","request count":-1"#);
+        let line = log.lines().find(|line| line.contains("request stats") && line.contains(&fields));
+        assert!(line.is_some_and(|line| line.contains(r#""remote":"127.0.0.1:"#)), "{method}: {log}");
+    }
     let line = log
         .lines()
         .find(|line| line.contains("request stats") && line.contains("put:<"))

@@ -76,7 +76,7 @@ impl Membership {
 
     /// Members 1, 2, ..., one letter each: `V` is a voter, `L` a learner. Lower case means never started.
     #[cfg(test)]
-    pub(super) fn from_letters(letters: &str) -> Membership {
+    pub(crate) fn from_letters(letters: &str) -> Membership {
         let members = (1..).zip(letters.chars()).map(|(id, letter)| MemberRecord {
             id,
             name: if letter.is_uppercase() { format!("m{id}") } else { String::new() },
@@ -219,4 +219,23 @@ pub(crate) fn store_downgrade(store: &mut Store, target: Option<String>) -> Resu
     let downgrade = Downgrade { enabled: target.is_some(), target: target.unwrap_or_default() };
     let json = serde_json::to_vec(&downgrade).expect("text has a JSON form");
     store.system_put(SystemBucket::Cluster, DOWNGRADE_KEY, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_may_have_etcd_until_all_other_members_are_known_to_be_graven() {
+        let members = Members::default();
+        members.set(Membership::from_letters("VVL"));
+        members.set_release(2, None);
+        assert!(members.may_have_etcd(1), "the learner has not responded");
+        members.set_release(3, None);
+        assert!(!members.may_have_etcd(1));
+        members.set_release(3, EtcdRelease::parse("3.7.1"));
+        assert!(members.may_have_etcd(1));
+        members.set(Membership::from_letters("VV"));
+        assert!(!members.may_have_etcd(1), "the etcd member was removed");
+    }
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant, SystemTime};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{Frame, Status};
+use front::grpc::{CallId, Frame, Status};
+use front::loops::Completions;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
 use tracing::warn;
@@ -145,7 +146,7 @@ impl RequestStats {
         RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN) }
     }
 
-    /// For a request that was dropped before it turned out to be slow.
+    /// For a maintenance call, or a request that was dropped before it turned out to be slow.
     pub(crate) fn unknown() -> RequestStats {
         RequestStats::of(&(), None)
     }
@@ -159,13 +160,24 @@ impl RequestStats {
         expected: Duration,
         slow_requests: u64,
     ) {
+        self.warn_of_rpc(method_path(kind), client, phases, expected, slow_requests);
+    }
+
+    fn warn_of_rpc(
+        &self,
+        path: &str,
+        client: Option<SocketAddr>,
+        phases: Phases,
+        expected: Duration,
+        slow_requests: u64,
+    ) {
         let Phases { queue, sync, apply, send } = phases;
         let (spent, now) = (queue + sync + apply + send, SystemTime::now());
         warn!(
             "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
             "time spent" = ?spent,
             remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
-            "response type" = method_path(kind),
+            "response type" = path,
             "request count" = self.sizes.request_count,
             "request size" = self.sizes.request_size,
             "response count" = self.sizes.response_count,
@@ -179,6 +191,22 @@ impl RequestStats {
             slow_requests,
             "request stats"
         );
+    }
+}
+
+/// A call of the Maintenance RPC `name` has ended. Logs it if it took longer than `expected`.
+pub(crate) fn warn_if_slow_maintenance(
+    name: &str,
+    (id, received_at): (CallId, Instant),
+    completions: &Completions,
+    expected: Duration,
+) {
+    let apply = received_at.elapsed();
+    if apply > expected {
+        let path = format!("/etcdserverpb.Maintenance/{name}");
+        let phases = Phases { queue: Duration::ZERO, sync: Duration::ZERO, apply, send: Duration::ZERO };
+        let client = completions.client_address(id, received_at);
+        RequestStats::unknown().warn_of_rpc(&path, client, phases, expected, 1);
     }
 }
 

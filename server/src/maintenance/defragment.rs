@@ -13,6 +13,7 @@ use front::grpc::{CallId, Frame, STOPPED, Status};
 use front::loops::Completions;
 
 use super::events::{Event, Events};
+use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::logging::events;
 use crate::metrics::Metrics;
 
@@ -24,7 +25,8 @@ pub struct DefragmentRequests {
 
 #[derive(Default)]
 struct Queued {
-    calls: Vec<CallId>,
+    /// Each call with the time of its arrival.
+    calls: Vec<(CallId, Instant)>,
     closed: bool,
 }
 
@@ -39,12 +41,12 @@ impl DefragmentRequests {
     }
 
     /// Queues a call, which completes when the file is defragmented.
-    pub(crate) fn enqueue(&self, call: CallId) -> Result<(), Status> {
+    pub(crate) fn enqueue(&self, call: CallId, received_at: Instant) -> Result<(), Status> {
         let mut queued = self.queued();
         if queued.closed {
             return Err(STOPPED);
         }
-        queued.calls.push(call);
+        queued.calls.push((call, received_at));
         Ok(())
     }
 
@@ -58,8 +60,8 @@ impl DefragmentRequests {
         self.respond(calls, &Err(STOPPED));
     }
 
-    fn respond(&self, calls: Vec<CallId>, result: &Result<(), Status>) {
-        for call in calls {
+    fn respond(&self, calls: Vec<(CallId, Instant)>, result: &Result<(), Status>) {
+        for (call, _) in calls {
             let respond = result.clone();
             let respond =
                 respond.map(|()| Frame::encode(&DefragmentResponse { header: None }, &mut BytesMut::new()));
@@ -71,7 +73,7 @@ impl DefragmentRequests {
 /// The calls that the driver has taken from the queue.
 pub(super) struct DefragmentCalls {
     queued: Arc<DefragmentRequests>,
-    waiting: Vec<CallId>,
+    waiting: Vec<(CallId, Instant)>,
     metrics: Arc<Metrics>,
     events: Events,
 }
@@ -117,8 +119,14 @@ impl DefragmentCalls {
             self.metrics.disk_backend_defrag_duration_seconds.observe(run.took.as_secs_f64());
             self.metrics.disk_defrag_inflight.set(0);
         }
-        for _ in &calls {
+        for &call in &calls {
             tracing::info!("finished defragment");
+            warn_if_slow_maintenance(
+                "Defragment",
+                call,
+                &self.queued.completions,
+                self.metrics.slow_request(),
+            );
         }
         self.queued.respond(calls, &Ok(()));
     }

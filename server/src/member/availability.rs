@@ -4,7 +4,7 @@
 //! serializable reads, lease renewals and maintenance, and it passes its liveness probes: a restart would not help.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,9 @@ use front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use tokio::time::sleep;
 
-use super::Member;
+use super::{LogDisk, Member};
+use crate::cluster::Membership;
+use crate::logging::events;
 
 /// The error for a write that was not proposed. etcd's Go client sends a write to another endpoint only after this
 /// text, with which gRPC reports that a request was not sent.
@@ -58,6 +60,8 @@ pub(crate) struct Availability {
     is_stalled: AtomicBool,
     /// Whether watch streams end: those without `require-leader`, and those with it.
     ends_watches: [AtomicBool; 2],
+    /// How often the member has had no leader for a while.
+    leader_losses: AtomicU64,
     /// The streams that are woken after a change.
     listeners: Mutex<HashMap<u64, StreamWaker>>,
 }
@@ -73,6 +77,20 @@ impl Availability {
 
     pub(crate) fn forget(&self, id: u64) {
         self.listeners().remove(&id);
+    }
+
+    fn wake_listeners(&self) {
+        self.listeners().values().for_each(StreamWaker::wake);
+    }
+
+    /// A stream with `require-leader` ends when this count changes.
+    pub(crate) fn leader_losses(&self) -> u64 {
+        self.leader_losses.load(Ordering::Acquire)
+    }
+
+    pub(super) fn report_leader_loss(&self) {
+        self.leader_losses.fetch_add(1, Ordering::Release);
+        self.wake_listeners();
     }
 
     pub(super) fn is_removed(&self) -> bool {
@@ -119,12 +137,12 @@ impl Member {
         let mut unavailable_since = None;
         loop {
             sleep(election / SAMPLES_PER_ELECTION).await;
-            // The clients of the only voter have no alternative to waiting.
-            let voters = self.members.get().members.iter().filter(|member| !member.is_learner).count();
-            let is_stalled = voters > 1 && self.log_disk.check().is_err();
-            availability.is_stalled.store(is_stalled, Ordering::Relaxed);
+            availability.is_stalled.store(is_stalled(&self.members.get(), &self.log_disk), Ordering::Relaxed);
             let unavailable = self.unavailable();
             let mut has_changed = unavailable.is_some() != unavailable_since.is_some();
+            if has_changed {
+                events::health::serving_status_changed(unavailable.map(|why| why.to_string()));
+            }
             unavailable_since = unavailable.map(|_| unavailable_since.unwrap_or_else(Instant::now));
             for (requires_leader, ends_watches) in [false, true].into_iter().zip(&availability.ends_watches) {
                 let ends = unavailable.zip(unavailable_since).is_some_and(|(why, since)| {
@@ -133,8 +151,31 @@ impl Member {
                 has_changed |= ends_watches.swap(ends, Ordering::AcqRel) != ends;
             }
             if has_changed {
-                availability.listeners().values().for_each(StreamWaker::wake);
+                availability.wake_listeners();
             }
         }
+    }
+}
+
+/// Whether a hung log disk makes this member unavailable. The clients of the only voter have no alternative to waiting.
+fn is_stalled(membership: &Membership, log_disk: &LogDisk) -> bool {
+    membership.voters().count() > 1 && log_disk.check().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_hung_disk_makes_a_member_unavailable_only_if_there_is_another_voter() {
+        let (log, began) = (wal::SyncMonitor::default(), Instant::now());
+        let disk = LogDisk::new(log.clone(), Arc::new(move || began + Duration::from_secs(60)));
+        let stalls =
+            || ["V", "VL", "VV"].map(|members| is_stalled(&Membership::from_letters(members), &disk));
+        assert_eq!(stalls(), [false; 3]);
+        log.begin(began);
+        assert_eq!(stalls(), [false, false, true]);
     }
 }

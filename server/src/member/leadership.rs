@@ -1,7 +1,6 @@
 //! Leader transfer, and detection of leader loss.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use front::grpc::{self, Code, Status};
@@ -77,35 +76,15 @@ impl Member {
         self.proposer.transfer_leader(to);
     }
 
-    /// Notifies the [`LeaderLossListeners`] when there has been no leader for a while.
+    /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
         let mut leadership = self.peering.notices.leadership();
         let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
-                let listeners = std::mem::take(&mut *self.peering.leader_loss.listeners());
-                listeners.into_values().for_each(|listener| listener());
+                self.peering.availability.report_leader_loss();
             }
         }
-    }
-}
-
-type Listeners = HashMap<u64, Box<dyn FnOnce() + Send>>;
-
-#[derive(Default)]
-pub(crate) struct LeaderLossListeners(Mutex<Listeners>);
-
-impl LeaderLossListeners {
-    fn listeners(&self) -> MutexGuard<'_, Listeners> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn listen(&self, id: u64, listener: impl FnOnce() + Send + 'static) {
-        self.listeners().insert(id, Box::new(listener));
-    }
-
-    pub(crate) fn forget(&self, id: u64) {
-        self.listeners().remove(&id);
     }
 }

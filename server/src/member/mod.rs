@@ -40,7 +40,6 @@ use crate::watch::Hub;
 pub use crate::deprecated::member::*;
 pub(crate) use availability::NOT_PROPOSED;
 pub use hub_sink::HubSink;
-use leadership::LeaderLossListeners;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;

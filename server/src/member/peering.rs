@@ -31,7 +31,6 @@ pub struct Peering {
     pub(super) peers: OnceLock<Peers>,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
-    pub(crate) leader_loss: super::LeaderLossListeners,
     pub(crate) availability: Availability,
     pub(super) forwarding: ForwardLimiter,
     /// The calls for which a task runs. A message cancels the task.
@@ -48,7 +47,6 @@ impl Peering {
             notices,
             peers: OnceLock::new(),
             last_stall_transfer: Mutex::default(),
-            leader_loss: super::LeaderLossListeners::default(),
             availability: Availability::default(),
             calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.

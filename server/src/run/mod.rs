@@ -26,6 +26,7 @@ use tracing::info;
 
 use crate::auth::Authorizer;
 use crate::config::Config;
+use crate::logging::events;
 use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::LivenessProbe;
@@ -84,6 +85,7 @@ impl Server {
         repair::remove_old_quarantines(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
+        events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
         Ok(server)
     }

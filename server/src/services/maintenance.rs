@@ -15,6 +15,7 @@ use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 use super::admission::Admitted;
 use crate::alarm::StatusText;
 use crate::cluster::Version;
+use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::kv::{Failure, Operation, hash_all, hash_kv};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
@@ -113,7 +114,7 @@ impl Member {
 
     /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
     pub(crate) fn defragment(self: &Arc<Self>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
-        match self.defragments.enqueue(call.id) {
+        match self.defragments.enqueue(call.id, call.now) {
             Ok(()) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
             Err(status) => status.into(),
         }
@@ -154,9 +155,15 @@ impl Member {
         work: impl FnOnce(&Member, ResponseHeader) -> Result<Frame, Failure> + Send + 'static,
     ) -> Outcome {
         let member = Arc::clone(self);
-        let (id, header) = (call.id, self.header(0));
+        let (Call { id, method, now, .. }, header) = (call, self.header(0));
         let spawned = thread::Builder::new().name("graven-hash".into()).spawn(move || {
             let response = work(&member, header).map_err(|failure| member.status_of(failure));
+            warn_if_slow_maintenance(
+                method.name(),
+                (id, now),
+                &member.completions,
+                member.metrics.slow_request(),
+            );
             member.completions.complete(id, response);
         });
         match spawned {

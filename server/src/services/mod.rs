@@ -17,12 +17,11 @@ mod maintenance;
 mod peer_http;
 mod probes;
 mod range_stream;
-mod require_leader;
 mod router;
 mod snapshot_stream;
 mod tracing_spans;
 mod watch;
-mod watch_availability;
+mod while_available;
 
 pub use crate::deprecated::services::*;
 pub(crate) use http::METRICS;

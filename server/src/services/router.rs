@@ -19,9 +19,8 @@ use super::http::{self, METRICS_TAG};
 use super::keep_alive::KeepAlive;
 use super::probes;
 use super::range_stream::RangeStream;
-use super::require_leader::RequireLeader;
 use super::snapshot_stream::SnapshotStream;
-use super::watch_availability::WhileAvailable;
+use super::while_available::WhileAvailable;
 use super::{lease, watch};
 use crate::auth::{Access, check_role_add};
 use crate::config::HttpOptions;
@@ -70,12 +69,7 @@ impl Router {
         let span = call.metadata.span().cloned();
         match call.method {
             Method::Watch => {
-                let stream = admission.guard(
-                    no_validation,
-                    watch::access,
-                    member.hub.open(waker.clone()).traced(span),
-                );
-                Ok(Box::new(WhileAvailable::open(member, stream, waker, call.metadata.require_leader())?))
+                Ok(admission.guard(no_validation, watch::access, member.hub.open(waker).traced(span)))
             }
             Method::LeaseKeepAlive => {
                 let handler = KeepAlive::new(Arc::clone(member), waker, span);
@@ -212,15 +206,12 @@ impl Services for Router {
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
         self.admit(&call)?;
-        let (member, metadata) = (&self.member, call.metadata);
+        let (member, method, metadata) = (&self.member, call.method, call.metadata);
         let mut stream = self.stream(call, waker.clone())?;
         if member.lags_behind_token(metadata) {
             stream = Box::new(BufferedStream::new(member, stream, waker.clone()));
         }
-        if metadata.require_leader() {
-            stream = Box::new(RequireLeader::new(member, stream, waker));
-        }
-        Ok(stream)
+        WhileAvailable::wrap(member, stream, waker, method, metadata.require_leader())
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {

@@ -82,7 +82,10 @@ impl World {
             45..48 => model.next_auth_step(key),
             48..62 => return self.renew(lease),
             62..74 => return self.watch(member),
-            74 => return self.process(member).shared.defragments.enqueue(front::testing::call(0)).unwrap(),
+            74 => {
+                let shared = &self.process(member).shared;
+                return shared.defragments.enqueue(front::testing::call(0), shared.lessor.now()).unwrap();
+            }
             _ => {
                 let floor = self.oracle.acknowledged;
                 let targets = if self.rng.random_ratio(1, 3) { self.running() } else { vec![member] };

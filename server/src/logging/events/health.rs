@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use front::LogRateLimiter;
 use front::grpc::{self, Status};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 const UNAVAILABLE: u16 = 503;
 
@@ -26,6 +26,14 @@ pub(crate) fn unhealthy(reason: &str, body: &str) {
 /// `kind` is `livez` or `readyz`, and `reason` has a line for each check.
 pub(crate) fn checks_failed(kind: &str, reason: &str) {
     error!(path = format!("/{kind}"), reason, status_code = UNAVAILABLE, "Health check error");
+}
+
+/// The gRPC health service reports `NOT_SERVING` for this reason, or `SERVING` if there is none.
+pub(crate) fn serving_status_changed(reason: Option<String>) {
+    match reason {
+        Some(reason) => warn!(service = "", status = "NOT_SERVING", reason, "grpc service status changed"),
+        None => info!(service = "", status = "SERVING", "grpc service status changed"),
+    }
 }
 
 /// A read waited longer than `limit` for its read index.
