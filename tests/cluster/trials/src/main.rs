@@ -44,6 +44,8 @@ enum Trial {
     Damage(drills::corruption::Options),
     /// Flips bits in the database of a running leader, which must not pass on a wrong value
     BitFlips(drills::bit_flips::Options),
+    /// Measures how long the expiry of many leases takes, and the latency of puts meanwhile
+    Expiry(drills::expiry::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
 }
@@ -58,6 +60,7 @@ impl Trial {
             Self::Pause(options) => drills::pause::run(options, rng).await,
             Self::Damage(options) => drills::corruption::run(options, rng).await,
             Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,
+            Self::Expiry(options) => drills::expiry::run(options).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
         }
     }

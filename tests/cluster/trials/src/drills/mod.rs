@@ -3,6 +3,7 @@
 pub(crate) mod bit_flips;
 pub(crate) mod catch_up;
 pub(crate) mod corruption;
+pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod pause;
 
