@@ -197,6 +197,23 @@ async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() ->
 }
 
 #[tokio::test]
+async fn a_running_member_deletes_the_files_of_an_earlier_repair_from_a_small_disk() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(FLAGS).start().await?;
+    cluster.put("key", "value").await?;
+    wait_for_peer_file(&cluster[2]).await?;
+    cluster[2].kill()?;
+    let quarantine = cluster[2].data_dir().join("member/damaged");
+    fs::create_dir_all(quarantine.join("5"))?;
+    let disk = rustix::fs::statvfs(&quarantine)?;
+    File::create(quarantine.join("5/db"))?.set_len(disk.f_blocks * disk.f_frsize)?;
+    cluster[2].start()?;
+    cluster[2].logs("deleted the corrupt files because the disk is short of space").await?;
+    assert!(!quarantine.exists());
+    cluster[2].ready().await?;
+    cluster.converged().await.map(drop)
+}
+
+#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn etcd_confirms_the_quorum_for_a_member_on_a_small_disk() -> Result<()> {
     repair_on_a_small_disk(Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?).await

@@ -84,7 +84,7 @@ impl Reclaimer {
 
     /// Returns false if files must be deleted, and no peer confirms that this is safe.
     fn reclaim(&mut self) -> bool {
-        self.directories.retain(|dir| dir.path.exists());
+        self.directories.retain(|dir| dir.path.try_exists().unwrap_or(true));
         while let Some(at) = self.directories.iter_mut().position(|dir| dir.lacks_space(self.log_bytes)) {
             match self.cluster_state() {
                 ClusterState::HasQuorum => self.directories.remove(at).delete(),
@@ -134,11 +134,16 @@ impl Directory {
         let Ok(disk) = rustix::fs::statvfs(&self.path) else { return false };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let is_short = |bytes: u64| bytes > 0 && free < bytes.saturating_add(log_bytes);
-        if is_short(self.bytes) {
-            // Some of the files may have been deleted since they were measured.
-            self.bytes = size_of_files(&self.path);
+        if !is_short(self.bytes) {
+            return false;
         }
-        is_short(self.bytes)
+        // Some of the files may have been deleted since they were measured. A result of 0 may be a read error, so the
+        // next call measures again.
+        let bytes = size_of_files(&self.path);
+        if bytes > 0 {
+            self.bytes = bytes;
+        }
+        is_short(bytes)
     }
 
     fn delete(self) {
@@ -157,4 +162,102 @@ fn size_of_files(dir: &Path) -> u64 {
         found => found.map_or(0, |file| file.len()),
     };
     fs::read_dir(dir).into_iter().flatten().flatten().map(size).fold(0, u64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use api::graven::MemberRecord;
+    use replication::Identity;
+    use test_support::wait_until;
+
+    use super::*;
+    use crate::cluster::encode_member;
+    use crate::run::bootstrap::Origin;
+    use crate::run::repair::peers::FILE;
+
+    fn member(id: u64, url: &str) -> MemberRecord {
+        MemberRecord { id, peer_urls: vec![url.to_owned()], ..MemberRecord::default() }
+    }
+
+    /// Member 1 with quarantined files and too little space. Its peer responds to the linearizable read with
+    /// `read_status`, and lists the member `listed`.
+    fn short_of_space(read_status: u16, listed: u64) -> (tempfile::TempDir, Reclaimer) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let body = format!("[{}]", String::from_utf8_lossy(&encode_member(&member(listed, &url))));
+        thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let request: String = lines.take_while(|line| !line.is_empty()).collect();
+                let status = if request.starts_with("GET /members ") { 200 } else { read_status };
+                let headers =
+                    format!("X-Etcd-Cluster-ID: 7\r\nConnection: close\r\nContent-Length: {}", body.len());
+                let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{headers}\r\n\r\n{body}");
+            }
+        });
+        let dir = test_support::memory_dir();
+        let (identity, members) =
+            (Identity { cluster_id: 7, member_id: 1 }, vec![member(1, &url), member(2, &url)]);
+        InitialPeers { identity, origin: Origin::Recovering, members }.keep(&dir.path().join(FILE)).unwrap();
+        let path = dir.path().join("damaged");
+        fs::create_dir_all(path.join("5")).unwrap();
+        fs::write(path.join("5/db"), "database").unwrap();
+        let reclaimer = Reclaimer {
+            member_dir: dir.path().to_owned(),
+            directories: vec![Directory { bytes: size_of_files(&path), path }],
+            log_bytes: u64::MAX,
+            client: Client::start(::peers::DialOptions::default()).unwrap(),
+            warned: None,
+        };
+        (dir, reclaimer)
+    }
+
+    fn assert_that_the_monitor_deletes(dir: &Path, reclaimer: Reclaimer) {
+        assert!(dir.join("damaged/5/db").exists());
+        reclaimer.monitor().unwrap();
+        wait_until("the files are deleted", || !dir.join("damaged").exists());
+        assert!(dir.join(FILE).exists());
+    }
+
+    #[test]
+    fn deletes_the_files_when_the_disk_becomes_short_of_space() {
+        let (dir, mut reclaimer) = short_of_space(200, 1);
+        reclaimer.log_bytes = 0;
+        assert!(reclaimer.reclaim());
+        reclaimer.log_bytes = u64::MAX;
+        assert_that_the_monitor_deletes(dir.path(), reclaimer);
+    }
+
+    #[test]
+    fn keeps_the_files_without_a_quorum() {
+        let (dir, mut reclaimer) = short_of_space(503, 1);
+        assert!(!reclaimer.reclaim());
+        assert!(dir.path().join("damaged/5/db").exists());
+    }
+
+    #[test]
+    fn keeps_the_files_of_a_removed_member() {
+        let (dir, mut reclaimer) = short_of_space(200, 2);
+        wait_until("the peer responds", || reclaimer.reclaim());
+        assert!(reclaimer.directories.is_empty() && dir.path().join("damaged/5/db").exists());
+    }
+
+    /// A link to itself fails every read. A link to a file can be examined, but not listed.
+    #[test]
+    fn retries_after_a_read_error() {
+        for (name, target) in [(FILE, FILE), ("damaged", "damaged"), ("damaged", FILE)] {
+            let (dir, mut reclaimer) = short_of_space(200, 1);
+            let (path, saved) = (dir.path().join(name), dir.path().join("saved"));
+            fs::rename(&path, &saved).unwrap();
+            std::os::unix::fs::symlink(target, &path).unwrap();
+            reclaimer.reclaim();
+            assert!(matches!(reclaimer.directories[..], [Directory { bytes: 8, .. }]), "{name} -> {target}");
+            fs::remove_file(&path).unwrap();
+            fs::rename(&saved, &path).unwrap();
+            assert_that_the_monitor_deletes(dir.path(), reclaimer);
+        }
+    }
 }
