@@ -27,11 +27,11 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use files::{Contents, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, Unusable};
+use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk, Unusable};
 use tracing::{info, warn};
 
 /// Why a data directory cannot be used. The directory is unchanged.
@@ -125,6 +125,7 @@ fn not_locked(data_dir: &Path, error: LockError) -> DataDirError {
 /// A data directory, locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
+    disk: Arc<dyn Disk>,
     path: PathBuf,
     wal: PathBuf,
     /// The markers that existed when the directory was opened.
@@ -137,6 +138,15 @@ pub struct DataDir {
 impl DataDir {
     /// Locks `path`, and creates it if it does not exist.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
+        Self::open_on(Arc::new(OsDisk), path, wal_dir)
+    }
+
+    /// Like [`DataDir::open`], on any disk.
+    pub(crate) fn open_on(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, DataDirError> {
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
             Ok(meta) => warn_if_open_to_others(path, meta.mode()),
@@ -164,13 +174,14 @@ impl DataDir {
         if files::database(path).exists() && !wal.is_dir() {
             return Err(DataDirError::NoLog { engine: files::database(path), wal });
         }
-        create_private_dir(&member)?;
+        let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
+        create_dirs(&member)?;
         let mut locks = Vec::from_iter(lock_member_dir(path)?);
         let created_marker = match stated {
             Some(_) => OnceLock::new(),
-            None => files::create_marker(path).map_err(|error| not_locked(path, error))?.into(),
+            None => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
         };
-        create_private_dir(&wal)?;
+        create_dirs(&wal)?;
         if wal_dir.is_some() {
             // Two members must not append to the same segments.
             locks.push(
@@ -178,13 +189,14 @@ impl DataDir {
             );
         }
         warn_of_other_entries(path, &wal);
-        Ok(Self { path: path.to_owned(), wal, markers, created_marker, _locks: locks })
+        Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, _locks: locks })
     }
 
     /// Syncs the directories. Without this, a synced file can lose its name in a crash.
     pub fn sync_entries(&self) -> Result<(), DataDirError> {
-        sync_dir(&self.path.join("member"))?;
-        sync_dir(&self.wal)
+        let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(failed("sync directory", dir));
+        sync(&files::member(&self.path))?;
+        sync(&self.wal)
     }
 
     /// The database file.
@@ -196,12 +208,12 @@ impl DataDir {
     /// to the directory of an earlier release.
     pub fn raise_format(&self) -> Result<(), DataDirError> {
         for (file, marker) in &self.markers {
-            raise_marker(marker).map_err(failed("write", file))?;
+            raise_marker(&*self.disk, marker).map_err(failed("write", file))?;
         }
         let own = files::marker(&self.path);
         if self.created_marker.get().is_none() && self.markers.iter().all(|(file, _)| *file != own) {
             // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
-            match files::create_marker(&self.path) {
+            match files::create_marker_on(&*self.disk, &self.path) {
                 Ok(marker) => {
                     self.created_marker.get_or_init(|| marker);
                     info!(path = %own.display(), "added the marker to the member directory");
@@ -253,28 +265,6 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
     }
 }
 
-/// Creates missing directories. Sets the mode at creation, because file systems without modes reject `chmod`.
-fn create_private_dir(path: &Path) -> Result<(), DataDirError> {
-    let absent = |p: &&Path| !p.as_os_str().is_empty() && !p.exists();
-    let mut missing: Vec<_> = path.ancestors().take_while(absent).collect();
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(failed("create directory", path))?;
-    // Sync the parent of every new directory.
-    while let Some(made) = missing.pop() {
-        if let Some(parent) = made.parent().filter(|p| !p.as_os_str().is_empty()) {
-            sync_dir(parent)?;
-        }
-    }
-    Ok(())
-}
-
-fn sync_dir(path: &Path) -> Result<(), DataDirError> {
-    files::sync_dir(path).map_err(failed("sync directory", path))
-}
-
 /// etcd's warning. `fixtures` has the certificates of `--auto-tls`.
 fn warn_of_other_entries(path: &Path, wal: &Path) {
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
@@ -318,21 +308,24 @@ fn check_format(path: &Path, file: &Path, marker: &File) -> Result<(), DataDirEr
 }
 
 /// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
-fn raise_marker(mut marker: &File) -> io::Result<()> {
+fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
     let mut text = Vec::new();
     marker.rewind()?;
     marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
     // An editor may have put a carriage return at the end of the first line.
     let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
     let digit = b'0' + FORMAT as u8;
-    if files::check_marker(&text[..]).is_ok()
-        && text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old))
-    {
-        marker.write_all_at(&[digit], at)?;
-        marker.sync_all()?;
+    if files::check_marker(&text[..]).is_err() {
+        return Ok(());
     }
-    Ok(())
+    if text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old)) {
+        disk.write_at(marker, at, &[digit])?;
+    }
+    // Also if the number is current: a killed process may have written it without a sync.
+    disk.sync(marker)
 }
 
+#[cfg(test)]
+pub(crate) mod power_cuts;
 #[cfg(test)]
 mod tests;

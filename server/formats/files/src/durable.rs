@@ -1,47 +1,84 @@
 //! Durable file operations for everything outside the log and the database, which have their own I/O layers.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::fs::OpenOptions;
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use crate::{Disk, OsDisk};
+
 /// Syncs a directory, so that the files created, renamed or removed in it survive a power cut.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    OsDisk.sync_dir(dir)
 }
 
 /// Syncs the directory that contains `path`.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    sync_dir(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+    OsDisk.sync_parent(path)
 }
 
 /// Renames a file or directory whose contents are already synced, and syncs the new name.
 pub fn rename_synced(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    sync_parent(to)
+    rename_synced_on(&OsDisk, from, to)
+}
+
+pub(crate) fn rename_synced_on(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    disk.rename(from, to)?;
+    disk.sync_parent(to)
 }
 
 /// Creates or overwrites a file and syncs its contents, but not its name. `mode` applies to a new file.
 pub fn write_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    write_and_sync(
-        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?,
-        contents,
-    )
+    write_and_sync(&OsDisk, path, OpenOptions::new().create(true).truncate(true).mode(mode), contents)
 }
 
 /// Like [`write_synced`], but fails if the file exists.
 pub fn create_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
-    write_and_sync(OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?, contents)
+    write_and_sync(&OsDisk, path, OpenOptions::new().create_new(true).mode(mode), contents)
 }
 
-fn write_and_sync(mut file: File, contents: &[u8]) -> io::Result<()> {
-    file.write_all(contents)?;
-    file.sync_all()
+fn write_and_sync(
+    disk: &dyn Disk,
+    path: &Path,
+    options: &mut OpenOptions,
+    contents: &[u8],
+) -> io::Result<()> {
+    let file = disk.open(path, options.write(true))?;
+    disk.write_at(&file, 0, contents)?;
+    disk.sync(&file)
 }
 
 /// Replaces a file: a crash leaves either the old or the new contents. The temporary file has the extension `new`.
 pub fn write_atomic(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
+    write_atomic_on(&OsDisk, path, mode, contents)
+}
+
+/// Like [`write_atomic`], on any disk.
+pub fn write_atomic_on(disk: &dyn Disk, path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    write_synced(&temporary, mode, contents)?;
-    rename_synced(&temporary, path)
+    write_and_sync(disk, &temporary, OpenOptions::new().create(true).truncate(true).mode(mode), contents)?;
+    rename_synced_on(disk, &temporary, path)
+}
+
+/// Creates a directory and its missing ancestors with mode 0700, and syncs each new name before it creates the next.
+pub fn create_dirs_on(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if path.as_os_str().is_empty() {
+        return Ok(());
+    }
+    if path.is_dir() {
+        // A killed process may have created it without a sync. An error is ignored, because the parent may belong to
+        // another user or to a read-only file system.
+        let _ = disk.sync_parent(path);
+        return Ok(());
+    }
+    if let Some(parent) = path.parent().filter(|parent| parent.is_dir() || !parent.exists()) {
+        create_dirs_on(disk, parent)?;
+    }
+    // Another process may create it at the same time.
+    disk.create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })?;
+    match disk.sync_parent(path) {
+        // The parent is writable, but not readable.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
 }

@@ -2,6 +2,7 @@
 //! tools use it.
 
 mod contents;
+mod disk;
 mod durable;
 mod lock;
 
@@ -9,8 +10,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use contents::{Contents, Unusable, log_files};
-pub use durable::{create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_synced};
-pub use lock::{LockError, create_marker, lock_existing, lock_or_create};
+pub use disk::{Disk, OsDisk};
+pub use durable::{
+    create_dirs_on, create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_atomic_on,
+    write_synced,
+};
+pub use lock::{LockError, create_marker, create_marker_on, lock_existing, lock_or_create};
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";

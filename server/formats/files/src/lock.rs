@@ -1,11 +1,13 @@
 //! The exclusive locks of a process that writes to a data directory, and the creation of the marker that has one.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::contents::{NEW_MARKER, exists};
+use crate::durable::rename_synced_on;
+use crate::{Disk, OsDisk};
 
 /// A file could not be locked.
 #[derive(Debug, thiserror::Error)]
@@ -31,16 +33,16 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LockEr
 
 /// Opens an existing file for reading and writing, and locks it until it is closed.
 pub fn lock_existing(path: &Path) -> Result<File, LockError> {
-    open_locked(path, &mut OpenOptions::new())
+    open_locked(&OsDisk, path, &mut OpenOptions::new())
 }
 
 /// Like [`lock_existing`], but creates a missing file.
 pub fn lock_or_create(path: &Path) -> Result<File, LockError> {
-    open_locked(path, OpenOptions::new().create(true).mode(0o600))
+    open_locked(&OsDisk, path, OpenOptions::new().create(true).mode(0o600))
 }
 
-fn open_locked(path: &Path, options: &mut OpenOptions) -> Result<File, LockError> {
-    let file = options.read(true).write(true).open(path).map_err(failed("open", path))?;
+fn open_locked(disk: &dyn Disk, path: &Path, options: &mut OpenOptions) -> Result<File, LockError> {
+    let file = disk.open(path, options.read(true).write(true)).map_err(failed("open", path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
@@ -51,15 +53,20 @@ fn open_locked(path: &Path, options: &mut OpenOptions) -> Result<File, LockError
 /// Creates the marker in an existing `member/`, and returns it locked. A crash leaves no marker or a complete one. Of
 /// several processes that try this at once, one succeeds.
 pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
+    create_marker_on(&OsDisk, data_dir)
+}
+
+/// Like [`create_marker`], on any disk.
+pub fn create_marker_on(disk: &dyn Disk, data_dir: &Path) -> Result<File, LockError> {
     let marker = crate::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
-    let mut file = lock_or_create(&temporary)?;
-    let mut write = || {
-        file.set_len(0)?;
-        file.write_all(crate::new_marker().as_bytes())?;
-        file.sync_all()?;
+    let file = open_locked(disk, &temporary, OpenOptions::new().create(true).mode(0o600))?;
+    let write = || {
+        disk.truncate(&file)?;
+        disk.write_at(&file, 0, crate::new_marker().as_bytes())?;
+        disk.sync(&file)?;
         // The lock belongs to the file, not to its name.
-        crate::rename_synced(&temporary, &marker)
+        rename_synced_on(disk, &temporary, &marker)
     };
     let created = match exists(&marker) {
         true => Err(LockError::Held(marker.clone())),
@@ -67,13 +74,15 @@ pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
     };
     if created.is_err() {
         // A leftover is harmless: the next attempt overwrites it.
-        let _ = fs::remove_file(&temporary);
+        let _ = disk.remove(&temporary);
     }
     created.map(|()| file)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

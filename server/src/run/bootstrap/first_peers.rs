@@ -60,6 +60,10 @@ impl InitialPeers {
     }
 
     pub(in crate::run) fn keep(&self, path: &Path) -> Result<()> {
+        self.keep_on(&files::OsDisk, path)
+    }
+
+    pub(in crate::run) fn keep_on(&self, disk: &dyn files::Disk, path: &Path) -> Result<()> {
         if self.members.len() <= 1 {
             return InitialPeers::forget(path);
         }
@@ -67,7 +71,7 @@ impl InitialPeers {
         let members = self.members.iter().map(|member| serde_json::from_slice(&encode_member(member)));
         let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
         let text = serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?;
-        files::write_atomic(path, 0o600, text.as_bytes())
+        files::write_atomic_on(disk, path, 0o600, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

@@ -23,12 +23,13 @@ mod reclaim;
 mod reserve;
 mod restart;
 
+use std::env;
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::{env, fs};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
+use files::{Disk, OsDisk};
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
@@ -122,20 +123,28 @@ pub(super) fn run_pending(
 
 fn quarantine_if_decided(config: &Config, metrics: &Metrics) -> Result<()> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
-    let dir = path.join("member");
-    let (decided, latest) = (dir.join(REPAIR_MARKER), History::read(&dir).latest());
+    let latest = History::read(&files::member(path)).latest();
     metrics.last_repair_seconds.set(i64::try_from(latest).unwrap_or(i64::MAX));
+    quarantine_on(Arc::new(OsDisk), path, wal_dir, latest)
+}
+
+/// Carries out the repair that was decided at `time`, unless it is complete.
+fn quarantine_on(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>, time: u64) -> Result<()> {
+    let dir = files::member(path);
+    let decided = dir.join(REPAIR_MARKER);
     if !decided.exists() {
         return Ok(());
     }
-    let data_dir = DataDir::open(path, wal_dir)?;
+    let data_dir = DataDir::open_on(Arc::clone(&disk), path, wal_dir)?;
     let known = peers::read(&dir)?
         .with_context(|| format!("{} is there, but no peers are known", decided.display()))?;
-    let quarantine = Quarantine::of(&config.storage, latest);
-    quarantine.take(&data_dir).context("cannot quarantine the corrupt files")?;
+    // The marker must be durable before a file is moved, and its writer may have been killed before the sync.
     data_dir.sync_entries()?;
-    known.keep(&data_dir.first_peers_file())?;
-    fs::remove_file(&decided).with_context(|| format!("cannot remove {}", decided.display()))?;
+    let quarantine = Quarantine::of(path, wal_dir, time);
+    quarantine.take(&*disk, &data_dir).context("cannot quarantine the corrupt files")?;
+    data_dir.sync_entries()?;
+    known.keep_on(&*disk, &data_dir.first_peers_file())?;
+    disk.remove(&decided).with_context(|| format!("cannot remove {}", decided.display()))?;
     data_dir.sync_entries()?;
     warn!(path = %quarantine.database.display(), "put the damaged files aside; the member does not vote until it has caught up");
     Ok(())
@@ -148,16 +157,19 @@ pub(super) fn in_progress(data_dir: &DataDir) -> Option<InitialPeers> {
 
 /// After the member has caught up, only the files of the last repair are kept.
 pub(super) fn remove_old_quarantines(config: &Config) {
-    let latest = History::read(&config.storage.data_dir.join("member")).latest();
-    Quarantine::of(&config.storage, latest).remove_older();
+    let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
+    Quarantine::of(path, wal_dir, History::read(&files::member(path)).latest()).remove_older();
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use api::graven::MemberRecord;
     use replication::Identity;
 
     use super::*;
+    use crate::data_dir::power_cuts::{self, Tree};
 
     /// The directory of member 1, in a cluster with one letter for each voter or learner.
     fn among(letters: &str) -> tempfile::TempDir {
@@ -194,6 +206,45 @@ mod tests {
         let file = dir.path().join("repair-reserve");
         assert_eq!(fs::metadata(&file).unwrap().len(), 64 << 10);
         assert!(decide(dir.path(), "a page", 1).unwrap() && !file.exists());
+    }
+
+    #[test]
+    fn a_quarantine_survives_a_power_cut_at_any_point() {
+        let peers = fs::read_to_string(among("VVV").path().join(peers::FILE)).unwrap();
+        let marker = files::new_marker();
+        for (wal_dir, log, moved) in
+            [(None, "member/wal", "member/damaged/5/wal"), (Some("log"), "log", "log/damaged/5/wal")]
+        {
+            let tree = |db: &str, log: &str, (other, text): (&str, &str)| {
+                let mut tree = power_cuts::tree(&[
+                    ("member/GRAVEN", &marker),
+                    ("member/peers", &peers),
+                    (db, "database"),
+                    (other, text),
+                ]);
+                let log_files = ["0000000000000001.wal", "0000000000000002.wal", files::RESTORED];
+                tree.extend(log_files.map(|name| (format!("{log}/{name}"), name.to_owned())));
+                tree
+            };
+            let old = tree("member/db", log, (&format!("{log}/0000000000000003.spare"), "spare"));
+            let new = tree("member/damaged/5/db", moved, ("member/first-peers", &peers));
+            let start = |disk, root: &Path| {
+                quarantine_on(disk, root, wal_dir.map(|dir| root.join(dir)).as_deref(), 5)
+            };
+            let repair = |disk: Arc<dyn Disk>, root: &Path| {
+                let decided = files::member(root).join(REPAIR_MARKER);
+                if files::database(root).exists() && !decided.exists() {
+                    files::write_atomic_on(&*disk, &decided, 0o600, b"")?;
+                }
+                start(disk, root)
+            };
+            power_cuts::at_every_operation(&old, repair, |disk, root, is_complete| {
+                start(disk, root).unwrap();
+                let mut found: Tree = power_cuts::read(root);
+                found.retain(|name, _| !["member/repair.new", "log/LOCK"].contains(&name.as_str()));
+                assert!(found == new || (found == old && !is_complete), "{found:#?}");
+            });
+        }
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Quarantines corrupt files. They are renamed, so each stays on its device.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use files::Disk;
 
 use crate::config::Storage;
 use crate::data_dir::DataDir;
@@ -18,13 +18,9 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    pub(super) fn of(storage: &Storage, time: u64) -> Quarantine {
-        let (member, name) = (storage.data_dir.join("member"), format!("{ROOT}/{time}"));
-        Quarantine {
-            database: member.join(&name),
-            log: storage.wal_dir.as_ref().unwrap_or(&member).join(name),
-            time,
-        }
+    pub(super) fn of(data_dir: &Path, wal_dir: Option<&Path>, time: u64) -> Quarantine {
+        let (member, name) = (files::member(data_dir), format!("{ROOT}/{time}"));
+        Quarantine { database: member.join(&name), log: wal_dir.unwrap_or(&member).join(name), time }
     }
 
     /// The directories that hold the files of all repairs.
@@ -34,14 +30,14 @@ impl Quarantine {
     }
 
     /// Moves the files that are not moved yet.
-    pub(super) fn take(&self, data_dir: &DataDir) -> io::Result<()> {
+    pub(super) fn take(&self, disk: &dyn Disk, data_dir: &DataDir) -> io::Result<()> {
         let found = fs::read_dir(data_dir.wal_dir())?.collect::<io::Result<Vec<_>>>()?;
         // Spare segments carry their log's identity and no needed entries. A full disk gets their space first.
         let spares = found.iter().filter(|entry| entry.file_name().to_string_lossy().ends_with(".spare"));
-        spares.map(fs::DirEntry::path).try_for_each(fs::remove_file)?;
-        move_into(&self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
+        spares.map(fs::DirEntry::path).try_for_each(|spare| disk.remove(&spare))?;
+        move_into(disk, &self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
         let wal_files = found.iter().filter(|entry| is_wal_file(&entry.file_name().to_string_lossy()));
-        move_into(&self.log.join("wal"), wal_files.map(fs::DirEntry::path))
+        move_into(disk, &self.log.join("wal"), wal_files.map(fs::DirEntry::path))
     }
 
     pub(super) fn remove_older(&self) {
@@ -61,10 +57,11 @@ fn is_wal_file(name: &str) -> bool {
     name.ends_with(".wal") || name.starts_with("installing-") || name == files::RESTORED
 }
 
-fn move_into(dir: &Path, files: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+/// The directory is durable before the first rename, because a power cut would otherwise lose the files with it.
+fn move_into(disk: &dyn Disk, dir: &Path, files: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
+    files::create_dirs_on(disk, dir)?;
     for file in files {
-        fs::rename(&file, dir.join(file.file_name().unwrap_or_default()))?;
+        disk.rename(&file, &dir.join(file.file_name().unwrap_or_default()))?;
     }
-    dir.ancestors().take(3).try_for_each(files::sync_dir)
+    disk.sync_dir(dir)
 }
