@@ -31,7 +31,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk, Unusable};
+use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
 use tracing::{info, warn};
 
 /// Why a data directory cannot be used. The directory is unchanged.
@@ -90,7 +90,7 @@ pub enum DataDirError {
         /// The expected log directory.
         wal: PathBuf,
     },
-    /// A system call failed.
+    /// A system call failed, or the files are not the complete state of a member.
     #[error("cannot {action} {path}: {source}")]
     Io {
         /// The operation.
@@ -99,14 +99,6 @@ pub enum DataDirError {
         path: PathBuf,
         /// The error.
         source: io::Error,
-    },
-    /// Its files are not the complete state of a member.
-    #[error("data directory {path} {reason}: {}", reason.remedy())]
-    Unusable {
-        /// The path given.
-        path: PathBuf,
-        /// What it holds.
-        reason: Unusable,
     },
 }
 
@@ -164,7 +156,9 @@ impl DataDir {
                 return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
             }
             Contents::Unusable(reason) => {
-                return Err(DataDirError::Unusable { path: path.to_owned(), reason });
+                let why =
+                    io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
+                return Err(failed("use data directory", path)(why));
             }
         };
         let stated = markers.last().filter(|_| is_marked);
