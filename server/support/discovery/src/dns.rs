@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crate::resolv_conf::ResolvConf;
 
 const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
+pub(crate) const INVALID_TARGETS: &str = "DNS response contained records which contain invalid names";
 const HEADER_BYTES: usize = 12;
 
 /// An EDNS record that allows UDP responses of 1232 bytes instead of 512, as Go's queries do.
@@ -101,7 +102,7 @@ pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
         let target = format!("{}.", server.target);
         // The target becomes part of a URL.
         if !target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
-            return Err("DNS response contained records which contain invalid names".to_owned());
+            return Err(INVALID_TARGETS.to_owned());
         }
         records.push(Record { priority: server.priority, weight: server.weight, port: server.port, target });
     }

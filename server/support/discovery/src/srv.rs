@@ -4,7 +4,7 @@
 use tracing::{info, warn};
 
 use crate::Error;
-use crate::dns::{Record, Resolver};
+use crate::dns::{INVALID_TARGETS, Record, Resolver};
 use crate::hosts::addresses;
 
 /// Returns the client endpoints of a domain, in the order in which to try them.
@@ -96,7 +96,7 @@ fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record
 }
 
 /// Returns the records of a service in the order in which to try them. As in Go, a failed query does not end the
-/// search, and the error is that of the last name.
+/// search, and the error is that of the last name. A name with records ends it, even if their targets are invalid.
 fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
     let mut failure = None;
     for name in resolver.config.candidates(service) {
@@ -104,6 +104,7 @@ fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
             Ok(records) if !records.is_empty() => {
                 return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
             }
+            Err(why) if why == INVALID_TARGETS => return Err(why),
             other => failure = other.err(),
         }
     }
@@ -188,6 +189,19 @@ mod tests {
         assert_eq!(target(1, "_s._tcp.broken.example."), "server misbehaving");
         assert_eq!(target(1, "_s._tcp.wide.example."), "edns.");
         assert_eq!(target(1, "_s._tcp.long.example."), "tcp.");
+    }
+
+    #[test]
+    fn invalid_targets_end_the_search() {
+        let server = crate::testing::name_server(&[
+            ("_s._tcp.a", 1, 1, "host/path"),
+            ("_s._tcp.b", 1, 1, "host/path"),
+            ("_s._tcp.b.pods.example", 1, 1, "searched"),
+        ]);
+        let resolver = Resolver::with_server(server, vec!["pods.example".into()]);
+        for name in ["_s._tcp.a", "_s._tcp.b"] {
+            assert_eq!(servers(&resolver, name), Err(INVALID_TARGETS.to_owned()), "{name}");
+        }
     }
 
     #[test]

@@ -78,6 +78,6 @@ mod tests {
                 format!("Error: dns lookup errors: {} and {}\n", of("etcd-client-ssl"), of("etcd-client"));
             assert_eq!(discover(&resolver, &format!("-d {domain}")).unwrap_err(), expected);
         }
-        assert!(discover(&resolver, "-d bad.example.").unwrap_err().contains("contain invalid names"));
+        assert!(discover(&resolver, "-d bad.example").unwrap_err().contains("contain invalid names"));
     }
 }
