@@ -7,6 +7,7 @@ use measure::Stop;
 
 use crate::client::{Client, Events, Failure, Method, Outcome, Until};
 use crate::error::{Error, Result};
+use crate::login::Login;
 
 /// The longest delay before Ctrl-C is noticed while no response arrives.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -50,23 +51,52 @@ pub(crate) fn drive(
     stop: &Stop,
     calls: &mut dyn CallSource,
 ) -> Result<()> {
+    drive_with_login(client, clients, stop, None, calls)
+}
+
+/// Like [`drive`]. When a server rejects the token, waits for the calls in flight, logs in once, and sends the rejected
+/// calls again. Their latency includes the login.
+pub(crate) fn drive_with_login(
+    client: &mut Client,
+    clients: usize,
+    stop: &Stop,
+    login: Option<&dyn Login>,
+    calls: &mut dyn CallSource,
+) -> Result<()> {
     let connections = client.connections();
     let mut idle: Vec<usize> = (0..clients).rev().collect();
     let mut sent = vec![Instant::now(); clients];
     let mut message = Vec::new();
+    // With a login: the last call of each client, and the clients whose token was rejected.
+    let mut last_calls = vec![(Method::Put, Vec::new()); clients];
+    let mut rejected: Vec<usize> = Vec::new();
     let mut events = Events::new();
     let mut last_response_at = Instant::now();
     let mut is_exhausted = false;
     loop {
         stop.check()?;
+        if let Some(login) = login.filter(|_| !rejected.is_empty() && idle.len() + rejected.len() == clients)
+        {
+            let token = login.renew().map_err(|why| Error::Runtime(format!("cannot log in again: {why}")))?;
+            client.set_token(token.as_deref());
+            for slot in rejected.drain(..) {
+                let (method, message) = &last_calls[slot];
+                client.call(slot % connections, *method, message, slot as u64);
+            }
+            last_response_at = Instant::now();
+        }
         let mut wake = Instant::now() + POLL_INTERVAL;
-        while let (Some(&slot), false) = (idle.last(), is_exhausted) {
+        while let (Some(&slot), false) = (idle.last(), is_exhausted || !rejected.is_empty()) {
             message.clear();
             let now = Instant::now();
             match calls.next(slot, now, &mut message)? {
                 NextCall::Call(method) => {
                     sent[slot] = now;
                     client.call(slot % connections, method, &message, slot as u64);
+                    if login.is_some() {
+                        last_calls[slot].0 = method;
+                        std::mem::swap(&mut last_calls[slot].1, &mut message);
+                    }
                     idle.pop();
                 }
                 NextCall::At(when) => {
@@ -93,6 +123,14 @@ pub(crate) fn drive(
                 Outcome::Message(_) | Outcome::Ended => continue,
             };
             let slot = event.tag as usize;
+            match (login, response) {
+                (Some(login), Ok(_)) => login.accepted(),
+                (Some(login), Err(Failure::Status { message, .. })) if login.may_cure(message) => {
+                    rejected.push(slot);
+                    continue;
+                }
+                _ => {}
+            }
             idle.push(slot);
             calls.done(CallResult { client: slot, sent: sent[slot], at: event.at, response })?;
         }

@@ -8,6 +8,7 @@ use rustls::ClientConfig;
 
 use crate::client::{Endpoint, Target, log_in};
 use crate::error::{Error, Result};
+use crate::login::Login;
 use crate::preset::{self, CheckConfig, Size};
 
 /// The duration of etcd's `check perf`.
@@ -71,7 +72,19 @@ impl EtcdCheck {
     /// # Errors
     /// If the check does not pass.
     pub fn run(self, request: &CheckRequest) -> std::result::Result<(), CheckError> {
-        self.check(request).map_err(|error| match error {
+        self.run_with_login(request, None)
+    }
+
+    /// Like [`EtcdCheck::run`]. `login` replaces the token when a server rejects it.
+    ///
+    /// # Errors
+    /// If the check does not pass.
+    pub fn run_with_login(
+        self,
+        request: &CheckRequest,
+        login: Option<&dyn Login>,
+    ) -> std::result::Result<(), CheckError> {
+        self.check(request, login).map_err(|error| match error {
             Error::HasKeys { .. } => CheckError::HasKeys,
             Error::CheckFailed => CheckError::NotPassed,
             error if error.is_interruption() => CheckError::Interrupted,
@@ -79,7 +92,7 @@ impl EtcdCheck {
         })
     }
 
-    fn check(self, request: &CheckRequest) -> Result<()> {
+    fn check(self, request: &CheckRequest, login: Option<&dyn Login>) -> Result<()> {
         preset::check_prefix(&request.prefix)?;
         let size = Size::named(&request.load)
             .ok_or_else(|| Error::Usage(format!("unknown load option {}", request.load)))?;
@@ -98,7 +111,7 @@ impl EtcdCheck {
         let version = log_in(&mut target, None)?;
         let CheckRequest { prefix, auto_compact, auto_defrag, .. } = request;
         let (auto_compact, auto_defrag) = (*auto_compact, *auto_defrag);
-        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, version };
+        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, login, version };
         let (_, ending) = match self {
             EtcdCheck::Perf => preset::check_perf(&config, PERF_DURATION, &stop)?,
             EtcdCheck::Datascale => preset::check_datascale(&config, None, &stop)?,

@@ -11,6 +11,7 @@ mod error;
 mod etcd_check;
 mod load;
 mod local_cluster;
+mod login;
 #[cfg(feature = "testing")]
 pub mod parsers;
 mod prefix;
@@ -24,4 +25,5 @@ mod terminal;
 
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
+pub use login::Login;
 pub use put_load::{PutFigures, PutLoad};

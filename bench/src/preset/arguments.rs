@@ -147,7 +147,7 @@ impl Shared {
         let mut target = self.servers.target()?;
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
         let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
-        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, version })
+        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, login: None, version })
     }
 }
 

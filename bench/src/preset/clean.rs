@@ -8,9 +8,10 @@ use measure::{PanicCleanup, Stop};
 use prost::Message;
 
 use super::config::CheckConfig;
-use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::calls::{CallResult, CallSource, NextCall, drive_with_login};
 use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
+use crate::login::Login;
 use crate::prefix::end_of;
 use crate::terminal::print_line;
 
@@ -37,27 +38,27 @@ pub(super) fn check_empty(target: &Target, prefix: &str) -> Result<()> {
 pub(super) fn clean_on_panic(target: &Target, prefix: &str) -> PanicCleanup {
     let (target, prefix) = (target.clone(), prefix.to_owned());
     // The process is about to abort, so a failure cannot be reported.
-    PanicCleanup::new(move || drop(delete(&target, &prefix)))
+    PanicCleanup::new(move || drop(delete(&target, None, &prefix)))
 }
 
-fn delete(target: &Target, prefix: &str) -> Result<DeleteRangeResponse> {
+fn delete(target: &Target, login: Option<&dyn Login>, prefix: &str) -> Result<DeleteRangeResponse> {
     let request = DeleteRangeRequest {
         key: prefix.as_bytes().to_vec().into(),
         range_end: end_of(prefix.as_bytes()).into(),
         ..DeleteRangeRequest::default()
     };
-    slow_call(target, 0, Method::DeleteRange, &request, "delete the keys of this check")
+    slow_call(target, login, 0, Method::DeleteRange, &request, "delete the keys of this check")
 }
 
 /// Deletes the check's keys, then compacts and defragments if requested.
 pub(super) fn clean(config: &CheckConfig<'_>) -> Result<()> {
-    let target = &config.target;
-    let deleted = delete(target, config.prefix)?;
+    let (target, login) = (&config.target, config.login);
+    let deleted = delete(target, login, config.prefix)?;
     if config.auto_compact {
         let revision = deleted.header.map_or(0, |header| header.revision);
         print_line(format_args!("Compacting with revision {revision}"));
         let request = CompactionRequest { revision, physical: true };
-        let _: CompactionResponse = slow_call(target, 0, Method::Compact, &request, "compact")?;
+        let _: CompactionResponse = slow_call(target, login, 0, Method::Compact, &request, "compact")?;
         print_line(format_args!("Compacted with revision {revision}"));
     }
     if config.auto_defrag {
@@ -66,7 +67,7 @@ pub(super) fn clean(config: &CheckConfig<'_>) -> Result<()> {
             print_line(format_args!("Defragmenting {name:?}"));
             let request = DefragmentRequest {};
             let _: DefragmentResponse =
-                slow_call(target, connection, Method::Defragment, &request, "defragment")?;
+                slow_call(target, login, connection, Method::Defragment, &request, "defragment")?;
             print_line(format_args!("Defragmented {name:?}"));
         }
     }
@@ -76,6 +77,7 @@ pub(super) fn clean(config: &CheckConfig<'_>) -> Result<()> {
 /// Makes one call with a long timeout. It also runs after Ctrl-C.
 fn slow_call<A: Message + Default>(
     target: &Target,
+    login: Option<&dyn Login>,
     endpoint: usize,
     method: Method,
     request: &impl Message,
@@ -83,7 +85,7 @@ fn slow_call<A: Message + Default>(
 ) -> Result<A> {
     let alone = Target { endpoints: vec![target.endpoint(endpoint).clone()], ..target.clone() };
     let mut one = OneCall { method, request: Some(request.encode_to_vec()), response: None };
-    drive(&mut Client::connect(&alone, 1)?, 1, &Stop::default(), &mut one)?;
+    drive_with_login(&mut Client::connect(&alone, 1)?, 1, &Stop::default(), login, &mut one)?;
     let response = match one.response {
         Some(Ok(bytes)) => A::decode(&bytes[..]).map_err(|_| "its response is malformed".to_owned()),
         Some(Err(failure)) => Err(failure.to_string()),

@@ -3,6 +3,7 @@
 use super::arguments::Size;
 use crate::client::Target;
 use crate::load::Server;
+use crate::login::Login;
 
 pub(crate) struct CheckConfig<'a> {
     pub(crate) size: Size,
@@ -10,6 +11,7 @@ pub(crate) struct CheckConfig<'a> {
     pub(crate) auto_compact: bool,
     pub(crate) auto_defrag: bool,
     pub(crate) target: Target,
+    pub(crate) login: Option<&'a dyn Login>,
     pub(crate) version: String,
 }
 

@@ -9,7 +9,7 @@ use super::clean::{check_empty, clean, clean_on_panic};
 use super::config::CheckConfig;
 use super::document::{Document, PERF, Settings};
 use super::puts::{Pace, PutStats, Puts};
-use crate::calls::drive;
+use crate::calls::drive_with_login;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::terminal::{note, print_line};
@@ -50,7 +50,7 @@ pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Re
     let interval = Duration::from_secs(1) / per_second;
     let pace = Pace::Every { interval, until: Instant::now() + time };
     let mut puts = Puts::new(prefix, SIZES, clients, pace, &mut progress);
-    let driven = drive(&mut client, clients, stop, &mut puts);
+    let driven = drive_with_login(&mut client, clients, stop, config.login, &mut puts);
     let stats = puts.stats();
     drop((client, progress));
     let cleaned = clean(config);

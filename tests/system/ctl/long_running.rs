@@ -1,4 +1,4 @@
-//! The long-running commands of `gravenctl`: `lock`, `elect`, `watch`, `lease keep-alive` and `make-mirror`.
+//! The long-running commands of `gravenctl`: `lock`, `elect`, `watch`, `lease keep-alive`, `make-mirror` and `check`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
@@ -153,11 +153,23 @@ fn outlives_token(tokens: &str, starts_enabled: bool, invalidation: &[&str]) {
     wait_until("the second client queues", || {
         as_root(&["get", "--prefix", "l/", "--print-value-only"]) == "\n\n"
     });
+    let check = start(&["check", "perf", "--prefix=c/"]);
+    let written = || {
+        let fields = as_root(&["get", "--prefix", "c/", "--count-only", "-w=fields"]);
+        fields.split_whitespace().last().expect("a count").parse::<usize>().expect("a number")
+    };
+    wait_until("the check writes", || written() > 0);
     let lease = as_root(&["lease", "grant", "30"]).split(' ').nth(1).expect("an id").to_owned();
     let keep_alive = start(&["lease", "keep-alive", &lease]);
     let renewed = keep_alive.line();
 
     as_root(invalidation);
+    // Each of the check's 50 clients may have a put in flight.
+    let with_old_token = written() + 50;
+    wait_until("the check writes with a new token", || written() > with_old_token);
+    check.stop(Signal::INT);
+    // Puts that are in flight at the interruption may follow the deletion.
+    assert!(written() <= 50, "the check deletes its keys after {invalidation:?}");
     expect_event("after");
     assert_eq!(keep_alive.line(), renewed, "{invalidation:?}");
     assert_eq!(holder.stop(Signal::TERM), (Vec::new(), Some(0)), "{invalidation:?}");

@@ -245,6 +245,11 @@ impl Connection {
         stream.sent = 0;
     }
 
+    pub(super) fn set_token(&mut self, token: Option<&str>) {
+        self.headers.token = token.map(str::to_owned);
+        self.blocks.iter_mut().for_each(|block| block.bytes.clear());
+    }
+
     /// Resumes the blocked streams after a window has grown.
     pub(super) fn send_blocked(&mut self) {
         for _ in 0..self.blocked.len() {

@@ -205,6 +205,11 @@ impl Client {
         self.links[connection].connection.rejection_reason().is_none()
     }
 
+    /// Replaces the token for later calls.
+    pub(crate) fn set_token(&mut self, token: Option<&str>) {
+        self.links.iter_mut().for_each(|link| link.connection.set_token(token));
+    }
+
     /// Starts a unary call. It yields one event with `tag`: `Response` or `Failed`.
     pub(crate) fn call(&mut self, connection: usize, method: Method, message: &[u8], tag: u64) {
         self.start(connection, method, CallKind::Unary, Some(message), tag);

@@ -2,10 +2,12 @@
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
+use super::super::renewal::Renewal;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use bench::{CheckError, CheckRequest, EtcdCheck};
+use bench::{CheckError, CheckRequest, EtcdCheck, Login};
 use discovery::{Address, Target};
+use std::cell::RefCell;
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",
@@ -94,7 +96,8 @@ fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
         ..servers(&session)?
     };
     let (program, prefix) = (invocation.path.program.name, &request.prefix);
-    check.run(&request).map_err(|error| match error {
+    let login = SessionLogin { session: &session, renewal: RefCell::default() };
+    check.run_with_login(&request, Some(&login)).map_err(|error| match error {
         CheckError::HasKeys => {
             let quote = if check == EtcdCheck::Perf { "'" } else { "" };
             let advice = format!("Delete with {quote}{program} del --prefix {prefix}{quote} first");
@@ -104,6 +107,29 @@ fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
         CheckError::Interrupted => Exit::new(Code::Interrupted, error),
         CheckError::Other(why) => Exit::error(why),
     })
+}
+
+struct SessionLogin<'a> {
+    session: &'a Session,
+    renewal: RefCell<Renewal>,
+}
+
+impl Login for SessionLogin<'_> {
+    fn may_cure(&self, error: &str) -> bool {
+        self.renewal.borrow().may_cure(&self.session.client, error)
+    }
+
+    fn renew(&self) -> Result<Option<String>, String> {
+        let (session, mut renewal) = (self.session, self.renewal.borrow_mut());
+        session
+            .run(renewal.log_in(&session.client, session.deadline()))
+            .map_err(|error| error.to_string())?;
+        Ok(session.client.token())
+    }
+
+    fn accepted(&self) {
+        self.renewal.take();
+    }
 }
 
 /// The session's endpoints and credentials. All endpoints use the TLS settings of the first.
