@@ -46,7 +46,7 @@ pub(crate) fn main(
     ExitCode::from(code.number())
 }
 
-fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<(), Exit> {
+pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<(), Exit> {
     let version = [b"version".to_vec()];
     // etcd's tools have a `version` command but no `--version` flag.
     let typed = match typed {

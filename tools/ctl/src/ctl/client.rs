@@ -388,7 +388,41 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
+    use super::super::flags::Flags;
+    use super::super::settings::GLOBAL;
+    use super::super::tree::Mode;
     use super::*;
+
+    /// Sends a write to three endpoints, of which the first `failing` respond with `Unavailable` and this message.
+    /// Returns the endpoints that were tried, and whether the write succeeded.
+    fn write(failing: usize, message: &str) -> (Vec<usize>, bool) {
+        let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let endpoints = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
+        let mut flags = Flags::new(&GLOBAL);
+        let words = [format!("--endpoints={}", endpoints.join(",")), "--dial-timeout=2m".to_owned()];
+        flags.parse(&words.map(String::into_bytes)).unwrap();
+        let client =
+            Client::new(Settings::from_flags(&flags, Mode::Native, || unreachable!()).unwrap()).unwrap();
+        let tried = RefCell::new(Vec::new());
+        let send = async |_| {
+            let at = client.preferred.get();
+            assert!(!tried.borrow().contains(&at), "endpoint {at} is tried twice");
+            tried.borrow_mut().push(at);
+            if at < failing { Err(Status::unavailable(message)) } else { Ok(Response::new(())) }
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let result = runtime.block_on(client.call(Retry::No, None, send));
+        (tried.take(), result.is_ok())
+    }
+
+    #[test]
+    fn a_write_moves_to_the_next_endpoint_only_if_it_was_not_proposed() {
+        let not_proposed = "there is no connection available";
+        assert_eq!(write(1, not_proposed), (vec![0, 1], true));
+        assert_eq!(write(2, not_proposed), (vec![0, 1, 2], true));
+        assert_eq!(write(3, not_proposed), (vec![0, 1, 2], false));
+        assert_eq!(write(1, "etcdserver: request timed out"), (vec![0], false));
+    }
 
     #[test]
     fn errors_match_those_of_etcdctl() {

@@ -135,3 +135,20 @@ fn exit_status(report: &Report) -> Result<(), Exit> {
         Verdict::Unknown => Err(Exit::silent(Code::Undecided)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::tree::{Mode, Program};
+
+    #[test]
+    fn the_removed_command_backup_fails_and_names_its_replacement() {
+        for args in [&["backup"][..], &["backup", "--data-dir", "a", "--backup-dir", "b"]] {
+            let args: Vec<_> = args.iter().map(|word| word.as_bytes().to_vec()).collect();
+            let exit =
+                crate::cli::run(Program { name: "gravenutl", mode: Mode::Native }, &ROOT, &args).unwrap_err();
+            let advice = "\"gravenutl backup\" does not exist in this version; use `gravenctl snapshot save`";
+            assert!(exit.code.number() != 0 && exit.text.contains(advice), "{}", exit.text);
+        }
+    }
+}
