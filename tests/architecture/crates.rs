@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
     ),
     ("server/api", ""),
-    ("server/backup", "api engine files snapshot text tls"),
+    ("server/backup", "api engine files mutants snapshot text tls"),
     ("server/formats/bolt", ""),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),

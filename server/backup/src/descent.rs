@@ -4,6 +4,7 @@
 //! changes. The proof is that the member's own changes since its anchor give the history's digest.
 
 use engine::View;
+use mutants::fault;
 use ring::digest::{SHA256, digest};
 
 use crate::buffer::{ChangeBuffer, Entries};
@@ -56,11 +57,13 @@ impl OwnPast {
     /// A necessary condition: the head's numbers and last record fit this member's past.
     pub(crate) fn fits(&self, head: &Head) -> Result<bool> {
         let own = fingerprint(&self.view, head.end.revision)?;
+        fault!(BackupFault::AssumesDescent, let own = None);
         Ok(self.has_passed(head.end) && own.zip(head.fingerprint).is_none_or(|(own, theirs)| own == theirs))
     }
 
     /// Compares this member's changes after `anchor` with those of a history that ends at `end`.
     pub(crate) fn compare(&self, anchor: Option<Anchor>, end: Anchor) -> Result<Evidence> {
+        fault!(BackupFault::AssumesDescent, return Ok(Evidence::Proven));
         let is_comparable = |anchor: &Anchor| {
             anchor.digest.since == end.digest.since && anchor.point.index <= end.point.index
         };

@@ -9,6 +9,8 @@
 //! A time is accepted in a span that every available clock confirms. Without either clock, it is accepted if there was
 //! no jump and the store's clock does not contradict the span.
 
+use mutants::fault;
+
 use crate::clock::Clock;
 use crate::point::Time;
 use crate::timeline::{Jump, STORE_TOLERANCE, Span, Timeline};
@@ -40,6 +42,7 @@ impl<'a> RetainedTimeline<'a> {
         let asks_store = has_jumps && store_says(true) && store_says(false);
         let own_offset = self.timeline.is_of_this_boot(clock).then(|| self.timeline.wall_offset_of(clock));
         let is_confirmed = |span: &Span| {
+            fault!(BackupFault::TrustsWrongClock, return true);
             let by_store = agrees_with_store(span);
             let by_own_clock = own_offset.map(|own| own.abs_diff(span.wall_offset) <= WALL_TOLERANCE);
             match (asks_store, by_own_clock) {

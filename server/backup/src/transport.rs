@@ -1,18 +1,17 @@
-//! The HTTP client for object stores, and the CAs that it trusts.
+//! The HTTP client for object stores, and the CAs that it trusts. Certificates are verified as on all other ports.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
 
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use reqwest::{NoProxy, Proxy};
+use reqwest::{ClientBuilder, NoProxy, Proxy};
+use rustls::ClientConfig;
 
 use crate::error::Error;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Missing or invalid CAs fail each HTTPS request, but not the creation of the client.
 #[derive(Debug)]
@@ -32,18 +31,20 @@ impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // Fails if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let library = ReqwestConnector::default();
+        // The library's client rejects invalid options. Without CAs, it serves only plain HTTP.
+        let plain =
+            || ReqwestConnector::default().connect(&options.clone().with_no_system_certificates(true));
+        let skip_verify = is_set(options, ClientConfigKey::AllowInvalidCertificates);
         let client = match &self.ca_file {
-            Some((setting, file)) => trusting(file, options).map_err(|why| format!("{setting}: {why}")),
-            None => library.connect(options).map_err(|_| {
-                "this system has no CA certificates: install them, or name the store's CA with --backup-ca-file".into()
-            }),
+            Some((setting, file)) => tls_config(file, skip_verify)
+                .and_then(|config| client(config, options))
+                .map_err(|why| format!("{setting}: {why}")),
+            None => {
+                plain()?;
+                system_tls_config(options, skip_verify).and_then(|config| client(config, options))
+            }
         };
-        client.or_else(|reason| {
-            // Any other invalid option fails here again.
-            let client = library.connect(&options.clone().with_no_system_certificates(true))?;
-            Ok(HttpClient::new(PlainHttpOnly { client, reason }))
-        })
+        client.or_else(|reason| Ok(HttpClient::new(PlainHttpOnly { client: plain()?, reason })))
     }
 }
 
@@ -57,29 +58,71 @@ impl HttpService for PlainHttpOnly {
     }
 }
 
-/// Loads a PEM file of CAs. Unlike the library's verifier, this one also accepts a self-signed CA as a server's own.
-pub(crate) fn tls_config(ca_file: &Path, skip_verify: bool) -> Result<rustls::ClientConfig, String> {
+/// Loads a PEM file of CAs. A self-signed CA is also accepted as a server's own certificate.
+pub(crate) fn tls_config(ca_file: &Path, skip_verify: bool) -> Result<ClientConfig, String> {
     let settings =
         tls::Settings { cacert: Some(ca_file.to_owned()), skip_verify, ..tls::Settings::default() };
-    let mut config = settings.config().map_err(|error| error.to_string())?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+    settings.config().map_err(|error| error.to_string())
 }
 
-fn trusting(ca_file: &Path, options: &ClientOptions) -> Result<HttpClient, String> {
+/// Trusts the system's CAs and the proxy's.
+fn system_tls_config(options: &ClientOptions, skip_verify: bool) -> Result<ClientConfig, String> {
+    if skip_verify {
+        return tls::Settings { skip_verify, ..tls::Settings::default() }
+            .config()
+            .map_err(|error| error.to_string());
+    }
     let option = |key| options.get_config_value(&key);
-    let is_set = |key| option(key).is_some_and(|value| text::parse_bool(value.as_bytes()) == Ok(true));
+    let mut cas =
+        if is_set(options, ClientConfigKey::NoSystemCertificates) { Vec::new() } else { tls::system_roots() };
+    if let Some(pem) = option(ClientConfigKey::ProxyUrl).and(option(ClientConfigKey::ProxyCaCertificate)) {
+        cas.extend(tls::certificates(pem.as_bytes()).map_err(|why| format!("the proxy's CA: {why}"))?);
+    }
+    if cas.is_empty() {
+        return Err(
+            "this system has no CA certificates: install them, or name the store's CA with --backup-ca-file"
+                .into(),
+        );
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(tls::provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(tls::server_verifier(cas)).with_no_client_auth())
+}
+
+/// Accepts the library's spellings of true, and Go's.
+fn is_set(options: &ClientOptions, key: ClientConfigKey) -> bool {
+    let value = options.get_config_value(&key).unwrap_or_default();
+    text::parse_bool(value.as_bytes()) == Ok(true)
+        || ["true", "on", "yes", "y"].iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// The library's own client cannot use another verifier.
+fn client(mut config: ClientConfig, options: &ClientOptions) -> Result<HttpClient, String> {
+    let option = |key| options.get_config_value(&key);
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let mut builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls_config(ca_file, is_set(ClientConfigKey::AllowInvalidCertificates))?)
+        .tls_backend_preconfigured(config)
         .user_agent(option(ClientConfigKey::UserAgent).unwrap_or_else(|| "graven".to_owned()))
         .https_only(option(ClientConfigKey::AllowHttp).is_some_and(|value| value == "false"))
-        .connect_timeout(CONNECT_TIMEOUT)
         .http1_only()
         // Decompression would hide the size of an object.
         .no_gzip()
         .no_brotli()
         .no_zstd()
         .no_deflate();
+    for (key, set) in [
+        (ClientConfigKey::Timeout, ClientBuilder::timeout as fn(_, _) -> _),
+        (ClientConfigKey::ConnectTimeout, ClientBuilder::connect_timeout),
+        (ClientConfigKey::ReadTimeout, ClientBuilder::read_timeout),
+        (ClientConfigKey::PoolIdleTimeout, ClientBuilder::pool_idle_timeout),
+    ] {
+        if let Some(timeout) = option(key).and_then(|value| humantime::parse_duration(&value).ok()) {
+            builder = set(builder, timeout);
+        }
+    }
+    if let Some(count) = option(ClientConfigKey::PoolMaxIdlePerHost).and_then(|value| value.parse().ok()) {
+        builder = builder.pool_max_idle_per_host(count);
+    }
     if let Some(url) = option(ClientConfigKey::ProxyUrl) {
         let excludes = option(ClientConfigKey::ProxyExcludes).and_then(|list| NoProxy::from_string(&list));
         builder =

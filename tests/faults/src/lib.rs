@@ -3,11 +3,13 @@
 //! Production code marks each site with [`fault!`], on a line of its own. A test switches one fault on for its thread.
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
 
+mod backup;
 mod engine;
 mod historical;
 mod replay;
 mod wal;
 
+pub use backup::BackupFault;
 pub use engine::EngineFault;
 pub use historical::{MUTANTS, Mutant};
 #[cfg(feature = "planting")]
@@ -49,7 +51,7 @@ macro_rules! fault_sets {
     };
 }
 
-fault_sets!(Historical(Mutant), Engine(EngineFault), Replay(ReplayFault), Wal(WalFault));
+fault_sets!(Historical(Mutant), Engine(EngineFault), Replay(ReplayFault), Wal(WalFault), Backup(BackupFault));
 
 /// Whether the fault is planted in this thread. Production code uses [`fault!`] instead.
 #[inline(always)]

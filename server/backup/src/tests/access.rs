@@ -67,6 +67,32 @@ fn a_private_ca_or_a_self_signed_certificate_is_trusted() {
     server.join().unwrap();
 }
 
+/// The proxy's CA is added to the system's, so the test need not change those. The proxy itself is not used.
+#[test]
+fn without_a_ca_file_certificates_are_verified_by_the_same_rules() {
+    let ca = TestCa::new_with(|params| {
+        params.subject_alt_names = vec![rcgen::SanType::IpAddress([127, 0, 0, 1].into())];
+    });
+    let (pem, stranger) = (ca.pem(), TestCa::new().identity_at("store", &["127.0.0.1"]));
+    let list_at = |identity: &Identity, skip_verify| {
+        let (endpoint, server) = serve_https(identity);
+        let variables = [
+            ("AWS_PROXY_URL", "http://127.0.0.1:1"),
+            ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+            ("AWS_PROXY_CA_CERTIFICATE", &pem),
+            ("AWS_ALLOW_INVALID_CERTIFICATES", skip_verify),
+        ];
+        let listed = list("s3://bucket".parse().unwrap(), &endpoint, &variables);
+        server.join().unwrap();
+        listed.map_err(|error| error.to_string())
+    };
+    // webpki rejects a CA as a server's own certificate.
+    assert_eq!(list_at(&ca.own_identity(), "false"), Ok(Vec::new()));
+    let error = list_at(&stranger, "false").unwrap_err();
+    assert!(error.contains("x509: certificate signed by unknown authority"), "{error}");
+    assert_eq!(list_at(&stranger, "yes"), Ok(Vec::new()));
+}
+
 /// Only reads settings, and builds no client.
 #[test]
 fn a_profile_adds_what_the_variables_lack() {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mutants::{BackupFault, plant_fault};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -50,18 +51,37 @@ fn every_restore_is_the_recorded_state_or_is_rejected_with_its_reason() {
     let first = number("GRAVEN_BACKUP_FIRST_SEED").unwrap_or(0);
     let (mut restored, mut asked) = (0, 0);
     for seed in first..first + number("GRAVEN_BACKUP_SEEDS").unwrap_or(9) {
-        println!("seed {seed}");
-        // Each thread's simulated time starts anew, so a seed does not depend on those before it.
-        let simulate = move || {
-            let mut simulation = Simulation::new(seed);
-            (0..STEPS).for_each(|_| simulation.step());
-            simulation.check()
-        };
-        let results = std::thread::spawn(simulate).join().unwrap();
+        let results = simulate(seed, None).unwrap();
         (restored, asked) = (restored + results.iter().flatten().count(), asked + results.len());
     }
     println!("{restored} of {asked} targets restored");
     assert!(2 * restored > asked);
+}
+
+/// The test above passes with these seeds.
+#[test]
+fn detects_every_planted_fault() {
+    for (fault, seeds) in
+        [(BackupFault::AssumesDescent, [3, 5, 7]), (BackupFault::TrustsWrongClock, [1, 5, 7])]
+    {
+        let restores_wrong_state = |seed| {
+            let message = simulate(seed, Some(fault)).err().and_then(|panic| panic.downcast::<String>().ok());
+            message.is_some_and(|message| message.contains(" gave revision "))
+        };
+        assert!(seeds.into_iter().any(restores_wrong_state), "{fault:?} is not found");
+    }
+}
+
+/// Each thread's simulated time starts anew, so a seed does not depend on those before it.
+fn simulate(seed: u64, fault: Option<BackupFault>) -> std::thread::Result<Vec<Option<()>>> {
+    println!("seed {seed}");
+    let simulate = move || {
+        plant_fault(fault.map(Into::into));
+        let mut simulation = Simulation::new(seed);
+        (0..STEPS).for_each(|_| simulation.step());
+        simulation.check()
+    };
+    std::thread::spawn(simulate).join()
 }
 
 impl Simulation {

@@ -129,6 +129,13 @@ pub fn provider() -> CryptoProvider {
     provider
 }
 
+/// Verifies servers against these CAs, and skips malformed ones.
+pub fn server_verifier(
+    cas: Vec<CertificateDer<'static>>,
+) -> Arc<dyn rustls::client::danger::ServerCertVerifier> {
+    trust::signed_by(TrustAnchors::skipping_malformed(cas), &Arc::new(provider()))
+}
+
 /// Loads the system's root certificates, and skips unreadable ones.
 pub fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
