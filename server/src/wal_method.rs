@@ -22,6 +22,7 @@ pub(crate) fn choose(
     cache_file: &Path,
     io: &dyn wal::Io,
     medians: &GaugeVec,
+    clock: fn() -> Instant,
 ) -> Method {
     if let Some(method) = method(word) {
         return method;
@@ -40,7 +41,7 @@ pub(crate) fn choose(
         );
         return automatic(picked);
     }
-    let Probe { rows, picked } = wal::probe(wal_dir, io, Instant::now);
+    let Probe { rows, picked } = wal::probe(wal_dir, io, clock);
     for row in &rows {
         match &row.outcome {
             Ok(timing) => {
@@ -100,7 +101,18 @@ fn method(word: &str) -> Option<Method> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
     use super::*;
+
+    /// Advances with each reading, so that the measurement gets its samples however slow the disk is.
+    fn clock() -> Instant {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        static READINGS: AtomicU64 = AtomicU64::new(0);
+        *START + Duration::from_millis(READINGS.fetch_add(1, Ordering::Relaxed))
+    }
 
     #[test]
     fn the_flag_wins_and_auto_measures() {
@@ -109,14 +121,14 @@ mod tests {
         let medians = GaugeVec::new(prometheus::Opts::new("m", "h"), &["method"]).unwrap();
         let io = wal::OsIo::new();
         for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
-            assert_eq!(choose(word, dir.path(), &cache_file, &io, &medians), method);
+            assert_eq!(choose(word, dir.path(), &cache_file, &io, &medians, clock), method);
             assert_eq!(method.name(), word);
         }
         assert!(
             prometheus::core::Collector::collect(&medians)[0].get_metric().is_empty(),
             "nothing was measured"
         );
-        let picked = choose("auto", dir.path(), &cache_file, &io, &medians);
+        let picked = choose("auto", dir.path(), &cache_file, &io, &medians, clock);
         assert!(
             medians.with_label_values(&["fdatasync"]).get() > 0.0,
             "every file system supports fdatasync"
@@ -139,14 +151,14 @@ mod tests {
         let here = device_and_kernel(dir.path()).unwrap();
         for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
             fs::write(&cache_file, format!("{here}method {word}\n")).unwrap();
-            assert_eq!(choose("auto", dir.path(), &cache_file, &io, &medians), automatic(method));
+            assert_eq!(choose("auto", dir.path(), &cache_file, &io, &medians, clock), automatic(method));
         }
         assert!(!measured());
         for text in ["", "\0\0", &here, &format!("{here}method ring"), &format!("{here}method auto\n")] {
             assert_eq!(parse_cache(text, &here), None, "{text:?}");
         }
         fs::write(&cache_file, "device 0\nkernel 1\nmethod ring\n").unwrap();
-        choose("auto", dir.path(), &cache_file, &io, &medians);
+        choose("auto", dir.path(), &cache_file, &io, &medians, clock);
         assert!(measured(), "another device");
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use replication::{Identity, LogOpener};
@@ -48,6 +48,7 @@ pub(super) fn open(
         &data_dir.wal_method_file(),
         &*io,
         &metrics.wal_probe_median_seconds,
+        Instant::now,
     );
     let (store, opener) =
         open_log_and_database(&replication, Arc::clone(&io), &data_dir, &stored, config.storage.lock_memory)?;
