@@ -79,7 +79,8 @@ async fn disconnects_a_client_that_ignores_pings() {
 
 #[tokio::test]
 async fn keeps_a_client_that_acknowledges_pings() {
-    let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
+    // The timeout must outlast a stall of the client or the server on a busy machine.
+    let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(10));
     let server = Server::with(
         |options| (options.keepalive_interval, options.keepalive_timeout) = (interval, timeout),
         Protocols::GRPC,

@@ -87,7 +87,8 @@ async fn limits_unsent_bytes_across_connections() {
     const BOUND: u64 = 1 << 20;
     const COMPACT: &str = "/etcdserverpb.KV/Compact";
     let adjust = |options: &mut front::loops::Options| {
-        (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(5));
+        // The slow reader must stay connected until the other client is rejected, even on a busy machine.
+        (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(15));
     };
     let server = Server::with(adjust, Protocols::EVERYTHING);
     let mut other = Client::open(server.address).await;

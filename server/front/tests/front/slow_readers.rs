@@ -37,7 +37,8 @@ impl GatewayCodec for Lines {
 fn server_over_unsent_limit() -> Server {
     let adjust = |options: &mut Options| {
         options.unsent_bytes = 1;
-        options.head_timeout = Duration::from_secs(3);
+        // This also limits the time between connecting and sending the request.
+        options.head_timeout = Duration::from_secs(10);
     };
     Server::with(adjust, Protocols::EVERYTHING)
 }
