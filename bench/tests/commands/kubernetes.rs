@@ -3,7 +3,8 @@
 use crate::fake::watch::Fault as WatchFault;
 use crate::fake::{Fake, Faults};
 use crate::{
-    counts, failures, in_parallel, interrupt_load, load, measured, rejected, retry_if_delayed, text,
+    counts, failures, in_parallel, interrupt_load, load, measured, measured_unless, rejected,
+    retry_if_delayed, text,
 };
 
 /// A small cluster at high speed.
@@ -57,13 +58,19 @@ fn detects_wrong_responses_and_events() {
         (Faults { old_revision_each: Some(300), ..Faults::default() }, "older than one that was answered"),
     ];
     in_parallel(cases, |(faults, fragment)| {
-        let fake = Fake::start(faults);
-        let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
-        let (document, _) = measured(load(&fake, &arguments), 1);
-        let found = failures(&document);
-        assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
-        assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
-        assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
+        retry_if_delayed(|| {
+            let fake = Fake::start(faults);
+            let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
+            // These faults hit every nth request, and only if it is a write. The order of the requests depends on timing.
+            let may_miss = faults.false_conflict_each.is_some() || faults.old_revision_each.is_some();
+            let (document, _) =
+                measured_unless(load(&fake, &arguments), 1, |output| may_miss && output.status.success())?;
+            let found = failures(&document);
+            assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
+            assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
+            assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
+            Ok(())
+        });
     });
 }
 

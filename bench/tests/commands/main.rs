@@ -53,12 +53,30 @@ fn json(path: &Path) -> Value {
 }
 
 /// Runs a load, asserts its exit code, and returns its JSON document.
-fn measured(mut command: Command, code: i32) -> (Value, Output) {
+fn measured(command: Command, code: i32) -> (Value, Output) {
+    measured_unless(command, code, |_| false).unwrap()
+}
+
+/// Like [`measured`], but returns an error for [`retry_if_delayed`] if `is_delayed` is true of the output.
+fn measured_unless(
+    mut command: Command,
+    code: i32,
+    is_delayed: impl Fn(&Output) -> bool,
+) -> Result<(Value, Output), String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("load.json");
     let output = command.arg("--json").arg(&path).output().unwrap();
-    assert_eq!(output.status.code(), Some(code), "{}{}", text(&output.stdout), text(&output.stderr));
-    (json(&path), output)
+    let printed = format!("{}{}", text(&output.stdout), text(&output.stderr));
+    if is_delayed(&output) {
+        return Err(printed);
+    }
+    assert_eq!(output.status.code(), Some(code), "{printed}");
+    Ok((json(&path), output))
+}
+
+/// Whether a timed load ended before its first request, without any failure.
+fn sent_nothing(output: &Output) -> bool {
+    text(&output.stderr).trim_end().ends_with("no request succeeded")
 }
 
 fn failures(document: &Value) -> Vec<(String, u64)> {

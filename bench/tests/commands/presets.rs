@@ -83,12 +83,24 @@ fn checks_write_json_and_html() {
     }
 }
 
+/// Runs `perf` for `seconds` against a new fake, until a run lasts long enough that request `fault_at` is a put.
+fn perf_with_fault(faults: Faults, fault_at: u64, seconds: &str) -> Output {
+    let mut last = None;
+    retry_if_delayed(|| {
+        let fake = Fake::start(faults);
+        let endpoint = fake.address.to_string();
+        last = Some(command(&["perf", "--endpoints", &endpoint, "--duration", seconds]).output().unwrap());
+        // The last request deletes the keys.
+        let requests = fake.request_count();
+        if requests > fault_at { Ok(()) } else { Err(format!("only {requests} requests")) }
+    });
+    last.unwrap()
+}
+
 #[test]
 fn a_stall_fails_the_check() {
     // The stall begins after the prefix check, during the 150 puts per second.
-    let fake = Fake::start(Faults { stall_after: Some(50), ..Faults::default() });
-    let endpoint = fake.address.to_string();
-    let output = command(&["perf", "--endpoints", &endpoint, "--duration", "3"]).output().unwrap();
+    let output = perf_with_fault(Faults { stall_after: Some(50), ..Faults::default() }, 50, "3");
     let lines = lines(&output);
     assert_eq!(output.status.code(), Some(1), "{lines:?}");
     assert!(lines.iter().any(|line| line.starts_with("Slowest request took too long: ")), "{lines:?}");
@@ -110,9 +122,7 @@ fn reports_a_lost_server_in_one_line() {
 
 #[test]
 fn errors_fail_the_check_and_are_counted_by_message() {
-    let fake = Fake::start(Faults { reject_each: Some(10), ..Faults::default() });
-    let endpoint = fake.address.to_string();
-    let output = command(&["perf", "--endpoints", &endpoint, "--duration", "1"]).output().unwrap();
+    let output = perf_with_fault(Faults { reject_each: Some(10), ..Faults::default() }, 10, "1");
     let lines = lines(&output);
     assert_eq!(output.status.code(), Some(1), "{lines:?}");
     assert_eq!(lines[0], "FAIL: too many errors");

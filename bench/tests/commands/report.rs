@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::fake::{Fake, Faults};
 use crate::golden;
-use crate::{command, load, measured, text};
+use crate::{command, load, measured, measured_unless, retry_if_delayed, sent_nothing, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()
@@ -95,8 +95,11 @@ fn stm_and_snapshot_documents_keep_their_fields() {
     let (document, _) = measured(load(&fake, &stm), 0);
     assert_eq!(golden::fields(&document), golden::expected("stm-1"));
     let snapshot = ["snapshot", "--puts", "500", "--alone", "100ms", "--duration", "300ms", "--pid", &pid];
-    let (document, _) = measured(load(&fake, &snapshot), 0);
-    assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
+    retry_if_delayed(|| {
+        let (document, _) = measured_unless(load(&fake, &snapshot), 0, sent_nothing)?;
+        assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
+        Ok(())
+    });
 }
 
 /// The warnings about an early end or an overloaded server appear whenever the document is shown.

@@ -2,7 +2,9 @@
 
 use crate::fake::snapshot::{Fault as SnapshotFault, SNAPSHOT_BYTES};
 use crate::fake::{Fake, Faults};
-use crate::{counts, failures, load, measured, rejected, retry_if_delayed, text};
+use crate::{
+    counts, failures, load, measured, measured_unless, rejected, retry_if_delayed, sent_nothing, text,
+};
 
 #[test]
 fn snapshots_are_read_to_the_end_and_counted() {
@@ -24,7 +26,7 @@ fn reports_puts_before_and_during_snapshots() {
     retry_if_delayed(|| {
         let fake = Fake::start(Faults::default());
         let arguments = ["snapshot", "--puts", "2000", "--alone", "300ms", "--duration", "700ms"];
-        let (document, _) = measured(load(&fake, &arguments), 0);
+        let (document, _) = measured_unless(load(&fake, &arguments), 0, sent_nothing)?;
         let (names, counts): (Vec<_>, Vec<_>) = counts(&document).into_iter().unzip();
         assert_eq!(names, ["snapshot", "first byte of one", "put alone", "put beside snapshots"]);
         // About 600 puts are due before the first snapshot, and 800 after it.

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use test_support::server_binary;
 
-use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
+use crate::{assert_error, command, entries, json as report, retry_if_delayed, send_ctrl_c, text};
 
 /// All rows, in report order.
 const ROWS: &[&str] = &[
@@ -49,6 +49,10 @@ fn names(report: &Value) -> Vec<String> {
 
 #[test]
 fn every_row_is_measured_and_nothing_is_left() {
+    retry_if_delayed(measure_every_row);
+}
+
+fn measure_every_row() -> Result<(), String> {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("report.json");
     let output = run(dir.path(), &["--json", json.to_str().unwrap()]);
@@ -61,13 +65,14 @@ fn every_row_is_measured_and_nothing_is_left() {
     assert_eq!((&report["format"], &report["quick"]), (&1.into(), &true.into()));
     assert_eq!(names(&report), ROWS);
     for row in report["rows"].as_array().unwrap() {
-        check_row(row);
+        check_row(row)?;
     }
     let table = String::from_utf8(output.stdout).unwrap();
     for name in ROWS {
         assert!(table.contains(&format!("\n| {name} ")), "{name} in\n{table}");
     }
     assert!(table.contains("SKIPPED: no server given"), "{table}");
+    Ok(())
 }
 
 /// The only row of `storage` that starts a server. The server and its data must be gone afterwards.
@@ -87,12 +92,12 @@ fn the_memory_of_a_member_is_measured() {
     }
 }
 
-fn check_row(row: &Value) {
+fn check_row(row: &Value) -> Result<(), String> {
     let name = row["name"].as_str().unwrap();
     assert!(!row["title"].as_str().unwrap().is_empty(), "{name}");
     if name == "memory" {
         assert!(row["skipped"].is_string(), "{name} needs a server");
-        return;
+        return Ok(());
     }
     assert!(row["skipped"].is_null(), "{name}");
     assert!(!row["conditions"].as_str().unwrap().is_empty(), "{name}");
@@ -104,8 +109,9 @@ fn check_row(row: &Value) {
     let with_goals = measures.iter().filter(|measure| !measure["goal"].is_null()).count();
     assert!(with_goals > 0, "{name} has goals");
     for measure in measures {
-        check_measure(name, measure);
+        check_measure(name, measure)?;
     }
+    Ok(())
 }
 
 /// A machine may lack fio, and a directory may not be on a block device.
@@ -113,18 +119,18 @@ fn depends_on_the_machine(what: &str) -> bool {
     what.contains("fio") || what.contains("at the device")
 }
 
-fn check_measure(name: &str, measure: &Value) {
+/// Returns an error for a measure without a value. After a slow sync, a timed phase may have no request to divide by.
+fn check_measure(name: &str, measure: &Value) -> Result<(), String> {
     let what = format!("{name}: {} {}", measure["of"].as_str().unwrap(), measure["what"].as_str().unwrap());
     let values = measure["values"].as_array().unwrap();
     let verdict = measure["verdict"].as_str().unwrap();
     if depends_on_the_machine(&what) {
         assert_eq!(values.is_empty(), verdict == "not_measured", "{what}");
     }
-    if values.is_empty() && depends_on_the_machine(&what) {
-        return;
+    if values.is_empty() {
+        return if depends_on_the_machine(&what) { Ok(()) } else { Err(format!("{what} has no value")) };
     }
     let number = |field: &str| measure[field].as_f64().unwrap_or_else(|| panic!("{what} has no {field}"));
-    assert!(!values.is_empty(), "{what}");
     assert!(number("min") <= number("median") && number("median") <= number("max"), "{what}");
     let reached = match &measure["goal"] {
         Value::Null => None,
@@ -140,6 +146,7 @@ fn check_measure(name: &str, measure: &Value) {
         Some(false) => "missed",
     };
     assert_eq!(verdict, expected, "{what}");
+    Ok(())
 }
 
 #[test]

@@ -45,6 +45,12 @@ fn assert_rejected(output: &Output, expected: &str) {
     assert_eq!(output.stdout, b"");
 }
 
+/// Returns an error if one slow sync lasted through a whole load of the prediction phase, which ends the run.
+fn ensure_puts_were_measured(errors: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(!errors.contains("no request succeeded"), "{errors}");
+    Ok(())
+}
+
 /// Repeats a measurement whose figures a stall of the machine can distort. `measure` returns an error for implausible figures,
 /// which a bug produces every time, and panics on any other failure.
 #[expect(clippy::print_stderr, reason = "shown if the test fails")]

@@ -9,7 +9,7 @@ use anyhow::ensure;
 use tempfile::TempDir;
 use test_support::wait_until;
 
-use super::{disk, entries, repeat_until_plausible, signal};
+use super::{disk, ensure_puts_were_measured, entries, repeat_until_plausible, signal};
 
 const ARGS: [&str; 4] = ["qualify", "--allow-tmpfs", "--phases", "prediction"];
 
@@ -37,6 +37,7 @@ fn measure_server() -> anyhow::Result<()> {
     let output =
         disk(&ARGS).arg(dir.path()).args(["--quick", "--json", json.to_str().unwrap()]).output().unwrap();
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure_puts_were_measured(&errors)?;
     assert_eq!(output.status.code(), Some(0), "{errors}");
     assert!(text.contains("A real Graven here") && text.contains("with one connection"), "{text}");
     assert_eq!((entries(dir.path()), members(dir.path())), (Vec::new(), Vec::new()));

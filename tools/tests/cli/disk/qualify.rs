@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Output, Stdio};
 
+use anyhow::ensure;
 use tempfile::TempDir;
 
-use super::{disk, entries, signal};
+use super::{disk, ensure_puts_were_measured, entries, repeat_until_plausible, signal};
 
 const PHASES: &str = "log,disturbance,time,prediction,verdict";
 
@@ -16,6 +17,10 @@ fn run(arguments: &[&str]) -> Output {
 
 #[test]
 fn runs_from_the_log_phase_to_the_verdict() {
+    repeat_until_plausible(run_to_the_verdict);
+}
+
+fn run_to_the_verdict() -> anyhow::Result<()> {
     let dir = TempDir::new().unwrap();
     let measured = dir.path().join("disk");
     fs::create_dir(&measured).unwrap();
@@ -40,6 +45,7 @@ fn runs_from_the_log_phase_to_the_verdict() {
         measured.to_str().unwrap(),
     ]);
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure_puts_were_measured(&errors)?;
     // No sync takes an hour, but on a busy machine there may be too few samples for a verdict.
     let outcome = match output.status.code() {
         Some(0) => "fit",
@@ -50,16 +56,18 @@ fn runs_from_the_log_phase_to_the_verdict() {
     for part in [
         "Graven's own log",
         "1,024 writers",
-        "\nKnee: ",
         "Under disturbance",
         "neighbor",
         "Over time",
         "64",
         &format!("Verdict: {outcome}"),
         "Kubernetes, 5,000 nodes",
-        "--heartbeat-interval",
     ] {
         assert!(text.contains(part), "{part} in {text}");
+    }
+    // Stalls can leave the log phase without a knee, or with one so low that the time phase has no record to sync.
+    for part in ["\nKnee: ", "--heartbeat-interval"] {
+        ensure!(text.contains(part), "{part} in {text}");
     }
 
     let document: serde_json::Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
@@ -86,6 +94,7 @@ fn runs_from_the_log_phase_to_the_verdict() {
     for section in ["log", "disturbance", "time", "prediction", "verdict"] {
         assert!(page.contains(&format!("id=\"{section}\"")), "{section}");
     }
+    Ok(())
 }
 
 /// After Ctrl-C in the second phase, the results of the first are shown, saved and marked as incomplete.
