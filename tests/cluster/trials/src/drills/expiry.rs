@@ -30,7 +30,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
-    let cluster = options.members.start().await?;
+    let cluster = options.members.plan()?.start().await?;
     let leader = &cluster[cluster.leader().await?];
     let (client, writer) = (leader.client(), leader.client());
     let due = Instant::now() + Duration::from_secs(options.ttl);
@@ -39,7 +39,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
             let left = due.checked_duration_since(Instant::now() + BASELINE);
             let ttl = (left.context("the grants take too long for --ttl")? + BASELINE).as_secs() as i64 + 1;
             client.lease().lease_grant(LeaseGrantRequest { id, ttl }).await?;
-            let key = format!("leased/{id}").into();
+            let key = format!("leased/{:02}/{id}", id % 100).into();
             client.kv().put(PutRequest { key, lease: id, ..Default::default() }).await?;
         }
         anyhow::Ok(())
@@ -50,10 +50,13 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     let before = p99_of_puts(&writer, || Instant::now() >= due).await?;
     let ended = Cell::new(None);
     let wait = eventually("all leases are revoked", async || {
-        let (key, range_end) = ("leased/".into(), "leased0".into());
-        let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
-        let left = client.kv().range(request).await?.into_inner().count;
-        ensure!(left == 0, "{left} keys are left");
+        // A hundredth of the keys first, because counting all would delay the puts.
+        for range_end in ["leased/01", "leased0"] {
+            let (key, range_end) = ("leased/".into(), range_end.into());
+            let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
+            let left = client.kv().range(request).await?.into_inner().count;
+            ensure!(left == 0, "{left} keys are left");
+        }
         ended.set(Some(due.elapsed()));
         Ok(())
     });
