@@ -63,10 +63,10 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
     ensure!(dir_contents(&data) == before, "check or inspect changed something");
     if case.serve {
         let rejected = serve(&launcher, &data, base, &report)?;
-        ensure!(
-            !rejected || dir_contents(&data) == before,
-            "the server rejected the directory but changed it"
-        );
+        // A start caches its measurement of the disk if the earlier starts ran out of time for theirs.
+        let mut after = dir_contents(&data);
+        after.retain(|path, _| before.contains_key(path) || !path.ends_with("wal-method"));
+        ensure!(!rejected || after == before, "the server rejected the directory but changed it");
     }
     Ok(())
 }
