@@ -60,7 +60,10 @@ fn s17_malformed_requests_do_not_crash_the_member() {
         }
         assert!(understood.len() > 30, "hardly anything was understood: {understood:?}");
         let mut kv = KvClient::new(member.channel().await);
-        kv.put(by(&users.root, put("still", "here"))).await.unwrap();
+        // The last calls may still be disabling authentication, which invalidates the token first.
+        while let Err(status) = kv.put(by(&users.root, put("still", "here"))).await {
+            assert_eq!(status.message(), "etcdserver: invalid auth token");
+        }
         member.stop();
     });
 }
