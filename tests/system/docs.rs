@@ -88,8 +88,13 @@ fn the_manual_has_the_flags_of_the_program() {
 fn the_manual_has_the_metrics_of_a_member() {
     // Only a member with TLS has metrics of certificates.
     let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0"];
-    let server = Server::start(&flags).unwrap();
-    let all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
+    let mut all = BTreeSet::new();
+    // On a busy disk, the probe of the write methods may run out of time before its first sample.
+    test_support::wait_until("a member has measured its disk", || {
+        let server = Server::start(&flags).unwrap();
+        all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
+        all.contains("graven_wal_probe_median_seconds")
+    });
     let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
     let manual = manual();
     assert_eq!(rows(&manual, "### Metrics that etcd does not have"), own, "left: {MANUAL}, right: a member");
