@@ -280,14 +280,18 @@ mod tests {
     fn aligned_writes_bypass_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFile::open(&dir.path().join("db")).unwrap();
-        let byte = vec![1];
-        file.write_at(0, &byte).unwrap();
-        file.sync().unwrap();
-        assert!(is_cached(&file.file), "a buffered write is cached");
-        file.write_at(0, page(7).filled()).unwrap();
         // tmpfs stores files in the page cache.
         let in_memory = rustix::fs::fstatfs(&file.file).unwrap().f_type as u64 == 0x0102_1994;
-        assert!(!file.is_direct() || in_memory || !is_cached(&file.file));
+        // The nonblocking read fetches a missing page, and finds it cached if the thread is preempted meanwhile. A
+        // buffered write would be cached in every attempt.
+        let bypasses = (0..20).any(|_| {
+            file.write_at(0, &[1]).unwrap();
+            file.sync().unwrap();
+            let was_cached = is_cached(&file.file);
+            file.write_at(0, page(7).filled()).unwrap();
+            was_cached && (!file.is_direct() || in_memory || !is_cached(&file.file))
+        });
+        assert!(bypasses);
         println!("direct: {}", file.is_direct());
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
