@@ -269,29 +269,32 @@ mod tests {
         page
     }
 
-    /// Whether the first page is in the page cache, tested with a nonblocking read.
+    /// Whether the first page is in the page cache, tested with a nonblocking read. That read starts to fetch a missing
+    /// page and succeeds if the device is quick, so the thread must also have read nothing from the device.
     fn is_cached(file: &std::fs::File) -> bool {
+        let read_from_device = || {
+            let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            counters.lines().find(|line| line.starts_with("read_bytes:")).map(str::to_owned)
+        };
+        let before = read_from_device();
         let mut byte = [0];
         let mut into = [IoSliceMut::new(&mut byte)];
         rustix::io::preadv2(file, &mut into, 0, ReadWriteFlags::NOWAIT).is_ok()
+            && read_from_device() == before
     }
 
     #[test]
     fn aligned_writes_bypass_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let byte = vec![1];
+        file.write_at(0, &byte).unwrap();
+        file.sync().unwrap();
+        assert!(is_cached(&file.file), "a buffered write is cached");
+        file.write_at(0, page(7).filled()).unwrap();
         // tmpfs stores files in the page cache.
         let in_memory = rustix::fs::fstatfs(&file.file).unwrap().f_type as u64 == 0x0102_1994;
-        // The nonblocking read fetches a missing page, and finds it cached if the thread is preempted meanwhile. A
-        // buffered write would be cached in every attempt.
-        let bypasses = (0..20).any(|_| {
-            file.write_at(0, &[1]).unwrap();
-            file.sync().unwrap();
-            let was_cached = is_cached(&file.file);
-            file.write_at(0, page(7).filled()).unwrap();
-            was_cached && (!file.is_direct() || in_memory || !is_cached(&file.file))
-        });
-        assert!(bypasses);
+        assert!(!file.is_direct() || in_memory || !is_cached(&file.file));
         println!("direct: {}", file.is_direct());
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
