@@ -7,7 +7,7 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine measure tls wal"),
+    ("bench", "api engine http2 measure tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
@@ -21,7 +21,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
-    ("server/front", "spans text tls"),
+    ("server/front", "http2 spans text tls"),
+    ("server/front/http2", ""),
     ("server/peers", "dial front replication tls"),
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial tls"),
@@ -70,6 +71,7 @@ fn lower_crates_do_not_use_the_libraries_of_upper_ones() {
         ("replication", "tokio prometheus tonic"),
         ("server/api", "tokio raft h2 tracing"),
         ("server/front", "raft prometheus"),
+        ("server/front/http2", "tokio prost h2 tracing"),
     ] {
         for name in forbidden.split(' ') {
             assert!(!dependencies(member).contains(name), "{member} depends on {name}");

@@ -2,8 +2,9 @@
 
 use std::io;
 
+use http2::hpack;
+
 use super::super::failure::reset_name;
-use super::hpack;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CloseReason {

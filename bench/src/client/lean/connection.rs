@@ -4,19 +4,19 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::time::Instant;
 
+use http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, setting};
+use http2::hpack::{Decoder, Encoder};
+
 use super::super::events::Events;
 use super::super::{Failure, Method};
 use super::close_reason::CloseReason;
-use super::frame::{self, flag, kind, setting};
-use super::hpack::{Decoder, Encoder};
 use super::stream::{self, CallKind, Stream};
 
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
 /// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.
 pub(super) const CONNECTION_WINDOW: i64 = 1 << 30;
-/// The initial window size defined by HTTP/2.
-const DEFAULT_WINDOW: i64 = 65_535;
-const MAX_STREAM_ID: u32 = (1 << 31) - 1;
+/// The limit on a header block, both encoded and decoded.
+pub(super) const MAX_HEADER_BYTES: usize = 64 << 10;
 /// Limits on the pool of reusable response buffers: their number, and the size of each.
 const MAX_SPARE_BUFFERS: usize = 256;
 const MAX_SPARE_BYTES: usize = 64 << 10;
@@ -95,9 +95,9 @@ impl Connection {
         let settings = [
             (setting::ENABLE_PUSH, 0),
             (setting::INITIAL_WINDOW_SIZE, STREAM_WINDOW as u32),
-            (setting::MAX_HEADER_LIST_SIZE, 64 << 10),
+            (setting::MAX_HEADER_LIST_SIZE, MAX_HEADER_BYTES as u32),
         ];
-        frame::settings(&settings, &mut out);
+        frame::write_settings(&settings, &mut out);
         frame::write_u32(kind::WINDOW_UPDATE, 0, (CONNECTION_WINDOW - DEFAULT_WINDOW) as u32, &mut out);
         Connection {
             index,
@@ -112,10 +112,10 @@ impl Connection {
             limits: ServerLimits {
                 streams: u32::MAX,
                 stream_window: DEFAULT_WINDOW,
-                frame: frame::MAX_PAYLOAD_BYTES,
+                frame: frame::DEFAULT_FRAME_BYTES,
             },
             encoder: Encoder::new(),
-            decoder: Decoder::new(),
+            decoder: Decoder::new(MAX_HEADER_BYTES),
             blocks: vec![CachedHeaderBlock::default(); Method::COUNT],
             send_window: DEFAULT_WINDOW,
             receive_window: CONNECTION_WINDOW,
@@ -288,7 +288,7 @@ impl Connection {
             return Some(stream);
         }
         if !(server_is_done && stream.end_sent) {
-            frame::write_u32(kind::RST_STREAM, id, frame::CANCEL, &mut self.out);
+            frame::write_u32(kind::RST_STREAM, id, code::CANCEL, &mut self.out);
         }
         self.active -= 1;
         self.start_waiting();
@@ -346,17 +346,6 @@ impl Connection {
             self.encoder.encode(fields.into_iter().chain(token), &mut block.bytes);
             block.generation = if before == self.encoder.generation() { before } else { u64::MAX };
         }
-        let mut rest = &block.bytes[..];
-        let mut next = kind::HEADERS;
-        loop {
-            let (part, after) = rest.split_at(rest.len().min(self.limits.frame));
-            let flags = if after.is_empty() { flag::END_HEADERS } else { 0 };
-            frame::write_header(part.len(), next, flags, id, &mut self.out);
-            self.out.extend_from_slice(part);
-            if after.is_empty() {
-                return;
-            }
-            (rest, next) = (after, kind::CONTINUATION);
-        }
+        frame::write_header_block(id, 0, &block.bytes, self.limits.frame, &mut self.out);
     }
 }

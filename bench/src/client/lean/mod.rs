@@ -4,14 +4,12 @@
 //! one byte per field and a DATA frame to the connection's buffer. Each poll sends that buffer with one system call and
 //! reads with another, so all calls of a poll share their cost.
 //!
-//! [`connection`] encodes calls without I/O, [`receive`] decodes the input, [`socket`] does the I/O with or without
-//! TLS, and [`hpack`] codes the headers. Servers are not trusted: a protocol error closes the connection and fails its
-//! calls with the reason.
+//! [`connection`] encodes calls without I/O, [`receive`] decodes the input, and [`socket`] does the I/O with or
+//! without TLS. Frames and HPACK are the server's, from [`http2`]. Servers are not trusted: a protocol error closes the
+//! connection and fails its calls with the reason.
 
 mod close_reason;
 mod connection;
-mod frame;
-mod hpack;
 mod receive;
 mod socket;
 mod stream;

@@ -3,16 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use http2::frame::{self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, TooLong, flag, kind, setting};
+
 use super::super::Failure;
 use super::super::events::Events;
 use super::close_reason::CloseReason;
-use super::connection::{CONNECTION_WINDOW, Connection, STREAM_WINDOW};
-use super::frame::{self, Frame, TooLong, flag, kind, setting};
+use super::connection::{CONNECTION_WINDOW, Connection, MAX_HEADER_BYTES, STREAM_WINDOW};
 use super::stream::ResponseHeaders;
-
-/// The limit on an encoded header block that spans CONTINUATION frames. The decoded size has the same limit.
-const MAX_BLOCK_BYTES: usize = 64 << 10;
-const FRAME_SIZES: std::ops::RangeInclusive<u32> = 16_384..=16_777_215;
 
 impl Connection {
     /// Processes received bytes and appends the resulting events.
@@ -41,7 +38,7 @@ impl Connection {
         if !self.has_settings && bytes.starts_with(b"HTTP/1.") {
             return Err(CloseReason::Http1);
         }
-        while let Some(frame) = Frame::take(&mut rest)
+        while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES)
             .map_err(|TooLong| CloseReason::Protocol("a frame is larger than was allowed"))?
         {
             self.frame(&frame, at, events)?;
@@ -149,7 +146,7 @@ impl Connection {
         };
         block.extend_from_slice(frame.payload);
         // Empty frames do not count against the size limit, so they could continue forever.
-        if block.len() > MAX_BLOCK_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
+        if block.len() > MAX_HEADER_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
             return Err(CloseReason::Protocol("a header block without end"));
         }
         if frame.has(flag::END_HEADERS) {
@@ -170,7 +167,9 @@ impl Connection {
         events: &mut Events,
     ) -> Result<(), CloseReason> {
         let mut head = ResponseHeaders::default();
-        self.decoder.decode(block, |name, value| head.field(name, value))?;
+        if self.decoder.decode(block, |name, value| head.field(name, value))?.is_too_large {
+            return Err(CloseReason::Protocol("headers are larger than 65536 bytes"));
+        }
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         if !stream.has_headers {
             if head.status.is_some_and(|status| (100..200).contains(&status)) && !end_stream {
@@ -208,8 +207,7 @@ impl Connection {
     }
 
     fn reset(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
-        let code =
-            read_u32(frame.payload).ok_or(CloseReason::Protocol("an RST_STREAM frame of wrong length"))?;
+        let code = frame.u32().ok_or(CloseReason::Protocol("an RST_STREAM frame of wrong length"))?;
         if let Some(stream) = self.streams.get_mut(&frame.stream) {
             // A reset closes both directions.
             stream.end_sent = true;
@@ -226,12 +224,8 @@ impl Connection {
                 Err(CloseReason::Protocol("an answer to SETTINGS says more"))
             };
         }
-        let (settings, []) = frame.payload.as_chunks::<6>() else {
-            return Err(CloseReason::Protocol("a SETTINGS frame of wrong length"));
-        };
-        for setting in settings {
-            let name = u16::from_be_bytes([setting[0], setting[1]]);
-            let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
+        let settings = frame.settings().ok_or(CloseReason::Protocol("a SETTINGS frame of wrong length"))?;
+        for (name, value) in settings {
             match name {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit(value as usize),
                 setting::ENABLE_PUSH if value != 0 => {
@@ -310,8 +304,7 @@ impl Connection {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), CloseReason> {
-        let more =
-            read_u32(frame.payload).ok_or(CloseReason::Protocol("a WINDOW_UPDATE frame of wrong length"))?;
+        let more = frame.u32().ok_or(CloseReason::Protocol("a WINDOW_UPDATE frame of wrong length"))?;
         let more = i64::from(more & 0x7fff_ffff);
         if frame.stream == 0 {
             self.send_window += more;
@@ -329,9 +322,4 @@ impl Connection {
         self.send_blocked();
         Ok(())
     }
-}
-
-/// Parses a payload that is exactly one 32-bit integer.
-fn read_u32(payload: &[u8]) -> Option<u32> {
-    payload.try_into().ok().map(u32::from_be_bytes)
 }

@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use h2::server::{Builder, SendResponse};
 use h2::{Reason, RecvStream};
 use http::{HeaderMap, Request, Response};
+use http2::frame::{self, flag, kind, setting};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -16,7 +17,6 @@ use super::super::target::Endpoint;
 use super::super::{Events, Failure, Method, Outcome, Target, TlsFiles, Until};
 use super::Client;
 use super::connection::{Connection, RequestHeaders};
-use super::frame::{self, flag, kind, setting};
 use super::stream::CallKind;
 
 /// The upper bound of every wait.
@@ -320,7 +320,7 @@ struct TestConnection {
 
 fn server_settings() -> Vec<u8> {
     let mut bytes = Vec::new();
-    frame::settings(&[], &mut bytes);
+    frame::write_settings(&[], &mut bytes);
     bytes
 }
 

@@ -1,77 +1,90 @@
-//! Encodes request headers.
+//! Encodes header blocks.
 
-use super::DEFAULT_TABLE_BYTES;
-use super::table::{DynamicTable, Lookup};
+use super::table::{DynamicTable, Lookup, find_static};
 
-/// Mirrors the server's dynamic table.
-pub(in super::super) struct Encoder {
+/// Mirrors the peer's dynamic table.
+#[derive(Debug)]
+pub struct Encoder {
     table: DynamicTable,
     /// The next block must announce the smaller table size.
-    shrunk: bool,
-    /// Counts insertions and resizes. Each one invalidates the blocks encoded before it.
-    generation: u64,
+    needs_size_update: bool,
+    size_updates: u64,
+}
+
+impl Default for Encoder {
+    fn default() -> Encoder {
+        Encoder::new()
+    }
 }
 
 impl Encoder {
-    pub(in super::super) fn new() -> Encoder {
-        Encoder { table: DynamicTable::new(DEFAULT_TABLE_BYTES), shrunk: false, generation: 0 }
+    /// Starts with an empty table of the default size.
+    pub fn new() -> Encoder {
+        Encoder { table: DynamicTable::new(), needs_size_update: false, size_updates: 0 }
     }
 
-    /// Applies the server's SETTINGS_HEADER_TABLE_SIZE. The table never grows, because the default size is ample.
-    pub(in super::super) fn limit(&mut self, bytes: usize) {
+    /// Applies the peer's SETTINGS_HEADER_TABLE_SIZE. The table never grows, because the default size is ample.
+    pub fn limit(&mut self, bytes: usize) {
         if bytes < self.table.max_bytes() {
             self.table.resize(bytes);
-            self.shrunk = true;
-            self.generation += 1;
+            self.needs_size_update = true;
         }
     }
 
-    /// An encoded block can be reused while this value is unchanged.
-    pub(in super::super) fn generation(&self) -> u64 {
-        self.generation
+    /// If encoding a block did not change this value, the block can be sent again for as long as it is unchanged.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.table.generation() + self.size_updates
     }
 
     /// Whether the next block must start with a table size update, so that no cached block can be used.
-    pub(in super::super) fn needs_size_update(&self) -> bool {
-        self.shrunk
+    #[inline]
+    pub fn needs_size_update(&self) -> bool {
+        self.needs_size_update
     }
 
-    pub(in super::super) fn encode<'f>(
-        &mut self,
-        fields: impl Iterator<Item = (&'f str, &'f str)>,
-        out: &mut Vec<u8>,
-    ) {
-        if std::mem::take(&mut self.shrunk) {
+    /// Appends a whole block.
+    pub fn encode<'f>(&mut self, fields: impl Iterator<Item = (&'f str, &'f str)>, out: &mut Vec<u8>) {
+        self.begin(out);
+        fields.for_each(|(name, value)| self.field(name.as_bytes(), value.as_bytes(), out));
+    }
+
+    /// Starts a block: appends the table size update, if one is due.
+    #[inline]
+    pub fn begin(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.needs_size_update) {
             number(self.table.max_bytes(), 5, 0x20, out);
-            self.generation += 1;
-        }
-        for (name, value) in fields {
-            let (name, value) = (name.as_bytes(), value.as_bytes());
-            let named = match self.table.find(name, value) {
-                Lookup::Field(index) => {
-                    number(index, 7, 0x80, out);
-                    continue;
-                }
-                Lookup::Name(index) => index,
-                Lookup::Nothing => 0,
-            };
-            // Entries are never evicted. A field that does not fit is sent as a literal each time.
-            let keep = self.table.has_capacity(name, value);
-            if keep {
-                number(named, 6, 0x40, out)
-            } else {
-                number(named, 4, 0, out)
-            }
-            if named == 0 {
-                string(name, out);
-            }
-            string(value, out);
-            if keep {
-                self.table.insert(name, value);
-                self.generation += 1;
-            }
+            self.size_updates += 1;
         }
     }
+
+    /// Appends a field that is likely to repeat. It enters the table if it fits: entries are never evicted.
+    pub fn field(&mut self, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+        let found = self.table.find(name, value);
+        if matches!(found, Lookup::Field(_)) || !self.table.has_capacity(name, value) {
+            return write_field(found, (4, 0), name, value, out);
+        }
+        write_field(found, (6, 0x40), name, value, out);
+        self.table.insert(name, value);
+    }
+}
+
+/// Appends a field without the dynamic table, so that its bytes are valid on any connection.
+pub fn write_literal(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    write_field(find_static(name, value), (4, 0), name, value, out);
+}
+
+/// `bits` and `first` are those of the name's index, if the field is sent as a literal.
+fn write_field(found: Lookup, (bits, first): (u8, u8), name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    match found {
+        Lookup::Field(index) => return number(index, 7, 0x80, out),
+        Lookup::Name(index) => number(index, bits, first, out),
+        Lookup::Nothing => {
+            out.push(first);
+            string(name, out);
+        }
+    }
+    string(value, out);
 }
 
 /// Encodes an integer with a prefix of `bits`. The higher bits come from `first` (RFC 7541, 5.1).
@@ -111,7 +124,7 @@ mod tests {
     fn read(decoder: &mut Decoder, block: &[u8]) -> Vec<(String, String)> {
         let mut fields = Vec::new();
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-        decoder.decode(block, |name, value| fields.push((text(name), text(value)))).unwrap();
+        let _ = decoder.decode(block, |name, value| fields.push((text(name), text(value)))).unwrap();
         fields
     }
 
@@ -121,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_repeated_block_takes_one_byte_per_field() {
-        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new(64 << 10));
         let mut block = Vec::new();
         encoder.encode(FIELDS.into_iter(), &mut block);
         assert_eq!(read(&mut decoder, &block), written(&FIELDS));
@@ -135,7 +148,7 @@ mod tests {
 
     #[test]
     fn announces_and_respects_a_smaller_table() {
-        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new(64 << 10));
         let mut block = Vec::new();
         encoder.encode(FIELDS.into_iter(), &mut block);
         read(&mut decoder, &block);

@@ -1,7 +1,7 @@
 //! The Huffman code of RFC 7541, Appendix B. It is canonical (codes of one length are consecutive, in symbol order), so
 //! the code lengths define it completely.
 
-use super::DecodeError;
+use super::error::DecodeError;
 
 /// The code length of each byte, in bits. EOS has 30 bits and comes last.
 const LENGTHS: [u8; 256] = [
@@ -23,6 +23,9 @@ const MAX_CODE_BITS: usize = 30;
 const RANGES: [(u32, u32, u16); MAX_CODE_BITS + 1] = ranges();
 /// Bytes in the order of their codes.
 const SYMBOLS: [u8; 256] = symbols();
+/// For each value of the next eight bits: the byte and the length of the code that they start with. The length is 0 if
+/// the code is longer. All letters and digits have short codes.
+static SHORT_CODES: [(u8, u8); 256] = short_codes();
 
 const fn ranges() -> [(u32, u32, u16); MAX_CODE_BITS + 1] {
     let mut ranges = [(0, 0, 0); MAX_CODE_BITS + 1];
@@ -61,24 +64,59 @@ const fn symbols() -> [u8; 256] {
     symbols
 }
 
+const fn short_codes() -> [(u8, u8); 256] {
+    let mut table = [(0, 0); 256];
+    let (mut at, mut rank) = (0, 0);
+    while LENGTHS[SYMBOLS[rank] as usize] <= 8 {
+        let length = LENGTHS[SYMBOLS[rank] as usize];
+        let end = at + (1 << (8 - length));
+        while at < end {
+            table[at] = (SYMBOLS[rank], length);
+            at += 1;
+        }
+        rank += 1;
+    }
+    table
+}
+
+/// The byte and the length of the code that `bits` start with, if it has more than eight bits. `None` for EOS.
+#[cold]
+fn long_code(bits: u64) -> Option<(u8, u8)> {
+    (9..=MAX_CODE_BITS).find_map(|length| {
+        let (first, count, start) = RANGES[length];
+        let offset = ((bits >> (64 - length)) as u32).checked_sub(first).filter(|offset| *offset < count)?;
+        Some((SYMBOLS[usize::from(start) + offset as usize], length as u8))
+    })
+}
+
+/// Appends the decoded bytes to `out`.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
-    let (mut code, mut length) = (0u32, 0usize);
-    for byte in coded {
-        for bit in (0..8).rev() {
-            code = code << 1 | u32::from(byte >> bit & 1);
-            length += 1;
-            let (first, count, start) = RANGES[length];
-            if let Some(offset) = code.checked_sub(first).filter(|offset| *offset < count) {
-                out.push(SYMBOLS[usize::from(start) + offset as usize]);
-                (code, length) = (0, 0);
-            } else if length == MAX_CODE_BITS {
-                // The only code left is EOS (all ones), which must not be sent.
-                return Err(DecodeError::Huffman);
+    // The shortest code has five bits.
+    out.reserve(coded.len() * 8 / 5);
+    let mut rest = coded.iter();
+    // The highest `count` bits are the next ones to decode, and the others are zero.
+    let (mut bits, mut count) = (0u64, 0u8);
+    loop {
+        if usize::from(count) < MAX_CODE_BITS {
+            while count <= 56
+                && let Some(byte) = rest.next()
+            {
+                bits |= u64::from(*byte) << (56 - count);
+                count += 8;
+            }
+            // Padding must be shorter than a byte and a prefix of EOS, which is all ones.
+            if count < 8 && bits.leading_ones() == u32::from(count) {
+                return Ok(());
             }
         }
+        let (byte, length) = match SHORT_CODES[(bits >> 56) as usize] {
+            (_, 0) => long_code(bits).ok_or(DecodeError::Huffman)?,
+            short => short,
+        };
+        count = count.checked_sub(length).ok_or(DecodeError::Huffman)?;
+        bits <<= length;
+        out.push(byte);
     }
-    // Padding must be shorter than a byte and a prefix of EOS.
-    if length < 8 && code == (1 << length) - 1 { Ok(()) } else { Err(DecodeError::Huffman) }
 }
 
 #[cfg(test)]
