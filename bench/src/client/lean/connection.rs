@@ -49,7 +49,8 @@ impl Hasher for StreamIdHasher {
     }
 
     fn write_u32(&mut self, id: u32) {
-        self.0 = u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        // The lowest bit is always set, and would leave every second bucket unused.
+        self.0 = u64::from(id >> 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use http2::frame::{self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, TooLong, flag, kind, setting};
+use http2::frame::{self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting};
 
 use super::super::Failure;
 use super::super::events::Events;
@@ -19,16 +19,20 @@ impl Connection {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), CloseReason> {
-        if self.partial_frame.is_empty() {
-            let left = self.frames(bytes, at, events)?;
-            self.partial_frame.extend_from_slice(&bytes[bytes.len() - left..]);
-            return Ok(());
+        let mut rest = bytes;
+        // Only the frame that spans two reads is copied: first its header, then its payload.
+        while !self.partial_frame.is_empty() && !rest.is_empty() {
+            let mut partial = std::mem::take(&mut self.partial_frame);
+            let length = partial.first_chunk().map_or(0, |header| Header::decode(header).length);
+            let (part, after) = rest.split_at(rest.len().min(HEADER_BYTES + length - partial.len()));
+            partial.extend_from_slice(part);
+            if self.frames(&partial, at, events)? == 0 {
+                partial.clear();
+            }
+            (self.partial_frame, rest) = (partial, after);
         }
-        let mut all = std::mem::take(&mut self.partial_frame);
-        all.extend_from_slice(bytes);
-        let left = self.frames(&all, at, events)?;
-        all.drain(..all.len() - left);
-        self.partial_frame = all;
+        let left = self.frames(rest, at, events)?;
+        self.partial_frame.extend_from_slice(&rest[rest.len() - left..]);
         Ok(())
     }
 
@@ -81,7 +85,8 @@ impl Connection {
     }
 
     fn has_begun(&self, id: u32) -> bool {
-        id % 2 == 1 && id < self.next && self.streams.get(&id).is_none_or(|stream| !stream.is_queued)
+        // Streams start in id order, so all from the first queued one on are unknown to the server.
+        id % 2 == 1 && id < self.waiting.front().copied().unwrap_or(self.next)
     }
 
     fn data(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {

@@ -52,6 +52,8 @@ pub(super) struct ResponseHeaders {
 impl ResponseHeaders {
     pub(super) fn field(&mut self, name: &[u8], value: &[u8]) {
         match name {
+            b":status" if value == b"200" => self.status = Some(200),
+            b"grpc-status" if value == b"0" => self.grpc_status = Some(0),
             b":status" => self.is_malformed |= !set(&mut self.status, value),
             b"grpc-status" => self.is_malformed |= !set(&mut self.grpc_status, value),
             b"grpc-message" => self.grpc_message = Some(value.to_vec()),
