@@ -35,11 +35,10 @@ fn raft_rs_is_used_by_four_files() {
 }
 
 #[test]
-fn h2_is_used_only_in_the_http2_directory() {
-    let sources = production_sources(&root().join("server/front/src"));
+fn the_client_port_does_not_use_h2() {
+    let sources = production_sources(&root().join("server/front"));
     let mut files = files_with(&sources, |line| line.contains("h2::"));
-    assert!(!files.is_empty());
-    files.retain(|file| !file.starts_with("server/front/src/http2/"));
+    files.retain(|file| !file.contains("/tests/"));
     assert_eq!(files, NO_FILES);
 }
 

@@ -7,6 +7,7 @@
 //! The decoder accepts everything that a peer may send. The encoder does not use the Huffman code, because it sends
 //! most literals only once. An invalid block is a connection error, because the two tables no longer agree.
 
+mod code_lengths;
 mod decode;
 mod encode;
 mod error;
