@@ -1,7 +1,11 @@
 //! The wire format of a gRPC message: a flag byte, a four-byte length, and the message.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
+
+use super::pieces::{PieceSource, Pieces};
 
 /// An arena that has grown beyond this size is replaced.
 const MAX_ARENA_BYTES: usize = 64 << 10;
@@ -17,6 +21,8 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 pub struct Frame {
     head: Bytes,
     tail: Bytes,
+    /// The message, if it follows in pieces. Boxed to keep the usual frame small.
+    pieces: Option<Box<Pieces>>,
 }
 
 impl Frame {
@@ -28,7 +34,27 @@ impl Frame {
         buffer.reserve(PREFIX_BYTES + length);
         put_prefix(buffer, length);
         message.encode_raw(buffer);
-        Frame { head: take(buffer), tail: Bytes::new() }
+        Frame { head: take(buffer), tail: Bytes::new(), pieces: None }
+    }
+
+    /// A response to a unary call whose message of `length` bytes comes from `source` while it is sent. Clones share
+    /// the source, so only one of them can be sent.
+    pub fn in_pieces(length: usize, source: Arc<dyn PieceSource>) -> Frame {
+        let mut head = BytesMut::with_capacity(PREFIX_BYTES);
+        put_prefix(&mut head, length);
+        Frame { head: head.freeze(), tail: Bytes::new(), pieces: Some(Box::new(Pieces::new(length, source))) }
+    }
+
+    /// Whether the frame was made by `in_pieces`. Then `message` is empty.
+    #[inline]
+    pub fn is_in_pieces(&self) -> bool {
+        self.pieces.is_some()
+    }
+
+    /// Takes the message of a frame made by `in_pieces`, which leaves the prefix.
+    #[inline]
+    pub(crate) fn take_pieces(&mut self) -> Option<Box<Pieces>> {
+        self.pieces.take()
     }
 
     /// Starts a frame whose message is appended in parts.
@@ -42,7 +68,7 @@ impl Frame {
     /// The size on the wire, including the prefix.
     #[inline]
     pub fn len(&self) -> usize {
-        self.head.len() + self.tail.len()
+        self.head.len() + self.tail.len() + self.pieces.as_ref().map_or(0, |pieces| pieces.remaining())
     }
 
     /// Always false, because a frame has a prefix.
@@ -106,7 +132,7 @@ impl FrameBuilder<'_> {
         let mut prefix = &mut self.buffer[..PREFIX_BYTES];
         prefix.put_u8(0);
         prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
-        Frame { head: take(self.buffer), tail }
+        Frame { head: take(self.buffer), tail, pieces: None }
     }
 }
 

@@ -74,7 +74,8 @@ impl UnsentBytes {
 
     /// Returns the response unless it must be rejected.
     pub(crate) fn admit(&self, response: Frame) -> Result<Frame, Status> {
-        if self.should_reject(response.len()) { Err(TOO_MANY_UNSENT_BYTES) } else { Ok(response) }
+        let is_rejected = self.should_reject(response.len()) && !response.is_in_pieces();
+        if is_rejected { Err(TOO_MANY_UNSENT_BYTES) } else { Ok(response) }
     }
 
     /// The buffer limit of a stream: `configured`, or one byte while the total is over the limit.
