@@ -2,7 +2,8 @@
 
 pub use crate::call::errors::*;
 pub use crate::call::{
-    Call, CallId, CallTimer, Code, Frame, FrameBuilder, Kind, Metadata, Method, NestedStream, Outcome,
-    Services, Status, Stream, StreamOut, StreamWaker, Timeout,
+    Call, CallId, CallTimer, Claim, Code, Frame, FrameBuilder, Kind, LARGE_RESPONSE_BYTES, MemoryBudget,
+    Metadata, Method, NestedStream, Outcome, Reservation, Services, Status, Stream, StreamOut, StreamWaker,
+    Timeout,
 };
 pub use crate::deprecated::grpc::*;

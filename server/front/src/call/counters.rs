@@ -9,10 +9,10 @@ use std::time::Instant;
 use http::HeaderValue;
 
 use self::durations::Durations;
+use super::budget::MemoryBudget;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::status::{Code, Status};
-use super::unsent::TotalUnsentBytes;
 
 mod durations;
 
@@ -28,7 +28,7 @@ pub struct Counters {
     shards: Box<[GrpcShard]>,
     requests: ClientRequests,
     connections: AtomicUsize,
-    unsent: Arc<TotalUnsentBytes>,
+    budget: Arc<MemoryBudget>,
 }
 
 impl Counters {
@@ -38,7 +38,7 @@ impl Counters {
             shards: (0..loops.max(1)).map(|_| GrpcShard::default()).collect(),
             requests: ClientRequests::default(),
             connections: AtomicUsize::new(0),
-            unsent: Arc::default(),
+            budget: Arc::default(),
         }
     }
 
@@ -67,8 +67,10 @@ impl Counters {
     }
 
     /// Response bytes that clients have not read yet.
-    pub(crate) fn unsent(&self) -> &Arc<TotalUnsentBytes> {
-        &self.unsent
+    /// The memory budget of the loops that use these counters.
+    #[inline]
+    pub fn budget(&self) -> &Arc<MemoryBudget> {
+        &self.budget
     }
 
     /// Writes etcd's metric families and `graven_unsent_bytes` in the Prometheus text format.
@@ -79,7 +81,7 @@ impl Counters {
             "# HELP graven_unsent_bytes Bytes of responses that are not yet sent to clients.\n\
              # TYPE graven_unsent_bytes gauge\n\
              graven_unsent_bytes {}",
-            self.unsent.bytes()
+            self.budget.unsent_bytes()
         );
     }
 }

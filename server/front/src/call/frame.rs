@@ -1,11 +1,14 @@
 //! The wire format of a gRPC message: a flag byte, a four-byte length, and the message.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
+use super::budget::Reservation;
 use super::pieces::{PieceSource, Pieces};
+use super::status::Status;
 
 /// An arena that has grown beyond this size is replaced.
 const MAX_ARENA_BYTES: usize = 64 << 10;
@@ -23,6 +26,8 @@ pub struct Frame {
     tail: Bytes,
     /// The message, if it follows in pieces. Boxed to keep the usual frame small.
     pieces: Option<Box<Pieces>>,
+    /// Counts the frame until a connection takes it and counts it as unsent.
+    reservation: Option<Arc<Reservation>>,
 }
 
 impl Frame {
@@ -34,7 +39,7 @@ impl Frame {
         buffer.reserve(PREFIX_BYTES + length);
         put_prefix(buffer, length);
         message.encode_raw(buffer);
-        Frame { head: take(buffer), tail: Bytes::new(), pieces: None }
+        Frame { head: take(buffer), tail: Bytes::new(), pieces: None, reservation: None }
     }
 
     /// A response to a unary call whose message of `length` bytes comes from `source` while it is sent. Clones share
@@ -42,13 +47,40 @@ impl Frame {
     pub fn in_pieces(length: usize, source: Arc<dyn PieceSource>) -> Frame {
         let mut head = BytesMut::with_capacity(PREFIX_BYTES);
         put_prefix(&mut head, length);
-        Frame { head: head.freeze(), tail: Bytes::new(), pieces: Some(Box::new(Pieces::new(length, source))) }
+        Frame {
+            head: head.freeze(),
+            tail: Bytes::new(),
+            pieces: Some(Box::new(Pieces::new(length, source))),
+            reservation: None,
+        }
     }
 
     /// Whether the frame was made by `in_pieces`. Then `message` is empty.
     #[inline]
     pub fn is_in_pieces(&self) -> bool {
         self.pieces.is_some()
+    }
+
+    /// Resizes `reservation` to the frame, which keeps it until it reaches its connection.
+    pub fn with_reservation(self, mut reservation: Reservation) -> Frame {
+        reservation.resize(self.len());
+        Frame { reservation: Some(Arc::new(reservation)), ..self }
+    }
+
+    /// Whether the memory budget already covers the frame.
+    #[inline]
+    pub(crate) fn is_budgeted(&self) -> bool {
+        self.pieces.is_some() || self.reservation.is_some()
+    }
+
+    /// The whole message, also of a frame in pieces. For callers inside the server that expect only a few values.
+    pub async fn collect(mut self) -> Result<Bytes, Status> {
+        let Some(mut pieces) = self.take_pieces() else { return Ok(self.message()) };
+        let mut message = BytesMut::new();
+        while let Some(piece) = poll_fn(|cx| pieces.poll_next(cx)).await? {
+            message.extend_from_slice(&piece);
+        }
+        Ok(message.freeze())
     }
 
     /// Takes the message of a frame made by `in_pieces`, which leaves the prefix.
@@ -132,7 +164,7 @@ impl FrameBuilder<'_> {
         let mut prefix = &mut self.buffer[..PREFIX_BYTES];
         prefix.put_u8(0);
         prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
-        Frame { head: take(self.buffer), tail, pieces: None }
+        Frame { head: take(self.buffer), tail, pieces: None, reservation: None }
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -16,10 +16,12 @@ use tokio::time::{Sleep, sleep, sleep_until};
 
 use super::counters::ClientCounter;
 use super::errors::STOPPED;
-use super::frame::Frame;
-use super::gateway_codec::{GatewayCodec, GatewayRpc};
+use super::frame::{Frame, PREFIX_BYTES};
+use super::gateway_codec::{GatewayCodec, GatewayRpc, NEEDS_WHOLE_MESSAGES};
 use super::http_context::HttpContext;
 use super::http_message::{HttpRequest, HttpResponse};
+use super::inbox::InboxItem;
+use super::large_response::{LargeResponse, PIECE_BYTES};
 use super::lifecycle::{
     ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,
 };
@@ -57,12 +59,17 @@ pub(crate) struct GatewayCall<'a> {
     id: CallId,
     state: StreamState,
     unsent: UnsentBytes,
-    /// The lowest number of unsent bytes since the client last read, and the timer for disconnecting it.
-    stalled: Option<(usize, Pin<Box<Sleep>>)>,
+    /// The bytes that the client has read since the timer for disconnecting it was started.
+    read_bytes: usize,
+    stalled: Option<Pin<Box<Sleep>>>,
     /// Responses that the transport has not polled yet.
     sending: VecDeque<Frame>,
     /// Held back until the final status is known.
     unary_response: Option<Frame>,
+    /// The rest of a unary response that is converted in pieces.
+    large_response: Option<LargeResponse>,
+    /// The next piece waits for a wake, so that the loop serves its other connections first.
+    has_yielded: bool,
     head_sent: bool,
     finished: bool,
     /// Set from the start of the call to its end.
@@ -99,9 +106,12 @@ impl<'a> GatewayCall<'a> {
             stage: Stage::None,
             state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
             unsent: UnsentBytes::for_loop(event_loop),
+            read_bytes: 0,
             stalled: None,
             sending: VecDeque::new(),
             unary_response: None,
+            large_response: None,
+            has_yielded: false,
             head_sent: false,
             finished: false,
             active: None,
@@ -171,6 +181,9 @@ impl<'a> GatewayCall<'a> {
     /// Polls for the next part of the response. `unsent` is the number of bytes that the transport still holds.
     pub(crate) fn poll_next(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
         self.context.waker.wait(cx.waker());
+        if self.large_response.is_some() {
+            return self.poll_piece(unsent, cx);
+        }
         loop {
             if let Some(part) = self.take_part() {
                 return Poll::Ready(part);
@@ -184,23 +197,41 @@ impl<'a> GatewayCall<'a> {
         }
     }
 
+    fn poll_piece(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
+        self.set_unsent(unsent);
+        self.has_yielded &= !self.context.mailbox.wakes.take().contains(&self.id);
+        let is_ready = !self.has_yielded && unsent < PIECE_BYTES;
+        let Some(response) = self.large_response.as_mut().filter(|_| is_ready) else { return Poll::Pending };
+        let Some(piece) = ready!(response.poll_next(cx)).transpose() else {
+            self.large_response = None;
+            return Poll::Ready(ResponsePart::End);
+        };
+        self.has_yielded = true;
+        self.context.event_loop.inbox.send(InboxItem::Wake(self.id));
+        let text = piece.and_then(|piece| self.form.response_piece(&piece)).unwrap_or_else(|status| {
+            // The head is sent, so the error can only follow the incomplete body.
+            self.large_response = None;
+            self.form.end(&status).body
+        });
+        Poll::Ready(ResponsePart::More(text))
+    }
+
     /// Records the number of response bytes that the transport still holds.
-    pub(crate) fn set_unsent(&self, unsent: usize) {
+    pub(crate) fn set_unsent(&mut self, unsent: usize) {
+        self.read_bytes += self.unsent.get().saturating_sub(unsent);
         self.unsent.set(unsent);
     }
 
-    /// Whether the client has stopped reading while the total of unsent bytes is over its limit. Schedules a wake for
-    /// the next check.
+    /// Whether the client has stopped reading while memory is short. Schedules a wake for the next check.
     pub(crate) fn is_stalled(&mut self, cx: &mut Context<'_>) -> bool {
-        let unsent = self.unsent.get();
-        if unsent < REPORT_STEP {
+        if self.unsent.get() < REPORT_STEP {
             self.stalled = None;
             return false;
         }
         let limit = self.context.event_loop.options.head_timeout;
-        let (min_unsent, timer) = self.stalled.get_or_insert_with(|| (unsent, Box::pin(sleep(limit))));
-        if unsent < *min_unsent {
-            *min_unsent = unsent;
+        let timer = self.stalled.get_or_insert_with(|| Box::pin(sleep(limit)));
+        if self.read_bytes >= REPORT_STEP {
+            self.read_bytes = 0;
             timer.set(sleep(limit));
         }
         while timer.as_mut().poll(cx).is_ready() {
@@ -243,7 +274,7 @@ impl<'a> GatewayCall<'a> {
         self.leave_stage();
         self.end(&status);
         let response = match self.unary_response.take() {
-            Some(frame) if status.code == Code::Ok => self.form.response(&frame),
+            Some(frame) if status.code == Code::Ok => return Some(self.unary_part(frame)),
             _ if self.head_sent && status.code == Code::Ok => return Some(ResponsePart::End),
             _ => self.form.end(&status),
         };
@@ -252,6 +283,20 @@ impl<'a> GatewayCall<'a> {
         } else {
             ResponsePart::Whole(self.with_headers(response))
         })
+    }
+
+    fn unary_part(&mut self, frame: Frame) -> ResponsePart {
+        if (frame.is_in_pieces() || frame.len() > PIECE_BYTES)
+            && let Some(head) = self.form.response_head(frame.len() - PREFIX_BYTES)
+        {
+            self.large_response = Some(LargeResponse::new(frame));
+            return ResponsePart::First(self.with_headers(head));
+        }
+        let response = match frame.is_in_pieces() {
+            true => self.form.end(&NEEDS_WHOLE_MESSAGES),
+            false => self.form.response(&frame),
+        };
+        ResponsePart::Whole(self.with_headers(response))
     }
 
     fn with_headers(&mut self, mut response: HttpResponse) -> HttpResponse {
@@ -399,8 +444,10 @@ impl<'a> GatewayCall<'a> {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= due);
         if is_due(self.metadata.deadline) || is_due(request_deadline) {
             self.state.expire();
-        } else if let Stage::Pending(expiry) = &self.stage {
-            self.state.finish = Some(expiry.status.clone());
+        } else if let Stage::Pending(expiry) = &mut self.stage {
+            if !expiry.extend(&self.context.event_loop, self.id, Instant::now()) {
+                self.state.finish = Some(expiry.status.clone());
+            }
         } else {
             self.run_handler(StreamEvent::TimerExpired);
         }

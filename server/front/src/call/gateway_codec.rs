@@ -6,7 +6,10 @@ use super::frame::Frame;
 use super::http_message::HttpResponse;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::status::Status;
+use super::status::{Code, Status};
+
+pub(super) const NEEDS_WHOLE_MESSAGES: Status =
+    Status::fixed(Code::ResourceExhausted, "etcdserver: response is too large for the gateway");
 
 /// The RPC that a plain HTTP request maps to.
 pub struct GatewayRpc {
@@ -29,6 +32,19 @@ pub trait GatewayCodec {
 
     /// Encodes a response. In a stream, the first response supplies the head, and the bodies are concatenated.
     fn response(&mut self, message: &Frame) -> HttpResponse;
+
+    /// Starts to encode a large unary response of `length` bytes, which follow through `response_piece`. Returns the
+    /// head, or `None` if the codec needs whole messages.
+    fn response_head(&mut self, length: usize) -> Option<HttpResponse> {
+        let _ = length;
+        None
+    }
+
+    /// Encodes the next bytes of that response, which can end anywhere.
+    fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
+        let _ = piece;
+        Err(NEEDS_WHOLE_MESSAGES)
+    }
 
     /// Encodes the final status, which can be OK if the call sent no response. If the head was already sent, only the
     /// body is used.

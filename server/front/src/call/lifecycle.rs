@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -87,6 +87,27 @@ pub(crate) enum UnaryOutcome {
 pub(crate) struct Expiry {
     pub(crate) at: Instant,
     pub(crate) status: Status,
+    /// The service's timeout, and the client's deadline.
+    limit: Duration,
+    deadline: Option<Instant>,
+}
+
+impl Expiry {
+    /// Call this at `at`. If the service still works on the call, moves `at` and returns true.
+    pub(crate) fn extend(&mut self, event_loop: &EventLoop, id: CallId, now: Instant) -> bool {
+        if self.deadline == Some(self.at) || !event_loop.services.is_running(id) {
+            return false;
+        }
+        self.start(now);
+        true
+    }
+
+    fn start(&mut self, now: Instant) {
+        self.at = now + self.limit;
+        if let Some(deadline) = self.deadline.filter(|deadline| *deadline < self.at) {
+            (self.at, self.status) = (deadline, DEADLINE_EXPIRED);
+        }
+    }
 }
 
 impl Dispatch<'_> {
@@ -99,11 +120,10 @@ impl Dispatch<'_> {
             Outcome::Ready(response) => return UnaryOutcome::Ready(response),
             Outcome::Pending(timeout) => timeout,
         };
-        let at = self.now + timeout.limit;
-        UnaryOutcome::Pending(match self.metadata.deadline {
-            Some(deadline) if deadline < at => Expiry { at: deadline, status: DEADLINE_EXPIRED },
-            _ => Expiry { at, status: timeout.late },
-        })
+        let (limit, deadline) = (timeout.limit, self.metadata.deadline);
+        let mut expiry = Expiry { at: self.now, status: timeout.late, limit, deadline };
+        expiry.start(self.now);
+        UnaryOutcome::Pending(expiry)
     }
 
     pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {

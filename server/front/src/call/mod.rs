@@ -13,6 +13,7 @@
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
+mod budget;
 mod client_addresses;
 mod counters;
 mod date;
@@ -24,6 +25,7 @@ mod gateway_codec;
 mod http_context;
 mod http_message;
 mod inbox;
+mod large_response;
 mod lifecycle;
 mod metadata;
 mod method;
@@ -39,6 +41,7 @@ mod timer;
 mod unsent;
 mod wakers;
 
+pub use budget::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, Reservation};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;

@@ -21,7 +21,7 @@ pub struct Options {
     pub stream_buffer: usize,
     /// Above this many unsent bytes, a connection's new calls wait until the client has read.
     pub connection_buffer: usize,
-    /// At this many unsent bytes over all connections, large responses are rejected.
+    /// At this many unsent bytes over all connections, large responses without a reservation are rejected.
     pub unsent_bytes: usize,
     /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading.
     pub head_timeout: Duration,

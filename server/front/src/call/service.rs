@@ -43,6 +43,12 @@ pub trait Services: Send + Sync + 'static {
         let _ = (method, id);
     }
 
+    /// Whether a pending call waits for memory or for long work. If so, its timeout starts again instead of expiring.
+    fn is_running(&self, id: CallId) -> bool {
+        let _ = id;
+        false
+    }
+
     /// Opens a streaming call. The returned `Stream` receives its messages.
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status>;
 
@@ -270,6 +276,18 @@ impl StreamWaker {
     #[inline]
     pub fn loop_id(&self) -> LoopId {
         self.target.loop_id()
+    }
+}
+
+impl From<StreamWaker> for std::task::Waker {
+    fn from(waker: StreamWaker) -> std::task::Waker {
+        waker.target.into()
+    }
+}
+
+impl std::task::Wake for WakeTarget {
+    fn wake(self: Arc<Self>) {
+        WakeTarget::wake(&self);
     }
 }
 

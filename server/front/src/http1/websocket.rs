@@ -5,10 +5,12 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use futures_util::{Sink, Stream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
@@ -118,7 +120,11 @@ impl<'c> WebSocketGateway<'c> {
 
     /// Sends a part of the response. Returns whether it was the last.
     fn put(&mut self, part: ResponsePart) -> Result<bool, Error> {
+        let is_unary = !self.call.method().kind().is_stream();
         let (body, ends) = match part {
+            ResponsePart::First(head) if is_unary => return self.put_fragment(Data::Text, head.body, false),
+            ResponsePart::More(body) if is_unary => return self.put_fragment(Data::Continue, body, false),
+            ResponsePart::End if is_unary => return self.put_fragment(Data::Continue, Bytes::new(), true),
             ResponsePart::End => return Ok(true),
             ResponsePart::More(body) => (body, false),
             ResponsePart::First(response) => (response.body, false),
@@ -131,6 +137,14 @@ impl<'c> WebSocketGateway<'c> {
             Pin::new(&mut self.socket).start_send(Message::text(text))?;
         }
         Ok(ends)
+    }
+
+    /// The parts of a unary response are the fragments of one message.
+    fn put_fragment(&mut self, kind: Data, text: Bytes, is_last: bool) -> Result<bool, Error> {
+        self.unsent += text.len();
+        let fragment = Frame::message(text, OpCode::Data(kind), is_last);
+        Pin::new(&mut self.socket).start_send(Message::Frame(fragment))?;
+        Ok(is_last)
     }
 }
 

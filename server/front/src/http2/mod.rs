@@ -10,6 +10,7 @@ mod gateway;
 mod gzip;
 mod inspect;
 mod payload;
+mod pieces;
 mod plain_http;
 mod policy;
 mod request;

@@ -49,11 +49,16 @@ impl ResponseHeaders {
         &self,
         respond: &mut SendResponse<Payload>,
         content_type: Option<&HeaderValue>,
-        frame: Frame,
+        mut frame: Frame,
         account: &Rc<SendAccount>,
     ) -> Result<(), h2::Error> {
         let mut stream = self.begin(respond, content_type)?;
+        let pieces = frame.take_pieces();
         stream.send_data(Payload::new(frame, account), false)?;
+        if let Some(pieces) = pieces {
+            tokio::task::spawn_local(super::pieces::send(stream, pieces, account.clone()));
+            return Ok(());
+        }
         stream.send_trailers(self.ok_trailers.clone())
     }
 

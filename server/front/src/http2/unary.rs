@@ -169,7 +169,12 @@ impl Connection {
 
     /// Fails a pending call whose timeout has expired.
     pub(crate) fn pending_due(&mut self, index: u32) {
-        self.end_pending(index, PendingEnd::Expired);
+        let (generation, State::Pending(mut pending)) = self.slots.take(index) else { return };
+        let id =
+            CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, slot: index, generation };
+        let (is_extended, at) = (pending.expiry.extend(&self.event_loop, id, self.now), pending.expiry.at);
+        self.slots.restore(index, generation, State::Pending(pending));
+        if is_extended { self.schedule_timer(at) } else { self.end_pending(index, PendingEnd::Expired) }
     }
 
     /// Ends a unary call with `status`, even if its request is incomplete.

@@ -1,0 +1,341 @@
+//! The memory budget of all responses: those that are being built, and those that clients have not read.
+//!
+//! ```text
+//!   Claim --waits in order--> Reservation --travels with the Frame--> unsent bytes of a connection --> written
+//! ```
+//!
+//! A service reserves memory before it builds a large response. Small responses are not reserved, and count only once
+//! they add up on a connection. While a claim waits, clients that have stopped reading are disconnected (`unsent.rs`).
+//! Code that holds a reservation must not wait for another one, because the first claim may need the whole budget.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+use std::time::Instant;
+
+use super::errors::TOO_MANY_UNSENT_BYTES;
+use super::frame::Frame;
+use super::options::Options;
+use super::service::CallId;
+use super::status::{Code, Status};
+
+/// A response of this size needs a reservation.
+pub const LARGE_RESPONSE_BYTES: usize = 64 << 10;
+
+/// Shared by all loops and threads of a server. See [`Counters::budget`](crate::Counters::budget).
+#[derive(Debug)]
+pub struct MemoryBudget {
+    limit: AtomicUsize,
+    unsent: AtomicUsize,
+    reserved: AtomicUsize,
+    /// The length of `queue.claims`, to be read without the lock.
+    waiting: AtomicUsize,
+    queue: Mutex<Queue>,
+    /// The length of `held`, to be read without the lock.
+    holding: AtomicUsize,
+    held: Mutex<HashMap<CallId, (Reservation, Instant)>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    next_number: u64,
+    claims: BTreeMap<u64, (usize, Waker)>,
+}
+
+impl Default for MemoryBudget {
+    fn default() -> MemoryBudget {
+        MemoryBudget {
+            limit: Options::default().unsent_bytes.into(),
+            unsent: AtomicUsize::new(0),
+            reserved: AtomicUsize::new(0),
+            waiting: AtomicUsize::new(0),
+            queue: Mutex::default(),
+            holding: AtomicUsize::new(0),
+            held: Mutex::default(),
+        }
+    }
+}
+
+impl MemoryBudget {
+    /// Sets the size of the budget, which should equal `Options::unsent_bytes`.
+    pub fn set_limit(&self, bytes: usize) {
+        self.limit.store(bytes, SeqCst);
+    }
+
+    /// The size of the budget in bytes.
+    #[inline]
+    pub fn limit(&self) -> usize {
+        self.limit.load(SeqCst)
+    }
+
+    /// Reserved and unsent bytes.
+    pub fn used_bytes(&self) -> usize {
+        self.reserved.load(SeqCst) + self.unsent_bytes()
+    }
+
+    /// The number of claims that wait.
+    pub fn waiting(&self) -> usize {
+        self.waiting.load(SeqCst)
+    }
+
+    /// Whether a claim of this size would not have to wait.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        self.waiting() == 0 && bytes <= self.limit() && self.fits(bytes)
+    }
+
+    /// Waits for `bytes`, after all earlier claims. Fails at once if they exceed the whole budget.
+    pub async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Status> {
+        let mut claim = self.claim();
+        poll_fn(|cx| claim.poll(bytes, cx.waker())).await
+    }
+
+    /// For callers that are not futures. The claim joins the queue when it is first polled.
+    pub fn claim(self: &Arc<Self>) -> Claim {
+        Claim { budget: Arc::clone(self), number: None }
+    }
+
+    /// Counts memory that is already in use, even beyond the limit.
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Reservation {
+        self.reserved.fetch_add(bytes, SeqCst);
+        Reservation { budget: Arc::clone(self), bytes }
+    }
+
+    /// Like `charge`, unless twice the budget is in use. For responses that cannot wait or should not.
+    pub fn overdraw(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        (self.used_bytes() / 2 < self.limit()).then(|| self.charge(bytes))
+    }
+
+    /// The error for a request that needs more than the whole budget.
+    pub fn too_large(&self) -> Status {
+        let limit = self.limit();
+        let text = format!("etcdserver: request needs more memory than --response-memory-bytes ({limit})");
+        Status::new(Code::ResourceExhausted, text)
+    }
+
+    /// Keeps a reservation for a response that another thread builds, until `hand_over` or `release`.
+    pub fn hold(&self, id: CallId, reservation: Reservation) {
+        let mut held = lock(&self.held);
+        held.insert(id, (reservation, Instant::now()));
+        self.holding.store(held.len(), SeqCst);
+    }
+
+    /// When `hold` was called for this call.
+    pub fn held_since(&self, id: CallId) -> Option<Instant> {
+        lock(&self.held).get(&id).map(|(_, since)| *since)
+    }
+
+    /// Takes back the reservation that `hold` keeps for this call.
+    #[inline]
+    pub fn release(&self, id: CallId) -> Option<Reservation> {
+        if self.holding.load(SeqCst) == 0 {
+            return None;
+        }
+        let mut held = lock(&self.held);
+        let (reservation, _) = held.remove(&id)?;
+        self.holding.store(held.len(), SeqCst);
+        Some(reservation)
+    }
+
+    /// Accounts for a response that was built without waiting. It uses the call's held reservation or overdraws the
+    /// budget, and is replaced by an error if neither is possible.
+    #[inline]
+    pub fn hand_over(self: &Arc<Self>, id: CallId, response: Result<Frame, Status>) -> Result<Frame, Status> {
+        let held = self.release(id);
+        let frame = response?;
+        if frame.len() < LARGE_RESPONSE_BYTES {
+            return Ok(frame);
+        }
+        let reservation = held.or_else(|| self.overdraw(frame.len())).ok_or(TOO_MANY_UNSENT_BYTES)?;
+        Ok(frame.with_reservation(reservation))
+    }
+
+    /// Accurate to `LARGE_RESPONSE_BYTES` per connection.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.unsent.load(SeqCst)
+    }
+
+    /// A connection's share of the unsent bytes has changed.
+    pub(super) fn update_unsent(&self, before: usize, after: usize) {
+        self.update(&self.unsent, before, after);
+    }
+
+    fn update(&self, total: &AtomicUsize, before: usize, after: usize) {
+        // A decrease wraps around, which subtracts from the total.
+        total.fetch_add(after.wrapping_sub(before), SeqCst);
+        // A claim raises `waiting` before it reads the totals, so one of the two sides sees the other.
+        if after < before && self.waiting() > 0 {
+            self.wake_first(lock(&self.queue));
+        }
+    }
+
+    /// A busy server always has some unsent bytes, which must not block a claim of nearly the whole budget.
+    fn fits(&self, bytes: usize) -> bool {
+        let (reserved, unsent) = (self.reserved.load(SeqCst), self.unsent_bytes());
+        reserved + unsent + bytes <= self.limit() || reserved == 0 && unsent <= self.limit() / 8
+    }
+
+    fn wake_first(&self, queue: MutexGuard<'_, Queue>) {
+        let first = queue.claims.values().next().filter(|(bytes, _)| self.fits(*bytes));
+        let waker = first.map(|(_, waker)| waker.clone());
+        drop(queue);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A place in the queue for memory. It blocks all later claims until it is granted or dropped.
+#[derive(Debug)]
+pub struct Claim {
+    budget: Arc<MemoryBudget>,
+    number: Option<u64>,
+}
+
+impl Claim {
+    /// Reserves `bytes`, or arranges a call of `waker` when that may succeed. The size may differ from poll to poll.
+    pub fn poll(&mut self, bytes: usize, waker: &Waker) -> Poll<Result<Reservation, Status>> {
+        if bytes > self.budget.limit() {
+            self.leave();
+            return Poll::Ready(Err(self.budget.too_large()));
+        }
+        let budget = &self.budget;
+        let mut queue = lock(&budget.queue);
+        if !queue.claims.is_empty() || !budget.fits(bytes) {
+            let number = *self.number.get_or_insert(queue.next_number);
+            queue.next_number += 1;
+            queue.claims.insert(number, (bytes, waker.clone()));
+            budget.waiting.store(queue.claims.len(), SeqCst);
+            if queue.claims.keys().next() != Some(&number) || !budget.fits(bytes) {
+                return Poll::Pending;
+            }
+        }
+        let reservation = budget.charge(bytes);
+        drop(queue);
+        self.leave();
+        Poll::Ready(Ok(reservation))
+    }
+
+    fn leave(&mut self) {
+        if let Some(number) = self.number.take() {
+            let mut queue = lock(&self.budget.queue);
+            queue.claims.remove(&number);
+            self.budget.waiting.store(queue.claims.len(), SeqCst);
+            self.budget.wake_first(queue);
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+/// Bytes of the budget, which are returned when it is dropped.
+pub struct Reservation {
+    budget: Arc<MemoryBudget>,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Corrects the size to what was used. Never waits.
+    pub fn resize(&mut self, bytes: usize) {
+        self.budget.update(&self.budget.reserved, std::mem::replace(&mut self.bytes, bytes), bytes);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl std::fmt::Debug for Reservation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Reservation").field(&self.bytes).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Wake;
+
+    use bytes::{Bytes, BytesMut};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, SeqCst);
+        }
+    }
+
+    fn budget(limit: usize) -> Arc<MemoryBudget> {
+        let budget = Arc::<MemoryBudget>::default();
+        budget.set_limit(limit);
+        budget
+    }
+
+    #[test]
+    fn claims_are_granted_in_order() {
+        let budget = budget(100);
+        let [large_wakes, small_wakes] = [(); 2].map(|()| Arc::<Wakes>::default());
+        let (large_waker, small_waker) = (large_wakes.clone().into(), small_wakes.clone().into());
+        let wakes = || (large_wakes.0.load(SeqCst), small_wakes.0.load(SeqCst));
+        budget.update_unsent(0, 60);
+        let (mut large, mut small) = (budget.claim(), budget.claim());
+        assert!(large.poll(70, &large_waker).is_pending());
+        assert!(small.poll(10, &small_waker).is_pending() && !budget.has_room(10));
+        budget.update_unsent(60, 40);
+        assert_eq!((wakes(), budget.waiting()), ((0, 0), 2));
+        budget.update_unsent(40, 20);
+        assert_eq!(wakes(), (1, 0));
+        let first = large.poll(70, &large_waker);
+        assert_eq!(wakes(), (1, 1));
+        let second = small.poll(10, &small_waker);
+        assert_eq!((budget.used_bytes(), budget.waiting()), (100, 0));
+        drop((first, second));
+        assert_eq!(budget.used_bytes(), 20);
+    }
+
+    #[test]
+    fn a_dropped_claim_lets_the_next_one_proceed() {
+        let (budget, wakes) = (budget(100), Arc::<Wakes>::default());
+        let _in_use = budget.charge(50);
+        let (mut large, mut small) = (budget.claim(), budget.claim());
+        assert!(large.poll(70, Waker::noop()).is_pending());
+        assert!(small.poll(10, &wakes.clone().into()).is_pending());
+        drop(large);
+        assert_eq!(wakes.0.load(SeqCst), 1);
+        assert!(small.poll(10, Waker::noop()).is_ready());
+    }
+
+    #[test]
+    fn only_more_than_the_whole_budget_is_rejected() {
+        let budget = budget(100);
+        budget.update_unsent(0, 5);
+        assert!(matches!(budget.claim().poll(100, Waker::noop()), Poll::Ready(Ok(_))));
+        let rejected = budget.claim().poll(101, Waker::noop());
+        assert!(matches!(rejected, Poll::Ready(Err(status)) if status == budget.too_large()));
+    }
+
+    #[test]
+    fn a_response_that_cannot_wait_needs_a_held_reservation_or_an_overdraft() {
+        let (budget, id) = (budget(1 << 20), CallId::none());
+        let frame = Frame::build(&mut BytesMut::new()).finish_with(Bytes::from(vec![0; 1 << 20]));
+        let overdrawn = [(); 2].map(|()| budget.hand_over(id, Ok(frame.clone())).unwrap());
+        assert_eq!(budget.hand_over(id, Ok(frame.clone())).unwrap_err(), TOO_MANY_UNSENT_BYTES);
+        budget.hold(id, budget.charge(7));
+        let covered = budget.hand_over(id, Ok(frame.clone())).unwrap();
+        assert_eq!(budget.used_bytes(), 3 * frame.len());
+        drop((overdrawn, covered));
+        assert_eq!((budget.used_bytes(), budget.held_since(id)), (0, None));
+    }
+}
