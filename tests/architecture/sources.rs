@@ -35,12 +35,9 @@ fn raft_rs_is_used_by_four_files() {
 }
 
 #[test]
-fn h2_is_used_only_in_the_http2_directory() {
+fn the_client_port_does_not_use_h2() {
     let sources = production_sources(&root().join("server/front/src"));
-    let mut files = files_with(&sources, |line| line.contains("h2::"));
-    assert!(!files.is_empty());
-    files.retain(|file| !file.starts_with("server/front/src/http2/"));
-    assert_eq!(files, NO_FILES);
+    assert_eq!(files_with(&sources, |line| line.contains("h2::")), NO_FILES);
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Entry points to the parsers of untrusted input, for fuzz tests.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use http::request::Parts;
 pub use spans::is_trace_parent;
@@ -37,5 +35,9 @@ pub fn grpc_messages<'a>(
 
 /// The error code for the headers of a gRPC call, if they are rejected.
 pub fn grpc_head(parts: &Parts, services: &dyn Services) -> Option<Code> {
-    parse_head(parts, services, 0, Instant::now()).err().map(|rejection| rejection.status.code)
+    let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
+    let pseudo_headers = [(":method", parts.method.as_str().as_bytes()), (":path", path.as_bytes())];
+    let headers = parts.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+    let fields = pseudo_headers.into_iter().chain(headers).map(|(name, value)| (name.as_bytes(), value));
+    parse_head(fields, services, 0).err().map(|rejection| rejection.status.code)
 }

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use http::HeaderValue;
-
 use self::durations::Durations;
 use super::budget::MemoryBudget;
+use super::inbox::LoopId;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::status::{Code, Status};
@@ -36,7 +35,7 @@ impl Counters {
     pub fn new(loops: usize) -> Counters {
         Counters {
             shards: (0..loops.max(1)).map(|_| GrpcShard::default()).collect(),
-            requests: ClientRequests::default(),
+            requests: ClientRequests::new(loops.max(1)),
             connections: AtomicUsize::new(0),
             budget: Arc::default(),
         }
@@ -214,30 +213,33 @@ fn write_header(out: &mut String, name: &str, help: &str) {
 
 /// `etcd_server_client_requests_total` by version.
 struct ClientRequests {
-    versions: Mutex<BTreeMap<String, Arc<Counts>>>,
-}
-
-impl Default for ClientRequests {
-    /// Starts with the version `unknown`, so that the family is exported before the first request.
-    fn default() -> ClientRequests {
-        let versions = BTreeMap::from([("unknown".to_owned(), Arc::default())]);
-        ClientRequests { versions: Mutex::new(versions) }
-    }
+    /// Each version has one counter per loop.
+    versions: Mutex<BTreeMap<String, Arc<[Counts]>>>,
+    loops: usize,
 }
 
 #[derive(Default)]
+#[repr(align(128))]
 struct Counts {
     unary: AtomicU64,
     stream: AtomicU64,
 }
 
 impl ClientRequests {
-    fn for_version(&self, version: &str) -> Arc<Counts> {
+    /// Starts with the version `unknown`, so that the family is exported before the first request.
+    fn new(loops: usize) -> ClientRequests {
+        let requests = ClientRequests { versions: Mutex::default(), loops };
+        requests.for_version("unknown");
+        requests
+    }
+
+    fn for_version(&self, version: &str) -> Arc<[Counts]> {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let known = versions.contains_key(version);
         let fits = version.len() <= MAX_VERSION_BYTES && versions.len() < MAX_CLIENT_VERSIONS;
         let label = if known || fits { version } else { "other" };
-        versions.entry(label.to_string()).or_default().clone()
+        let zeros = || (0..self.loops).map(|_| Counts::default()).collect();
+        versions.entry(label.to_string()).or_insert_with(zeros).clone()
     }
 
     fn render(&self, out: &mut String) {
@@ -246,38 +248,31 @@ impl ClientRequests {
         write_header(out, name, "The total number of client requests per client version.");
         for (version, counts) in &*versions {
             let version = version.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            for (kind, count) in [("unary", &counts.unary), ("stream", &counts.stream)] {
-                let count = count.load(Ordering::Relaxed);
+            let unary: u64 = counts.iter().map(|counts| counts.unary.load(Ordering::Relaxed)).sum();
+            let stream = counts.iter().map(|counts| counts.stream.load(Ordering::Relaxed)).sum();
+            for (kind, count) in [("unary", unary), ("stream", stream)] {
                 let _ = writeln!(out, "{name}{{client_api_version=\"{version}\",type=\"{kind}\"}} {count}");
             }
         }
     }
 }
 
-/// Caches the counter for a connection's client version, which rarely changes.
+/// Counts the requests of one client version on one loop.
 pub(crate) struct ClientCounter {
-    version_header: Option<HeaderValue>,
-    counts: Arc<Counts>,
+    counts: Arc<[Counts]>,
+    shard: usize,
 }
 
 impl ClientCounter {
-    /// Returns the cached counter, and replaces it first if the version has changed. Fails if the version is not UTF-8.
-    pub(crate) fn for_version<'a>(
-        known: &'a mut Option<ClientCounter>,
-        metadata: &Metadata,
-        counters: &Counters,
-    ) -> Result<&'a ClientCounter, Status> {
-        let same = known.as_ref().is_some_and(|known| known.version_header == metadata.client_api_version);
-        if !same {
-            let counts = counters.requests.for_version(metadata.client_api_version()?);
-            *known = Some(ClientCounter { version_header: metadata.client_api_version.clone(), counts });
-        }
-        Ok(known.as_ref().expect("set above"))
+    /// Takes a lock, so a connection keeps the result. Fails if the version is not UTF-8.
+    pub(crate) fn new(metadata: &Metadata, counters: &Counters, id: LoopId) -> Result<ClientCounter, Status> {
+        let counts = counters.requests.for_version(metadata.client_api_version()?);
+        Ok(ClientCounter { shard: id.index().min(counts.len() - 1), counts })
     }
 
     pub(crate) fn count(&self, stream: bool) {
-        let cell = if stream { &self.counts.stream } else { &self.counts.unary };
-        cell.fetch_add(1, Ordering::Relaxed);
+        let counts = &self.counts[self.shard];
+        add(if stream { &counts.stream } else { &counts.unary }, 1);
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct Mailbox {
     pub(crate) index: u32,
     pub(crate) completions: RefCell<Vec<Completion>>,
     pub(crate) wakes: RefCell<Vec<CallId>>,
-    pub(crate) waker: Arc<ConnectionWaker>,
+    pub(crate) waker: ConnectionWaker,
 }
 
 impl EventLoop {
@@ -141,15 +141,19 @@ impl EventLoop {
     }
 
     /// Gives a connection a mailbox for completions and wakes.
-    pub(crate) fn register(&self, waker: Arc<ConnectionWaker>, origin: &Origin) -> Rc<Mailbox> {
+    pub(crate) fn register(&self, origin: &Origin) -> Rc<Mailbox> {
         let mut mailboxes = self.mailboxes.borrow_mut();
         let index = self.vacant.borrow_mut().pop().unwrap_or_else(|| {
             mailboxes.push(None);
             (mailboxes.len() - 1) as u32
         });
         self.inbox.clients.record(index, origin.address, Instant::now());
-        let mailbox =
-            Rc::new(Mailbox { index, completions: RefCell::default(), wakes: RefCell::default(), waker });
+        let mailbox = Rc::new(Mailbox {
+            index,
+            completions: RefCell::default(),
+            wakes: RefCell::default(),
+            waker: ConnectionWaker::default(),
+        });
         mailboxes[index as usize] = Some(mailbox.clone());
         mailbox
     }

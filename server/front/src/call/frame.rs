@@ -117,13 +117,14 @@ impl Frame {
         [&self.head[PREFIX_BYTES..], &self.tail[..]].concat().into()
     }
 
-    pub(crate) fn append_to(&self, out: &mut BytesMut) {
-        out.extend_from_slice(&self.head);
-        out.extend_from_slice(&self.tail);
-    }
-
     pub(crate) fn into_parts(self) -> (Bytes, Bytes) {
         (self.head, self.tail)
+    }
+
+    /// Like `into_parts`, but the reservation lasts until the frame is dropped.
+    #[inline]
+    pub(crate) fn take_parts(&mut self) -> (Bytes, Bytes) {
+        (std::mem::take(&mut self.head), std::mem::take(&mut self.tail))
     }
 }
 

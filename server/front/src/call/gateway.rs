@@ -133,7 +133,7 @@ impl<'a> GatewayCall<'a> {
                 start_span(tracer, self.method, &self.trace, context.origin.local_address.as_ref(), at);
         }
         self.active = Some(ActiveCall::start(event_loop, self.method, at, self.metadata.span.clone()));
-        match ClientCounter::for_version(&mut None, &self.metadata, &event_loop.counters) {
+        match ClientCounter::new(&self.metadata, &event_loop.counters, event_loop.id) {
             Ok(counter) => counter.count(self.method.kind().is_stream()),
             Err(status) => self.state.finish = Some(status),
         }
@@ -180,7 +180,7 @@ impl<'a> GatewayCall<'a> {
 
     /// Polls for the next part of the response. `unsent` is the number of bytes that the transport still holds.
     pub(crate) fn poll_next(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
-        self.context.waker.wait(cx.waker());
+        self.context.mailbox.waker.wait(cx.waker());
         if self.large_response.is_some() {
             return self.poll_piece(unsent, cx);
         }

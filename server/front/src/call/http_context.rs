@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::Poll;
 
 use tokio::time::{Instant, timeout_at};
@@ -13,21 +12,18 @@ use super::frame::Frame;
 use super::http_message::{HttpOutcome, HttpRequest, HttpResponse};
 use super::service::CallId;
 use super::status::Status;
-use super::wakers::ConnectionWaker;
 use crate::net::Origin;
 
 /// A mailbox and the client's origin, for one plain HTTP request at a time.
 pub(crate) struct HttpContext {
     pub(super) event_loop: Rc<EventLoop>,
     pub(super) mailbox: Rc<Mailbox>,
-    pub(super) waker: Arc<ConnectionWaker>,
     pub(crate) origin: Origin,
 }
 
 impl HttpContext {
     pub(crate) fn new(event_loop: Rc<EventLoop>, origin: Origin) -> HttpContext {
-        let waker = Arc::new(ConnectionWaker::default());
-        HttpContext { mailbox: event_loop.register(Arc::clone(&waker), &origin), event_loop, waker, origin }
+        HttpContext { mailbox: event_loop.register(&origin), event_loop, origin }
     }
 
     pub(super) fn next_id(&self) -> CallId {
@@ -50,7 +46,7 @@ impl HttpContext {
     /// Waits for the completion of `id`. Drops late completions of earlier requests.
     async fn completion(&self, id: CallId) -> Result<Frame, Status> {
         poll_fn(|cx| {
-            self.waker.wait(cx.waker());
+            self.mailbox.waker.wait(cx.waker());
             let mut arrived = self.mailbox.completions.borrow_mut();
             match arrived.drain(..).find(|(completed_id, _)| *completed_id == id) {
                 Some((_, result)) => Poll::Ready(result),

@@ -8,7 +8,7 @@
 //!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (driver thread)
 //!     request --> Services::open_stream --> Box<dyn Stream>        StreamWaker::wake (any thread)
 //!                                             StreamOut: send, finish, ready, wake_at
-//!   end of the iteration: one flush
+//!   end of the turn: one write
 //! ```
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
@@ -53,10 +53,10 @@ pub(crate) use gateway::{GatewayCall, ResponsePart};
 pub use gateway_codec::{GatewayCodec, GatewayRpc};
 pub(crate) use http_context::HttpContext;
 pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
-pub use inbox::LoopId;
-pub(crate) use inbox::{Completion, Inbox, InboxItem};
 #[cfg(feature = "testing")]
-pub(crate) use inbox::{InboxContents, WakeTarget};
+pub(crate) use inbox::InboxContents;
+pub use inbox::LoopId;
+pub(crate) use inbox::{Completion, Inbox, InboxItem, WakeTarget};
 pub(crate) use lifecycle::{
     ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler,
     UnaryOutcome, start_span,
@@ -72,4 +72,3 @@ pub use service::{Call, CallId, Outcome, Services, Stream, StreamOut, StreamWake
 pub use status::{Code, Status};
 pub use timer::CallTimer;
 pub(crate) use unsent::{REPORT_STEP, UnsentBytes};
-pub(crate) use wakers::{ConnectionWaker, SlotWaker};

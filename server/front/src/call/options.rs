@@ -11,8 +11,7 @@ pub struct Options {
     pub max_concurrent_streams: u32,
     /// The HTTP/2 flow-control window of a stream.
     pub stream_window: u32,
-    /// The flow-control window of a connection. h2 also allows half of it as overhead for tiny DATA frames, which is
-    /// all that a client with thousands of keep-alive streams sends.
+    /// The flow-control window of a connection.
     pub connection_window: u32,
     /// The maximum decoded size of request headers. grpc-go allows 16 MiB, but etcd's clients send little more than a
     /// token.

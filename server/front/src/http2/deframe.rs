@@ -27,6 +27,18 @@ impl Deframer {
         Deframer { encoding, ..Deframer::default() }
     }
 
+    /// The first message of `bytes`, if it is complete, uncompressed and no longer than `max`. Most requests are.
+    #[inline]
+    pub(super) fn first_plain_message(bytes: &[u8], max: usize) -> Option<&[u8]> {
+        let ([0, length @ ..], rest) = bytes.split_first_chunk::<PREFIX_BYTES>()? else { return None };
+        rest.get(..u32::from_be_bytes(*length) as usize).filter(|message| message.len() <= max)
+    }
+
+    /// The bytes that were not returned as a message yet.
+    pub(super) fn len(&self) -> usize {
+        self.partial.len() + self.chunk.len() + self.waiting.len()
+    }
+
     /// Adds received bytes. Copies them only if earlier bytes are not yet consumed.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         if self.chunk.is_empty() && self.waiting.is_empty() {
@@ -38,7 +50,7 @@ impl Deframer {
 
     /// Whether any bytes are left that were not returned as a message.
     pub(crate) fn is_partial(&self) -> bool {
-        !self.partial.is_empty() || !self.chunk.is_empty() || !self.waiting.is_empty()
+        self.len() > 0
     }
 
     /// Returns the next complete message of at most `max` bytes, decompressed. Checks the size as soon as the prefix
@@ -57,7 +69,7 @@ impl Deframer {
             if framed.is_some() || self.waiting.is_empty() {
                 return Ok(framed);
             }
-            self.chunk = self.waiting.split().freeze();
+            self.chunk = std::mem::take(&mut self.waiting).freeze();
         }
     }
 
@@ -83,7 +95,7 @@ impl Deframer {
         if self.partial.len() < PREFIX_BYTES + length {
             return Ok(None);
         }
-        Ok(Some(self.partial.split().freeze()))
+        Ok(Some(std::mem::take(&mut self.partial).freeze()))
     }
 
     /// Moves up to `count` bytes from the chunk to the partial message.
@@ -91,6 +103,10 @@ impl Deframer {
         let count = count.min(self.chunk.len());
         self.partial.extend_from_slice(&self.chunk[..count]);
         self.chunk.advance(count);
+        if self.chunk.is_empty() {
+            // Even an empty slice keeps its buffer alive.
+            self.chunk = Bytes::new();
+        }
     }
 
     /// Returns the message length from a prefix, or grpc-go's error for an invalid one.

@@ -2,150 +2,98 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use h2::server::SendResponse;
-use h2::{Reason, RecvStream, SendStream};
 
-use super::payload::{Payload, SendAccount};
-use super::plain_http::response_head;
-use crate::call::{GatewayCall, HttpResponse, ResponsePart};
+use super::exchange::Exchange;
+use super::response::plain_head;
+use crate::call::{GatewayCall, ResponsePart};
 
 /// One gateway call and its HTTP/2 stream.
 pub(super) struct Http2Gateway<'a> {
     call: GatewayCall<'a>,
-    body: RecvStream,
-    response_state: ResponseState,
-    /// Response chunks that wait for flow-control capacity.
+    exchange: Exchange,
+    /// Response chunks that wait for the client to read, and their size.
     queue: VecDeque<Bytes>,
-    account: Rc<SendAccount>,
-}
-
-enum ResponseState {
-    Unopened(SendResponse<Payload>),
-    Open(SendStream<Payload>),
+    queued_bytes: usize,
+    /// The call has returned its last part.
+    finished: bool,
 }
 
 impl<'a> Http2Gateway<'a> {
-    pub(super) fn new(
-        call: GatewayCall<'a>,
-        body: RecvStream,
-        respond: SendResponse<Payload>,
-        account: Rc<SendAccount>,
-    ) -> Http2Gateway<'a> {
-        Http2Gateway {
-            call,
-            body,
-            response_state: ResponseState::Unopened(respond),
-            queue: VecDeque::new(),
-            account,
-        }
+    pub(super) fn new(call: GatewayCall<'a>, exchange: Exchange) -> Http2Gateway<'a> {
+        Http2Gateway { call, exchange, queue: VecDeque::new(), queued_bytes: 0, finished: false }
     }
 
-    /// Runs until the response is complete or the client resets the stream.
-    pub(super) async fn run(mut self) -> Result<(), h2::Error> {
-        let mut finished = false;
-        let step = |cx: &mut Context<'_>| match self.poll(&mut finished, cx) {
-            Poll::Pending if self.call.is_stalled(cx) => Poll::Ready(Err(Reason::CANCEL.into())),
-            polled => polled,
-        };
-        poll_fn(step).await
+    /// Runs until the response is complete or the client has stopped reading it.
+    pub(super) async fn run(mut self) {
+        poll_fn(|cx| match self.poll(cx) {
+            Poll::Pending if !self.call.is_stalled(cx) => Poll::Pending,
+            _ => Poll::Ready(()),
+        })
+        .await;
     }
 
-    fn poll(&mut self, finished: &mut bool, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            while !*finished {
-                let unsent = self.queue.iter().map(Bytes::len).sum();
-                match self.call.poll_next(unsent, cx) {
-                    Poll::Ready(part) => *finished = self.put(part)?,
-                    Poll::Pending => break,
-                }
+            while !self.finished
+                && let Poll::Ready(part) = self.call.poll_next(self.queued_bytes, cx)
+            {
+                self.put(part);
             }
-            let sends = self.send(cx)?;
-            self.call.set_unsent(self.queue.iter().map(Bytes::len).sum());
-            if *finished && self.queue.is_empty() {
-                if let ResponseState::Open(stream) = &mut self.response_state {
-                    stream.send_data(Payload::plain(Bytes::new(), &self.account), true)?;
-                }
-                return Poll::Ready(Ok(()));
+            let has_sent = self.send(cx);
+            self.call.set_unsent(self.queued_bytes);
+            if self.finished && self.queue.is_empty() {
+                self.exchange.finish();
+                return Poll::Ready(());
             }
-            let is_reset = match &mut self.response_state {
-                ResponseState::Unopened(respond) => respond.poll_reset(cx),
-                ResponseState::Open(stream) => stream.poll_reset(cx),
-            };
-            if is_reset.is_ready() {
-                return Poll::Ready(Ok(()));
-            }
-            if !sends && !self.feed_input(cx)? {
+            if !has_sent && !self.feed_input(cx) {
                 return Poll::Pending;
             }
         }
     }
 
-    fn feed_input(&mut self, cx: &mut Context<'_>) -> Result<bool, h2::Error> {
+    fn feed_input(&mut self, cx: &Context<'_>) -> bool {
         let mut progressed = false;
         while self.call.wants_input() {
-            match self.body.poll_data(cx) {
+            match self.exchange.poll_input(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.call.end_input(),
-                Poll::Ready(Some(part)) => {
-                    let part = part?;
-                    self.call.push_input(&part);
-                    self.body.flow_control().release_capacity(part.len())?;
-                }
+                Poll::Ready(Some(part)) => self.call.push_input(&part),
             }
             progressed = true;
         }
-        Ok(progressed)
+        progressed
     }
 
-    fn put(&mut self, part: ResponsePart) -> Result<bool, h2::Error> {
-        let (response, ends) = match part {
-            ResponsePart::End => return Ok(true),
-            ResponsePart::More(body) => {
-                self.queue.push_back(body);
-                return Ok(false);
+    fn put(&mut self, part: ResponsePart) {
+        self.finished = matches!(part, ResponsePart::End | ResponsePart::Whole(_));
+        let body = match part {
+            ResponsePart::End => return,
+            ResponsePart::More(body) => body,
+            ResponsePart::First(response) | ResponsePart::Whole(response) => {
+                self.exchange.send_head(plain_head(&response, self.finished.then_some(response.body.len())));
+                response.body
             }
-            ResponsePart::First(response) => (response, false),
-            ResponsePart::Whole(response) => (response, true),
         };
-        self.open(response, ends)?;
-        Ok(ends)
-    }
-
-    fn open(&mut self, response: HttpResponse, ends: bool) -> Result<(), h2::Error> {
-        let ResponseState::Unopened(respond) = &mut self.response_state else { return Ok(()) };
-        let length = ends.then_some(response.body.len());
-        let stream = respond.send_response(response_head(&response, length), false)?;
-        self.response_state = ResponseState::Open(stream);
-        self.queue.push_back(response.body);
-        Ok(())
-    }
-
-    /// Sends as much as flow control allows. Returns whether anything was sent.
-    fn send(&mut self, cx: &mut Context<'_>) -> Result<bool, h2::Error> {
-        let ResponseState::Open(stream) = &mut self.response_state else { return Ok(false) };
-        let mut sent = false;
-        while let Some(part) = self.queue.front_mut() {
-            if part.is_empty() {
-                self.queue.pop_front();
-                continue;
-            }
-            stream.reserve_capacity(part.len());
-            let capacity = stream.capacity().min(part.len());
-            if capacity == 0 {
-                match stream.poll_capacity(cx) {
-                    Poll::Pending => break,
-                    Poll::Ready(Some(capacity)) => drop(capacity?),
-                    Poll::Ready(None) => return Err(Reason::CANCEL.into()),
-                }
-                continue;
-            }
-            stream.send_data(Payload::plain(part.split_to(capacity), &self.account), false)?;
-            sent = true;
+        if !body.is_empty() {
+            self.queued_bytes += body.len();
+            self.queue.push_back(body);
         }
-        Ok(sent)
+    }
+
+    /// Sends as much as the connection accepts. Returns whether anything was sent.
+    fn send(&mut self, cx: &Context<'_>) -> bool {
+        let before = self.queued_bytes;
+        while let Some(chunk) = self.queue.front_mut()
+            && let Poll::Ready(capacity) = self.exchange.poll_capacity(cx)
+        {
+            let data = chunk.split_to(capacity.min(chunk.len()));
+            self.queue.pop_front_if(|chunk| chunk.is_empty());
+            self.queued_bytes -= data.len();
+            self.exchange.send_data(data);
+        }
+        self.queued_bytes < before
     }
 }

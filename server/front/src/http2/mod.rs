@@ -1,25 +1,27 @@
 //! HTTP/2 connections: gRPC, and plain HTTP requests from clients that negotiated HTTP/2.
 //!
-//! Only this directory uses the `h2` crate, and `serve` is its only entry point. It reaches the services through
-//! `call/lifecycle.rs`, so another HTTP/2 implementation can replace it without changes elsewhere.
+//! The protocol itself is `http2::server`. This directory connects it to a socket on one side, and through
+//! `call/lifecycle.rs` to the services on the other. Start with `connection.rs`.
 
+mod calls;
 mod connection;
 mod deframe;
-mod draining;
+mod exchange;
 mod gateway;
 mod gzip;
-mod inspect;
-mod payload;
+mod heads;
 mod pieces;
 mod plain_http;
-mod policy;
 mod request;
 mod response;
 mod slots;
 mod socket;
 mod streaming;
+mod timeouts;
+mod turn;
 mod unary;
 
 pub(crate) use connection::serve;
+pub(crate) use socket::SharedBuffers;
 #[cfg(feature = "testing")]
 pub(crate) use {deframe::Deframer, gzip::Encoding, request::parse as parse_head};

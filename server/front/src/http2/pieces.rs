@@ -1,34 +1,54 @@
-//! Sends a unary response whose message comes in pieces.
+//! Sends a unary response whose message comes in pieces. The next piece is requested when the previous one has left the
+//! stream's queue.
 
-use std::future::poll_fn;
-use std::rc::Rc;
-use std::task::{Poll, ready};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
 
-use h2::{Reason, SendStream};
+use super::calls::CallKey;
+use super::connection::Connection;
+use super::response;
+use super::slots::State;
+use crate::call::{ActiveCall, Pieces, Status, WakeTarget};
 
-use super::payload::{Payload, SendAccount};
-use super::response::ResponseHeaders;
-use crate::call::{Pieces, Status};
+pub(super) struct PiecesCall {
+    active: ActiveCall,
+    pieces: Pieces,
+    target: Arc<WakeTarget>,
+}
 
-pub(super) async fn send(
-    mut stream: SendStream<Payload>,
-    mut pieces: Box<Pieces>,
-    account: Rc<SendAccount>,
-) -> Result<(), h2::Error> {
-    loop {
-        stream.reserve_capacity(1);
-        let next = poll_fn(|cx| {
-            if stream.poll_reset(cx).is_ready() {
-                return Poll::Ready(Err(h2::Error::from(Reason::CANCEL)));
+impl PiecesCall {
+    /// Lets the source wake the call again.
+    pub(super) fn clear_wake(&self) {
+        self.target.woken.swap(false, Ordering::AcqRel);
+    }
+}
+
+impl Connection {
+    pub(super) fn start_pieces(&mut self, key: CallKey, active: ActiveCall, pieces: Pieces) {
+        let target = WakeTarget::new(self.event_loop.inbox.clone(), key.id);
+        self.send_next_piece(key, Box::new(PiecesCall { active, pieces, target }));
+    }
+
+    pub(super) fn send_next_piece(&mut self, key: CallKey, mut call: Box<PiecesCall>) {
+        if self.protocol.queued(key.stream) == 0 {
+            let waker = Waker::from(call.target.clone());
+            let polled = call.pieces.poll_next(&mut Context::from_waker(&waker));
+            self.turn.read_clock();
+            match polled {
+                Poll::Pending => return self.put(key, State::Pieces(call)),
+                Poll::Ready(Ok(Some(piece))) => self.protocol.send_data(key.stream, piece),
+                Poll::Ready(Ok(None)) => return self.end_pieces(key, &call, &Status::OK),
+                Poll::Ready(Err(status)) => return self.end_pieces(key, &call, &status),
             }
-            while pieces.remaining() > 0 && stream.capacity() == 0 {
-                ready!(stream.poll_capacity(cx)).ok_or(Reason::CANCEL)??;
-            }
-            pieces.poll_next(cx).map(Ok)
-        });
-        match next.await? {
-            Ok(Some(piece)) => stream.send_data(Payload::plain(piece, &account), false)?,
-            end => return ResponseHeaders::default().end(&mut stream, &end.err().unwrap_or(Status::OK)),
+            self.count_unsent();
         }
+        self.protocol.notify_when_drained(key.stream, 0);
+        self.put(key, State::Pieces(call));
+    }
+
+    pub(super) fn end_pieces(&mut self, key: CallKey, call: &PiecesCall, status: &Status) {
+        call.active.end(&self.event_loop, status);
+        response::end(&mut self.protocol, key.stream, status);
     }
 }

@@ -1,131 +1,185 @@
 //! Plain HTTP requests over HTTP/2: the client port serves the same endpoints as over HTTP/1.1.
+//!
+//! Each request has its own task. Such requests are rare, so the cost does not matter.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::rc::Rc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use h2::RecvStream;
-use h2::server::SendResponse;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE};
-use http::request::Parts;
-use http::{HeaderValue, Response, StatusCode};
+use http2::frame::code;
+use http2::server::{Fields, Headers};
+use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
+use super::calls::CallKey;
 use super::connection::Connection;
+use super::exchange::{Exchange, Pipe, ResponseEnd};
 use super::gateway::Http2Gateway;
-use super::payload::{Payload, SendAccount};
 use super::request::is_grpc;
-use crate::call::{EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, http_date};
+use super::response::plain_head;
+use super::slots::State;
+use crate::call::{EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method};
 use crate::net::Origin;
 
+/// The connection's side of a request. Dropping it ends the task.
+pub(super) struct PlainCall {
+    pipe: Rc<RefCell<Pipe>>,
+    /// Set until the task starts.
+    request: Option<HttpRequest>,
+    task: Option<JoinHandle<()>>,
+    head_bytes: usize,
+    body_bytes: usize,
+    /// A longer body is a stream of requests, which the task does not keep.
+    max_body_bytes: usize,
+}
+
+impl PlainCall {
+    pub(super) fn push_input(&mut self, data: &[u8], end_stream: bool) {
+        self.body_bytes = (self.body_bytes + data.len()).min(self.max_body_bytes);
+        let pipe = &mut *self.pipe.borrow_mut();
+        pipe.input.extend_from_slice(data);
+        pipe.input_ended = end_stream;
+        pipe.wake_task();
+    }
+
+    pub(super) fn request_bytes(&self) -> usize {
+        self.head_bytes + self.body_bytes
+    }
+}
+
+impl Drop for PlainCall {
+    fn drop(&mut self) {
+        self.task.iter().for_each(JoinHandle::abort);
+    }
+}
+
 /// Whether a request is plain HTTP and not a gRPC call.
-pub(super) fn is_plain_http(parts: &Parts) -> bool {
-    let claims_grpc = parts.headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()));
-    !claims_grpc && Method::find(parts.uri.path().as_bytes()).is_none()
+pub(super) fn is_plain_http(fields: &Fields) -> bool {
+    let path = fields.get(b":path").and_then(|path| path.split(|byte| *byte == b'?').next());
+    !fields.get(b"content-type").is_some_and(is_grpc) && path.and_then(Method::find).is_none()
 }
 
 impl Connection {
-    /// Serves the request in a separate task. Such requests are rare, so the cost does not matter.
-    pub(super) fn open_plain_http(&mut self, parts: Parts, body: RecvStream, respond: SendResponse<Payload>) {
-        let (event_loop, origin) = (self.event_loop.clone(), self.origin.clone());
-        let plain = PlainRequest { event_loop, account: self.account.clone(), respond };
-        let request = request(&parts, &self.origin);
-        self.policy.response_sent();
-        tokio::task::spawn_local(async move {
-            if let Err(error) = plain.serve(origin, request, body).await {
-                tracing::debug!(%error, "HTTP/2 request ended");
-            }
+    pub(super) fn open_plain_http(&mut self, key: CallKey, fields: &Fields, end_stream: bool) {
+        let header_bytes =
+            |(name, value): (&[u8], &[u8])| size_of::<(String, Bytes)>() + name.len() + value.len();
+        let mut call = Box::new(PlainCall {
+            pipe: Rc::default(),
+            request: Some(request(fields, &self.origin)),
+            task: None,
+            head_bytes: fields.iter().map(header_bytes).sum(),
+            body_bytes: 0,
+            max_body_bytes: self.event_loop.options.max_http_body,
         });
+        call.push_input(&[], end_stream);
+        self.wait(key.stream);
+        self.put(key, State::Plain(call));
+        self.turn.read_clock();
     }
-}
 
-struct PlainRequest {
-    event_loop: Rc<EventLoop>,
-    account: Rc<SendAccount>,
-    respond: SendResponse<Payload>,
-}
-
-impl PlainRequest {
-    async fn serve(
-        mut self,
-        origin: Origin,
-        mut request: HttpRequest,
-        mut body: RecvStream,
-    ) -> Result<(), h2::Error> {
-        let context = HttpContext::new(self.event_loop.clone(), origin);
-        if let Some(rpc) = self.event_loop.services.rpc(&request) {
-            let call = GatewayCall::open(&context, rpc, &request);
-            return Http2Gateway::new(call, body, self.respond, self.account).run().await;
+    pub(super) fn start_plain_http(&mut self, key: CallKey, mut call: Box<PlainCall>) {
+        if let Some(request) = call.request.take() {
+            let exchange = Exchange { pipe: call.pipe.clone(), mailbox: self.mailbox.clone(), id: key.id };
+            let task = serve(self.event_loop.clone(), self.origin.clone(), request, exchange);
+            call.task = Some(tokio::task::spawn_local(task));
         }
-        let options = self.event_loop.options.clone();
-        let deadline = Instant::now() + options.head_timeout;
-        let mut collected = BytesMut::new();
-        while let Ok(Some(chunk)) = timeout_at(deadline.into(), body.data()).await {
-            let chunk = chunk?;
-            if collected.len() + chunk.len() > options.max_http_body {
-                return self.send(HttpResponse::text(413, "413 Request Entity Too Large"), false);
+        self.put(key, State::Plain(call));
+    }
+
+    /// Sends what the task has produced.
+    pub(super) fn send_plain_response(&mut self, key: CallKey, call: Box<PlainCall>) {
+        let is_open = self.empty_pipe(key, &mut call.pipe.borrow_mut());
+        self.count_unsent();
+        if is_open {
+            self.put(key, State::Plain(call));
+        }
+    }
+
+    /// Returns whether the response continues.
+    fn empty_pipe(&mut self, CallKey { stream, .. }: CallKey, pipe: &mut Pipe) -> bool {
+        pipe.is_signaled = false;
+        self.protocol.release(stream, std::mem::take(&mut pipe.consumed));
+        if let Some(head) = pipe.head.take() {
+            let status = head.status();
+            let headers = head.headers().iter().map(|(name, value)| (name.as_ref(), value.as_bytes()));
+            let fields: Vec<_> =
+                [(&b":status"[..], status.as_str().as_bytes())].into_iter().chain(headers).collect();
+            if pipe.output.is_empty() && pipe.end == Some(ResponseEnd::Complete) {
+                self.protocol.finish(stream, Some(Headers::Fields(&fields)));
+                return false;
             }
-            collected.extend_from_slice(&chunk);
-            body.flow_control().release_capacity(chunk.len())?;
+            self.protocol.send_headers(stream, Headers::Fields(&fields));
         }
-        if !body.is_end_stream() {
-            return self.send(HttpResponse::text(408, "408 Request Timeout"), false);
+        pipe.output.drain(..).for_each(|data| self.protocol.send_data(stream, data));
+        match pipe.end {
+            Some(ResponseEnd::Complete) => self.protocol.finish(stream, None),
+            Some(ResponseEnd::Aborted) => self.protocol.reset(stream, code::CANCEL),
+            None => {
+                let queued = self.protocol.queued(stream);
+                if queued < std::mem::replace(&mut pipe.unsent, queued) {
+                    pipe.wake_task();
+                }
+                if queued > 0 {
+                    self.protocol.notify_when_drained(stream, 0);
+                }
+            }
         }
-        request.body = collected.freeze();
-        let head_only = request.method == "HEAD";
-        let response = context.handle(request).await;
-        self.send(response, head_only)
-    }
-
-    fn send(&mut self, response: HttpResponse, head_only: bool) -> Result<(), h2::Error> {
-        let empty = head_only || response.body.is_empty();
-        let mut stream =
-            self.respond.send_response(response_head(&response, Some(response.body.len())), empty)?;
-        if !empty {
-            stream.send_data(Payload::plain(response.body, &self.account), true)?;
-        }
-        Ok(())
+        pipe.end.is_none()
     }
 }
 
-/// Builds the response head. `length` is `None` for a streamed body.
-pub(super) fn response_head(response: &HttpResponse, length: Option<usize>) -> Response<()> {
-    let mut response_head = Response::new(());
-    *response_head.status_mut() =
-        StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = response_head.headers_mut();
-    for (name, value) in &response.headers {
-        if let (Ok(name), Ok(value)) = (name.parse::<http::HeaderName>(), HeaderValue::from_str(value)) {
-            headers.insert(name, value);
+async fn serve(event_loop: Rc<EventLoop>, origin: Origin, mut request: HttpRequest, exchange: Exchange) {
+    let context = HttpContext::new(event_loop.clone(), origin);
+    if let Some(rpc) = event_loop.services.rpc(&request) {
+        return Http2Gateway::new(GatewayCall::open(&context, rpc, &request), exchange).run().await;
+    }
+    let head_only = request.method == "HEAD";
+    let response = match read_body(&exchange, &event_loop).await {
+        Ok(body) => {
+            request.body = body;
+            context.handle(request).await
+        }
+        Err(rejection) => rejection,
+    };
+    exchange.send_head(plain_head(&response, Some(response.body.len())));
+    if !head_only && !response.body.is_empty() {
+        exchange.send_data(response.body);
+    }
+    exchange.finish();
+}
+
+async fn read_body(exchange: &Exchange, event_loop: &EventLoop) -> Result<Bytes, HttpResponse> {
+    let deadline = Instant::now() + event_loop.options.head_timeout;
+    let mut body = BytesMut::new();
+    loop {
+        match timeout_at(deadline.into(), poll_fn(|cx| exchange.poll_input(cx))).await {
+            Ok(None) => return Ok(body.freeze()),
+            Ok(Some(chunk)) if body.len() + chunk.len() > event_loop.options.max_http_body => {
+                return Err(HttpResponse::text(413, "413 Request Entity Too Large"));
+            }
+            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
+            Err(_) => return Err(HttpResponse::text(408, "408 Request Timeout")),
         }
     }
-    if !response.content_type.is_empty()
-        && let Ok(value) = HeaderValue::from_str(&response.content_type)
-    {
-        headers.insert(CONTENT_TYPE, value);
-    }
-    if let Some(length) = length {
-        headers.insert(CONTENT_LENGTH, length.into());
-    }
-    let date = http_date(SystemTime::now());
-    headers.insert(DATE, HeaderValue::try_from(date).expect("a date is printable ASCII"));
-    response_head
 }
 
 /// Converts the request head to the form that the services also get from HTTP/1.1.
-fn request(parts: &Parts, origin: &Origin) -> HttpRequest {
-    let header = |(name, value): (&http::HeaderName, &HeaderValue)| {
-        (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
-    };
-    let mut headers: Vec<_> = parts.headers.iter().map(header).collect();
-    if let Some(authority) = parts.uri.authority() {
-        headers.push(("host".into(), Bytes::copy_from_slice(authority.as_str().as_bytes())));
-    }
+fn request(fields: &Fields, origin: &Origin) -> HttpRequest {
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let regular = fields.iter().filter(|(name, _)| !name.starts_with(b":"));
+    let host = fields.get(b":authority").map(|authority| (&b"host"[..], authority));
+    let target = text(fields.get(b":path").unwrap_or_default());
+    let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     HttpRequest {
-        method: parts.method.as_str().into(),
-        path: parts.uri.path().into(),
-        query: parts.uri.query().unwrap_or_default().into(),
-        headers,
+        method: text(fields.get(b":method").unwrap_or_default()),
+        path: path.into(),
+        query: query.into(),
+        headers: regular
+            .chain(host)
+            .map(|(name, value)| (text(name), Bytes::copy_from_slice(value)))
+            .collect(),
         body: Bytes::new(),
         listener: origin.serves.tag,
         secure: origin.secure,

@@ -1,22 +1,25 @@
 //! Validates request headers as grpc-go's server does, in the same order and with the same messages.
 
-use std::time::Instant;
+use std::time::Duration;
 
-use http::request::Parts;
-use http::{HeaderName, HeaderValue, Method as HttpMethod};
 use text::quote;
 
 use super::gzip::Encoding;
-use crate::call::{Code, DEADLINE_EXPIRED, Metadata, Method, Services, Status, timeout};
+use crate::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, timeout};
 
+/// The headers that matter of a valid call.
 #[derive(Debug)]
-pub(crate) struct Head {
-    pub(crate) method: Method,
-    pub(crate) metadata: Metadata,
-    /// The encoding of request messages. Responses are not compressed.
-    pub(crate) encoding: Encoding,
-    /// For the response; `None` is plain `application/grpc`.
-    pub(crate) content_type: Option<HeaderValue>,
+pub(crate) struct ParsedHead<'a> {
+    pub(super) method: Method,
+    pub(super) timeout: Option<Duration>,
+    pub(super) encoding: Encoding,
+    /// The text after `application/grpc+`.
+    pub(super) subtype: &'a [u8],
+    pub(super) token: Option<&'a [u8]>,
+    pub(super) authorization: Option<&'a [u8]>,
+    pub(super) client_api_version: Option<&'a [u8]>,
+    pub(super) require_leader: bool,
+    pub(super) from_gateway: bool,
 }
 
 /// A call that is rejected before dispatch, with a trailers-only response and this HTTP status.
@@ -38,42 +41,43 @@ impl From<Status> for Rejection {
     }
 }
 
-pub(crate) fn parse(
-    parts: &Parts,
+/// `fields` includes the pseudo-headers.
+pub(crate) fn parse<'a>(
+    fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     services: &dyn Services,
     listener: u16,
-    now: Instant,
-) -> Result<Head, Rejection> {
-    let mut metadata = Metadata::default();
-    let mut grpc = None;
-    let mut other_type: Option<&HeaderValue> = None;
-    let mut malformed = None;
-    let mut encoding: &[u8] = b"";
-    let mut hosts = 0;
-    for (name, value) in &parts.headers {
-        let bytes = value.as_bytes();
-        match name.as_str() {
-            "content-type" => match subtype(bytes) {
+) -> Result<ParsedHead<'a>, Rejection> {
+    let [mut http_method, mut path, mut other_type, mut encoding] = [&b""[..]; 4];
+    let (mut token, mut authorization, mut client_api_version) = (None, None, None);
+    let (mut require_leader, mut from_gateway) = (false, false);
+    let (mut grpc, mut timeout, mut malformed) = (None, None, None);
+    let (mut authorities, mut hosts) = (0, 0);
+    for (name, value) in fields {
+        match name {
+            b":method" => http_method = value,
+            b":path" => path = value,
+            b":authority" => authorities += 1,
+            b"content-type" => match subtype(value) {
                 Some(subtype) => grpc = Some(subtype),
-                None => other_type = Some(value),
+                None => other_type = value,
             },
-            "grpc-timeout" => match timeout::parse_grpc(bytes) {
-                Ok(limit) => metadata.deadline = Some(now + limit),
+            b"grpc-timeout" => match timeout::parse_grpc(value) {
+                Ok(limit) => timeout = Some(limit),
                 Err(why) => malformed = Some(format!("malformed grpc-timeout: {why}")),
             },
-            "grpc-encoding" => encoding = bytes,
-            "token" => keep_first(&mut metadata.token, value),
-            "authorization" => keep_first(&mut metadata.authorization, value),
-            "client-api-version" => keep_first(&mut metadata.client_api_version, value),
-            "hasleader" => metadata.require_leader |= bytes == b"true",
-            "grpcgateway-accept" => metadata.from_gateway = true,
-            "host" => hosts += 1,
-            other if other.ends_with("-bin") => {
-                if let Some(at) = bad_base64(bytes) {
+            b"grpc-encoding" => encoding = value,
+            b"token" => token = token.or(Some(value)),
+            b"authorization" => authorization = authorization.or(Some(value)),
+            b"client-api-version" => client_api_version = client_api_version.or(Some(value)),
+            b"hasleader" => require_leader |= value == b"true",
+            b"grpcgateway-accept" => from_gateway = true,
+            b"host" => hosts += 1,
+            [.., b'-', b'b', b'i', b'n'] => {
+                if let Some(at) = bad_base64(value) {
                     malformed = Some(format!(
                         "malformed binary metadata {} in header {}: illegal base64 data at input byte {at}",
-                        quote(bytes),
-                        quote(name_bytes(name)),
+                        quote(value),
+                        quote(name),
                     ));
                 }
             }
@@ -82,63 +86,60 @@ pub(crate) fn parse(
     }
     if hosts > 1 {
         let text = format!(
-            "num values of :authority: {}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec",
-            usize::from(parts.uri.authority().is_some()),
+            "num values of :authority: {authorities}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec",
         );
         return Err(Rejection::new(400, Code::Internal, text));
     }
     let Some(subtype) = grpc else {
-        let quoted = quote(other_type.map_or(&[], |value| value.as_bytes()));
+        let quoted = quote(other_type);
         let text = format!("invalid gRPC request content-type {quoted}");
         return Err(Rejection::new(415, Code::InvalidArgument, text));
     };
     if let Some(text) = malformed {
         return Err(Rejection::new(400, Code::Internal, text));
     }
-    if parts.method != HttpMethod::POST {
-        let quoted = quote(parts.method.as_str().as_bytes());
+    if http_method != b"POST" {
+        let quoted = quote(http_method);
         let text = format!("Received a HEADERS frame with :method {quoted} which should be POST");
         return Err(Rejection::new(405, Code::Internal, text));
     }
-    if metadata.deadline.is_some_and(|deadline| deadline <= now) {
+    if timeout == Some(Duration::ZERO) {
         return Err(DEADLINE_EXPIRED.into());
     }
     // grpc-go treats a query as part of the method name.
-    let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
     let method = find(path, services, listener)?;
     let Some(encoding) = Encoding::find(encoding) else {
         let text = format!("grpc: Decompressor is not installed for grpc-encoding {}", quote(encoding));
         return Err(Status::new(Code::Unimplemented, text).into());
     };
-    Ok(Head { method, metadata, encoding, content_type: response_type(subtype) })
+    Ok(ParsedHead {
+        method,
+        timeout,
+        encoding,
+        subtype,
+        token,
+        authorization,
+        client_api_version,
+        require_leader,
+        from_gateway,
+    })
 }
 
 /// Returns the method of a path, or grpc-go's error. Only the exact path matches, so that a path filter in front of the
 /// server cannot be bypassed.
-fn find(path: &str, services: &dyn Services, listener: u16) -> Result<Method, Status> {
-    if let Some(method) = Method::find(path.as_bytes())
+fn find(path: &[u8], services: &dyn Services, listener: u16) -> Result<Method, Status> {
+    if let Some(method) = Method::find(path)
         && services.serves(method, listener)
     {
         return Ok(method);
     }
-    let split = path.strip_prefix('/').and_then(|rest| rest.rsplit_once('/'));
+    let text = String::from_utf8_lossy(path);
+    let split = text.strip_prefix('/').and_then(|rest| rest.rsplit_once('/'));
     Err(match split {
-        None => {
-            Status::new(Code::Unimplemented, format!("malformed method name: {}", quote(path.as_bytes())))
-        }
+        None => Status::new(Code::Unimplemented, format!("malformed method name: {}", quote(path))),
         Some((service, method)) if Method::is_service(service) => Status::unknown_method(service, method),
         Some((service, _)) => Status::new(Code::Unimplemented, format!("unknown service {service}")),
     })
-}
-
-fn keep_first(field: &mut Option<HeaderValue>, value: &HeaderValue) {
-    if field.is_none() {
-        *field = Some(value.clone());
-    }
-}
-
-fn name_bytes(name: &HeaderName) -> &[u8] {
-    name.as_str().as_bytes()
 }
 
 pub(super) fn is_grpc(content_type: &[u8]) -> bool {
@@ -152,13 +153,6 @@ fn subtype(content_type: &[u8]) -> Option<&[u8]> {
         [b'+' | b';', rest @ ..] => Some(rest),
         _ => None,
     }
-}
-
-fn response_type(subtype: &[u8]) -> Option<HeaderValue> {
-    if subtype.is_empty() {
-        return None;
-    }
-    HeaderValue::from_bytes(&[b"application/grpc+", subtype].concat()).ok()
 }
 
 /// The offset at which Go's base64 decoder fails. It expects padding only if the length is a multiple of four.

@@ -1,105 +1,73 @@
 //! Response headers and trailers.
 
+use std::borrow::Cow;
 use std::fmt::Write;
+use std::time::SystemTime;
 
-use h2::SendStream;
-use h2::server::SendResponse;
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE};
+use http::{HeaderValue, Response, StatusCode};
+use http2::server::{Connection as Protocol, Headers, StreamKey};
 
-use super::payload::{Payload, SendAccount};
-use crate::call::{Code, Frame, Status};
-use std::rc::Rc;
+use crate::call::{Code, HttpResponse, Status, http_date};
 
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+type Field<'a> = (&'a [u8], &'a [u8]);
 
-/// The header blocks of successful responses, built once per connection and cloned.
-pub(crate) struct ResponseHeaders {
-    headers: HeaderMap,
-    ok_trailers: HeaderMap,
+/// Sends the headers that precede the first message.
+#[inline]
+pub(super) fn begin(protocol: &mut Protocol, stream: StreamKey, subtype: &[u8]) {
+    if subtype.is_empty() {
+        return protocol.send_headers(stream, Headers::Grpc);
+    }
+    protocol.send_headers(
+        stream,
+        Headers::Fields(&[(b":status", b"200"), (b"content-type", &content_type(subtype))]),
+    );
 }
 
-impl Default for ResponseHeaders {
-    fn default() -> ResponseHeaders {
-        let mut headers = HeaderMap::with_capacity(1);
-        headers.insert(CONTENT_TYPE, GRPC);
-        let mut ok_trailers = HeaderMap::with_capacity(1);
-        ok_trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-        ResponseHeaders { headers, ok_trailers }
+/// Sends the trailers.
+#[inline]
+pub(super) fn end(protocol: &mut Protocol, stream: StreamKey, status: &Status) {
+    if status.code == Code::Ok && status.message.is_empty() {
+        return protocol.finish(stream, Some(Headers::GrpcOk));
     }
+    finish(protocol, stream, &[], status);
 }
 
-impl ResponseHeaders {
-    pub(crate) fn begin(
-        &self,
-        respond: &mut SendResponse<Payload>,
-        content_type: Option<&HeaderValue>,
-    ) -> Result<SendStream<Payload>, h2::Error> {
-        let mut response = Response::new(());
-        *response.headers_mut() = self.headers.clone();
-        if let Some(value) = content_type {
-            response.headers_mut().insert(CONTENT_TYPE, value.clone());
-        }
-        respond.send_response(response, false)
-    }
+/// Sends a trailers-only response with the HTTP status `http`.
+pub(super) fn reject(protocol: &mut Protocol, stream: StreamKey, subtype: &[u8], http: u16, status: &Status) {
+    let (http, content_type) = (http_status(http), content_type(subtype));
+    finish(
+        protocol,
+        stream,
+        &[(b":status", http.as_str().as_bytes()), (b"content-type", &content_type)],
+        status,
+    );
+}
 
-    pub(crate) fn send_unary(
-        &self,
-        respond: &mut SendResponse<Payload>,
-        content_type: Option<&HeaderValue>,
-        mut frame: Frame,
-        account: &Rc<SendAccount>,
-    ) -> Result<(), h2::Error> {
-        let mut stream = self.begin(respond, content_type)?;
-        let pieces = frame.take_pieces();
-        stream.send_data(Payload::new(frame, account), false)?;
-        if let Some(pieces) = pieces {
-            tokio::task::spawn_local(super::pieces::send(stream, pieces, account.clone()));
-            return Ok(());
-        }
-        stream.send_trailers(self.ok_trailers.clone())
-    }
+fn finish(protocol: &mut Protocol, stream: StreamKey, headers: &[Field<'_>], status: &Status) {
+    let message = message_value(&status.message);
+    let trailers: [Field<'_>; 2] =
+        [(b"grpc-status", status.code.digits().as_bytes()), (b"grpc-message", message.as_bytes())];
+    let count = if *status == Status::OK { 1 } else { 2 };
+    protocol.finish(stream, Some(Headers::Fields(&[headers, &trailers[..count]].concat())));
+}
 
-    pub(crate) fn end(&self, stream: &mut SendStream<Payload>, status: &Status) -> Result<(), h2::Error> {
-        if *status == Status::OK {
-            return stream.send_trailers(self.ok_trailers.clone());
-        }
-        let mut trailers = HeaderMap::with_capacity(2);
-        put_status(&mut trailers, status);
-        stream.send_trailers(trailers)
-    }
-
-    pub(crate) fn reject(
-        &self,
-        respond: &mut SendResponse<Payload>,
-        content_type: Option<&HeaderValue>,
-        http: u16,
-        status: &Status,
-    ) -> Result<(), h2::Error> {
-        let mut response = Response::new(());
-        *response.status_mut() = StatusCode::from_u16(http).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let headers = response.headers_mut();
-        headers.reserve(3);
-        headers.insert(CONTENT_TYPE, content_type.cloned().unwrap_or(GRPC));
-        put_status(headers, status);
-        respond.send_response(response, true).map(drop)
+fn content_type(subtype: &[u8]) -> Cow<'static, [u8]> {
+    match subtype {
+        [] => Cow::Borrowed(b"application/grpc"),
+        _ => Cow::Owned([b"application/grpc+", subtype].concat()),
     }
 }
 
-fn put_status(headers: &mut HeaderMap, status: &Status) {
-    headers.insert(GRPC_STATUS, HeaderValue::from_static(status.code.digits()));
-    if status.code != Code::Ok || !status.message.is_empty() {
-        headers.insert(GRPC_MESSAGE, message_value(&status.message));
-    }
+fn http_status(number: u16) -> StatusCode {
+    StatusCode::from_u16(number).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// Percent-encodes `%` and all bytes that are not printable ASCII.
-fn message_value(message: &str) -> HeaderValue {
+fn message_value(message: &str) -> Cow<'_, str> {
     let plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'%';
     if message.bytes().all(plain) {
-        return HeaderValue::from_str(message).expect("printable ASCII is a header value");
+        return message.into();
     }
     let mut encoded = String::with_capacity(message.len() + 16);
     for byte in message.bytes() {
@@ -109,7 +77,30 @@ fn message_value(message: &str) -> HeaderValue {
             let _ = write!(encoded, "%{byte:02X}");
         }
     }
-    HeaderValue::from_str(&encoded).expect("percent-encoded text is a header value")
+    encoded.into()
+}
+
+/// The head of a plain HTTP response. `length` is `None` for a streamed body.
+pub(super) fn plain_head(response: &HttpResponse, length: Option<usize>) -> Response<()> {
+    let mut head = Response::new(());
+    *head.status_mut() = http_status(response.status);
+    let headers = head.headers_mut();
+    for (name, value) in &response.headers {
+        if let (Ok(name), Ok(value)) = (name.parse::<http::HeaderName>(), HeaderValue::from_str(value)) {
+            headers.insert(name, value);
+        }
+    }
+    if !response.content_type.is_empty()
+        && let Ok(value) = HeaderValue::from_str(&response.content_type)
+    {
+        headers.insert(CONTENT_TYPE, value);
+    }
+    if let Some(length) = length {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
+    let date = http_date(SystemTime::now());
+    headers.insert(DATE, HeaderValue::try_from(date).expect("a date is printable ASCII"));
+    head
 }
 
 #[cfg(test)]

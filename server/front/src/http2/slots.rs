@@ -1,140 +1,138 @@
-//! The table of a connection's calls that do not complete inline.
+//! The table of a connection's calls in flight. A call has the slot of its HTTP/2 stream.
 
-use std::sync::Arc;
-use std::task::Waker;
+use std::rc::Rc;
 use std::time::Instant;
 
-use h2::RecvStream;
-use h2::server::SendResponse;
-use http::HeaderValue;
+use http2::server::StreamKey;
 
 use super::deframe::Deframer;
-use super::payload::Payload;
-use super::request::Head;
+use super::heads::{Head, Request};
+use super::pieces::PiecesCall;
+use super::plain_http::PlainCall;
 use super::streaming::StreamCall;
-use crate::call::{ActiveCall, ConnectionWaker, Expiry, SlotWaker};
+use crate::call::{ActiveCall, CallId, Expiry};
 
-pub(crate) enum State {
-    Vacant,
-    /// A unary call that waits for its request message.
-    Reading(Box<Reading>),
+/// A table with more slots is freed when its last call ends.
+const MAX_IDLE_SLOTS: usize = 1024;
+
+pub(super) enum State {
+    /// A gRPC call that has not reached its service.
+    Reading(Reading),
     /// A unary call that waits for its completion.
     Pending(Pending),
+    /// A unary call whose response is sent as it is produced.
+    Pieces(Box<PiecesCall>),
     Stream(Box<StreamCall>),
+    Plain(Box<PlainCall>),
 }
 
-pub(crate) struct Reading {
-    pub(crate) head: Head,
-    pub(crate) body: RecvStream,
-    pub(crate) deframer: Deframer,
-    pub(crate) respond: SendResponse<Payload>,
+pub(super) struct Reading {
+    pub(super) request: Request,
+    /// `None` before the first byte.
+    pub(super) body: Option<Box<Deframer>>,
+    pub(super) has_ended: bool,
+    /// The call is in `Connection::waiting`.
+    pub(super) is_waiting: bool,
 }
 
-pub(crate) struct Pending {
-    pub(crate) active: ActiveCall,
-    pub(crate) content_type: Option<HeaderValue>,
-    pub(crate) respond: SendResponse<Payload>,
-    pub(crate) expiry: Expiry,
+pub(super) struct Pending {
+    pub(super) active: ActiveCall,
+    pub(super) head: Rc<Head>,
+    pub(super) expiry: Expiry,
 }
 
 impl State {
     /// The call's next timeout.
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(super) fn due(&self) -> Option<Instant> {
         match self {
-            State::Vacant => None,
-            State::Reading(reading) => reading.head.metadata.deadline,
+            State::Reading(reading) => reading.request.deadline,
             State::Pending(pending) => Some(pending.expiry.at),
             State::Stream(call) => call.due(),
+            State::Pieces(_) | State::Plain(_) => None,
+        }
+    }
+
+    /// The memory that the call holds for its request's headers and unhandled bytes.
+    fn request_bytes(&self) -> usize {
+        match self {
+            State::Reading(reading) => {
+                reading.request.head.bytes + reading.body.as_deref().map_or(0, Deframer::len)
+            }
+            State::Pending(pending) => pending.head.bytes,
+            State::Pieces(_) => 0,
+            State::Stream(call) => call.request_bytes(),
+            State::Plain(call) => call.request_bytes(),
         }
     }
 }
 
-pub(crate) struct Slot {
-    generation: u32,
-    state: State,
-    slot_waker: Arc<SlotWaker>,
-    waker: Waker,
+pub(super) struct Slot {
+    pub(super) stream: StreamKey,
+    /// Distinguishes the calls that have used the slot.
+    pub(super) generation: u32,
+    pub(super) state: State,
 }
 
+/// A call is taken out to work on it, and put back unless it has ended.
 #[derive(Default)]
-pub(crate) struct Slots {
-    slots: Vec<Slot>,
-    vacant: Vec<u32>,
+pub(super) struct Slots {
+    slots: Vec<Option<Slot>>,
+    occupied: usize,
+    request_bytes: usize,
 }
 
 impl Slots {
-    /// The index that the next `occupy` returns.
-    pub(crate) fn next(&self) -> u32 {
-        self.vacant.last().copied().unwrap_or(self.slots.len() as u32)
+    #[inline]
+    pub(super) fn put(&mut self, call: Slot) {
+        let index = call.stream.slot() as usize;
+        if self.slots.len() <= index {
+            self.slots.resize_with(index + 1, || None);
+        }
+        self.occupied += 1;
+        self.request_bytes += call.state.request_bytes();
+        let previous = self.slots[index].replace(call);
+        assert!(previous.is_none(), "a call ends no later than its stream");
     }
 
-    /// Occupies slot `next()`.
-    pub(crate) fn occupy(&mut self, generation: u32, state: State, connection: &Arc<ConnectionWaker>) -> u32 {
-        match self.vacant.pop() {
-            Some(index) => {
-                let slot = &mut self.slots[index as usize];
-                debug_assert!(matches!(slot.state, State::Vacant));
-                (slot.generation, slot.state) = (generation, state);
-                index
-            }
-            None => {
-                let index = self.slots.len() as u32;
-                let slot_waker = SlotWaker::new(index, connection.clone());
-                let waker = Waker::from(slot_waker.clone());
-                self.slots.push(Slot { generation, state, slot_waker, waker });
-                index
-            }
+    #[inline]
+    pub(super) fn take(&mut self, stream: StreamKey) -> Option<Slot> {
+        self.take_if(stream.slot(), |call| call.stream == stream)
+    }
+
+    #[inline]
+    pub(super) fn take_by_id(&mut self, id: CallId) -> Option<Slot> {
+        self.take_if(id.slot, |call| call.generation == id.generation)
+    }
+
+    #[inline]
+    fn take_if(&mut self, slot: u32, matches: impl FnOnce(&mut Slot) -> bool) -> Option<Slot> {
+        let call = self.slots.get_mut(slot as usize)?.take_if(matches)?;
+        self.occupied -= 1;
+        self.request_bytes -= call.state.request_bytes();
+        Some(call)
+    }
+
+    /// Frees the table after a burst.
+    pub(super) fn shrink(&mut self) {
+        if self.slots.len() > MAX_IDLE_SLOTS && self.occupied == 0 {
+            self.slots = Vec::new();
         }
     }
 
-    /// Puts a state back after `take`. State and generation may have changed.
-    pub(crate) fn restore(&mut self, index: u32, generation: u32, state: State) {
-        let slot = &mut self.slots[index as usize];
-        debug_assert!(matches!(slot.state, State::Vacant));
-        (slot.generation, slot.state) = (generation, state);
+    pub(super) fn at(&self, slot: u32) -> Option<&Slot> {
+        self.slots.get(slot as usize)?.as_ref()
     }
 
-    /// Takes the state out to work on it. Must be followed by `restore` or `release`.
-    pub(crate) fn take(&mut self, index: u32) -> (u32, State) {
-        let slot = &mut self.slots[index as usize];
-        (slot.generation, std::mem::replace(&mut slot.state, State::Vacant))
+    pub(super) fn occupied(&self) -> usize {
+        self.occupied
     }
 
-    pub(crate) fn release(&mut self, index: u32) {
-        debug_assert!(matches!(self.slots[index as usize].state, State::Vacant));
-        self.vacant.push(index);
-    }
-
-    /// The state, if the slot still has that generation.
-    pub(crate) fn find(&self, index: u32, generation: u32) -> Option<&State> {
-        let slot = self.slots.get(index as usize)?;
-        (slot.generation == generation).then_some(&slot.state)
-    }
-
-    pub(crate) fn state(&self, index: u32) -> &State {
-        self.slots.get(index as usize).map_or(&State::Vacant, |slot| &slot.state)
-    }
-
-    /// Rearms the slot's waker and returns it for h2.
-    pub(crate) fn waker(&self, index: u32) -> Waker {
-        let slot = &self.slots[index as usize];
-        slot.slot_waker.rearm();
-        slot.waker.clone()
-    }
-
-    /// Rearms the slot's waker, so that its next wake queues the slot again.
-    pub(crate) fn rearm(&self, index: u32) {
-        if let Some(slot) = self.slots.get(index as usize) {
-            slot.slot_waker.rearm();
-        }
-    }
-
-    pub(crate) fn occupied(&self) -> usize {
-        self.slots.len() - self.vacant.len()
+    pub(super) fn request_bytes(&self) -> usize {
+        self.request_bytes
     }
 
     /// Indices of all slots, vacant ones too.
-    pub(crate) fn indices(&self) -> std::ops::Range<u32> {
+    pub(super) fn indices(&self) -> std::ops::Range<u32> {
         0..self.slots.len() as u32
     }
 }

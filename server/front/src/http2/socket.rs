@@ -1,169 +1,138 @@
-//! The socket as h2 sees it.
-//!
-//! h2's writes are only buffered. The connection flushes at the end of each iteration, so that all its responses leave
-//! in one system call. `is_write_vectored` is false, which makes h2 copy small payloads next to their frame headers.
+//! Reads and writes of a connection. The buffers belong to the loop, so an idle connection has none.
 
-use std::cell::{Cell, RefCell};
-use std::io;
-use std::pin::Pin;
-use std::rc::Rc;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use bytes::{Bytes, BytesMut};
+use http2::server::{Connection as Protocol, Fields};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
-use super::inspect::{Inspector, Resets};
 use crate::net::NetStream;
 
-/// With this much buffered, h2's writes wait for the socket.
-const MAX_BUFFERED_BYTES: usize = 256 << 10;
-/// A larger buffer is freed after a flush.
-const MAX_IDLE_BUFFER_BYTES: usize = 32 << 10;
+/// Requests are slices of the read buffer. While one is in use, later reads go behind it.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+/// With less space left, a new read buffer is allocated. It exceeds the largest incomplete frame.
+const MIN_READ_BYTES: usize = 24 << 10;
+/// The output is refilled between writes, with up to 256 KiB.
+const MAX_WRITES_PER_TURN: usize = 4;
+const MAX_SLICES: usize = 64;
 
-/// Bytes that h2 may read before the streams consume them. h2 queues each frame separately and closes the connection if
-/// too many small ones pile up. With the smallest frames (ten bytes) this budget is less than half of h2's limit.
-const READ_BUDGET: usize = 128 << 10;
-
-/// Shared by h2's half and the connection.
-pub(crate) struct Socket {
-    stream: RefCell<NetStream>,
-    send_buffer: RefCell<SendBuffer>,
-    inspector: RefCell<Inspector>,
-    /// Bytes that h2 may still read.
-    read_budget: Cell<usize>,
-}
+/// The buffers that a connection borrows for one turn.
+#[derive(Default)]
+pub(crate) struct SharedBuffers(pub(super) RefCell<Buffers>);
 
 #[derive(Default)]
-struct SendBuffer {
-    out: BytesMut,
-    /// Total bytes that h2 has written.
-    written: u64,
+pub(super) struct Buffers {
+    input: BytesMut,
+    output: Vec<u8>,
+    pub(super) fields: Fields,
+}
+
+impl Buffers {
+    pub(super) fn lend_output(&mut self, protocol: &mut Protocol) {
+        protocol.swap_buffer(&mut self.output);
+    }
+
+    /// A connection whose socket is full keeps the buffer until a later turn.
+    pub(super) fn take_output_back(&mut self, protocol: &mut Protocol) {
+        let mut returned = Vec::new();
+        protocol.swap_buffer(&mut returned);
+        if returned.capacity() > self.output.capacity() {
+            self.output = returned;
+        }
+    }
+}
+
+pub(super) struct Socket {
+    stream: NetStream,
+    /// Input that the last turn had no time for.
+    unhandled: Bytes,
+    /// The start of a frame.
+    incomplete: Vec<u8>,
     /// Total bytes that the socket has accepted.
-    flushed: u64,
-    resets: Resets,
+    written: u64,
 }
 
 impl Socket {
-    /// Returns the connection's handle and h2's. `first` holds the bytes already read from `stream`.
-    pub(crate) fn open(stream: NetStream, first: BytesMut) -> (Rc<Socket>, H2Half) {
-        let socket = Rc::new(Socket {
-            stream: RefCell::new(stream),
-            send_buffer: RefCell::default(),
-            inspector: RefCell::default(),
-            read_budget: Cell::new(READ_BUDGET),
-        });
-        (socket.clone(), H2Half { first, socket })
+    /// `first` holds the bytes already read from `stream`.
+    pub(super) fn new(stream: NetStream, first: BytesMut) -> Socket {
+        Socket { stream, unhandled: first.freeze(), incomplete: Vec::new(), written: 0 }
     }
 
-    /// Flushes the buffer. `Pending` while the socket is full.
-    pub(crate) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.send_buffer.borrow_mut().poll_drain(&mut self.stream.borrow_mut(), cx)
+    pub(super) fn written(&self) -> u64 {
+        self.written
     }
 
-    /// Closes the sending side.
-    pub(crate) fn poll_shutdown(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream.borrow_mut()).poll_shutdown(cx)
+    /// The next input, starting with what was put back. The end of the stream is an error. After a short read the runtime
+    /// knows that the socket is empty, so the call that returns `Pending` makes no system call.
+    pub(super) fn poll_read(
+        &mut self,
+        buffers: &mut Buffers,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Bytes>> {
+        if !self.unhandled.is_empty() {
+            return Poll::Ready(Ok(std::mem::take(&mut self.unhandled)));
+        }
+        let input = &mut buffers.input;
+        input.clear();
+        if !input.try_reclaim(READ_BUFFER_BYTES) && input.capacity() < MIN_READ_BYTES {
+            *input = BytesMut::with_capacity(READ_BUFFER_BYTES);
+        }
+        input.extend_from_slice(&self.incomplete);
+        if ready!(pin!(self.stream.read_buf(input)).poll(cx))? == 0 {
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        self.incomplete = Vec::new();
+        Poll::Ready(Ok(input.split().freeze()))
     }
 
-    /// Lets h2 read again, after the streams have consumed its frames.
-    pub(crate) fn reset_read_budget(&self) {
-        self.read_budget.set(READ_BUDGET);
+    /// The next read returns `input` again.
+    pub(super) fn put_back(&mut self, input: Bytes) {
+        self.unhandled = input;
     }
 
-    /// Appends an encoded frame. The buffer must end at a frame boundary.
-    pub(crate) fn append(&self, frame: &[u8]) {
-        self.send_buffer.borrow_mut().out.extend_from_slice(frame);
+    /// The next read returns `input` again, once more bytes follow it.
+    pub(super) fn put_back_incomplete(&mut self, input: &[u8]) {
+        self.incomplete.extend_from_slice(input);
     }
 
-    pub(crate) fn written(&self) -> u64 {
-        self.send_buffer.borrow().written
-    }
-
-    pub(crate) fn flushed(&self) -> u64 {
-        self.send_buffer.borrow().flushed
-    }
-
-    /// Streams that h2 has reset since the last call.
-    pub(crate) fn take_resets(&self) -> u32 {
-        self.send_buffer.borrow_mut().resets.take()
-    }
-
-    pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&mut Inspector) -> R) -> R {
-        inspect(&mut self.inspector.borrow_mut())
-    }
-}
-
-impl SendBuffer {
-    fn poll_drain(&mut self, stream: &mut NetStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.out.is_empty() {
-            let sent = ready!(Pin::new(&mut *stream).poll_write(cx, &self.out))?;
-            if sent == 0 {
+    /// Writes what flow control allows. `Pending` while the socket is full. Returns false if more is left to write.
+    pub(super) fn poll_write(
+        &mut self,
+        protocol: &mut Protocol,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<bool>> {
+        let mut stream = Pin::new(&mut self.stream);
+        protocol.schedule();
+        for _ in 0..MAX_WRITES_PER_TURN {
+            let count = match protocol.output().contiguous() {
+                Some([]) => break,
+                Some(bytes) => ready!(stream.as_mut().poll_write(cx, bytes))?,
+                None => {
+                    let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+                    let used = protocol.output().slices(&mut slices);
+                    ready!(stream.as_mut().poll_write_vectored(cx, &slices[..used]))?
+                }
+            };
+            if count == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.out.advance(sent);
-            self.flushed += sent as u64;
+            self.written += count as u64;
+            protocol.advance(count);
+            protocol.schedule();
         }
-        if self.out.capacity() > MAX_IDLE_BUFFER_BYTES {
-            self.out = BytesMut::new();
-        }
-        Pin::new(stream).poll_flush(cx)
-    }
-}
-
-/// h2's side of the connection.
-pub(crate) struct H2Half {
-    first: BytesMut,
-    socket: Rc<Socket>,
-}
-
-impl AsyncRead for H2Half {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        let before = into.filled().len();
-        if this.socket.read_budget.get() == 0 {
-            // More input may be available, so request another iteration.
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        if this.first.is_empty() {
-            ready!(Pin::new(&mut *this.socket.stream.borrow_mut()).poll_read(cx, into))?;
-        } else {
-            let count = into.remaining().min(this.first.len());
-            into.put_slice(&this.first[..count]);
-            this.first.advance(count);
-            if this.first.is_empty() {
-                this.first = BytesMut::new();
-            }
-        }
-        let read = &into.filled()[before..];
-        this.socket.read_budget.set(this.socket.read_budget.get().saturating_sub(read.len()));
-        this.socket.inspector.borrow_mut().push(read);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for H2Half {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut send_buffer = self.socket.send_buffer.borrow_mut();
-        if send_buffer.out.len() >= MAX_BUFFERED_BYTES {
-            ready!(send_buffer.poll_drain(&mut self.socket.stream.borrow_mut(), cx))?;
-        }
-        send_buffer.out.extend_from_slice(bytes);
-        send_buffer.written += bytes.len() as u64;
-        send_buffer.resets.push(bytes);
-        Poll::Ready(Ok(bytes.len()))
+        ready!(stream.poll_flush(cx))?;
+        Poll::Ready(Ok(protocol.output().is_empty()))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.socket.poll_drain(cx))?;
-        self.socket.poll_shutdown(cx)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        false
+    /// Writes the rest of the output, closes the sending side, and discards input until the client closes too. Closing
+    /// with unread input would reset the connection, and the client could lose the last responses.
+    pub(super) async fn close(mut self, mut protocol: Protocol) -> io::Result<()> {
+        while !poll_fn(|cx| self.poll_write(&mut protocol, cx)).await? {}
+        poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx)).await?;
+        tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await.map(drop)
     }
 }

@@ -16,13 +16,18 @@ use crate::{http1, http2};
 /// What an HTTP/2 client with prior knowledge sends first.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The header of the client's SETTINGS frame. It is read under the head timeout, because h2 would wait for it forever.
+/// The header of the client's SETTINGS frame. A client that stalls before it costs no HTTP/2 state.
 const SETTINGS_HEAD: usize = 9;
 
 /// Enough for a typical HTTP/1.1 request, and small so that stalled connections cost little memory.
 const FIRST_BYTES: usize = 1 << 10;
 
-pub(crate) async fn serve(event_loop: Rc<EventLoop>, incoming: IncomingConnection, guard: ConnectionGuard) {
+pub(crate) async fn serve(
+    event_loop: Rc<EventLoop>,
+    buffers: Rc<http2::SharedBuffers>,
+    incoming: IncomingConnection,
+    guard: ConnectionGuard,
+) {
     let serves = incoming.serves;
     let head_timeout = event_loop.options.head_timeout;
     let Some(Established { stream, common_name }) = incoming.open(head_timeout).await else { return };
@@ -38,7 +43,7 @@ pub(crate) async fn serve(event_loop: Rc<EventLoop>, incoming: IncomingConnectio
         Origin { serves, secure: matches!(stream, NetStream::Tls(_)), common_name, address, local_address };
     if is_preface(&first) {
         if serves.grpc {
-            Box::pin(http2::serve(event_loop, stream, first, deadline, origin)).await;
+            Box::pin(http2::serve(event_loop, buffers, stream, first, deadline, origin)).await;
         }
     } else if serves.http {
         Box::pin(http1::serve(event_loop, stream, first, deadline, origin)).await;

@@ -13,6 +13,7 @@ use tokio::time::timeout_at;
 
 use super::sniff;
 use crate::call::{Counters, EventLoop, Inbox, InboxItem, LoopId, Options, Services};
+use crate::http2::SharedBuffers;
 use crate::listener::{Acceptor, Listener};
 
 /// Time for connections to flush after the grace period.
@@ -74,6 +75,7 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
             }
         })
     });
+    let buffers = Rc::new(SharedBuffers::default());
     loop {
         event_loop.deliver();
         for incoming in event_loop.take_new_connections() {
@@ -83,7 +85,7 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
                 continue;
             }
             let guard = event_loop.track_connection();
-            spawn_local(sniff::serve(event_loop.clone(), incoming, guard));
+            spawn_local(sniff::serve(event_loop.clone(), buffers.clone(), incoming, guard));
         }
         match event_loop.stop_deadline() {
             None => inbox.notified().await,

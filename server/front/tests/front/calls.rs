@@ -45,7 +45,7 @@ async fn a_thousand_calls_at_once_on_one_connection() {
 async fn accepts_end_of_stream_after_the_response() {
     let server = Server::start();
     let mut client = Client::open(server.address).await;
-    // More streams at once than h2 remembers after closing, and more in total than its error limit.
+    // More streams in total than may wait for their end at once.
     for round in 0..20u32 {
         let mut calls = Vec::new();
         for _ in 0..100 {

@@ -75,6 +75,7 @@ impl Server {
             inline_calls: AtomicUsize::new(0),
             flooded: Arc::default(),
             started: Mutex::default(),
+            gate: Mutex::default(),
         });
         let mut options = Options::default();
         adjust(&mut options);
@@ -148,6 +149,8 @@ pub(crate) struct Echo {
     /// Bytes that flooding streams have sent.
     pub(crate) flooded: Arc<AtomicUsize>,
     pub(crate) started: Mutex<Vec<LoopId>>,
+    /// A test holds this to block the loop in a slow call.
+    pub(crate) gate: Mutex<()>,
 }
 
 impl Services for Echo {
@@ -160,7 +163,7 @@ impl Services for Echo {
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
-        self.calls.fetch_add(1, Ordering::SeqCst);
+        let earlier_calls = self.calls.fetch_add(1, Ordering::SeqCst);
         let later = |limit| Outcome::Pending(Timeout { limit, late: TIMEOUT });
         match call.method {
             // Completes inline.
@@ -186,6 +189,13 @@ impl Services for Echo {
             Method::Compact => {
                 let length = u32::from_be_bytes(request[..4].try_into().unwrap()) as usize;
                 raw(&vec![b'x'; length], call.buffer).into()
+            }
+            // Takes longer than a turn, and returns the number of earlier calls.
+            Method::Hash => {
+                let _ = self.events.send(Event::Held(call.id));
+                drop(self.gate.lock());
+                std::thread::sleep(Duration::from_millis(2));
+                raw(&earlier_calls.to_be_bytes(), call.buffer).into()
             }
             // Returns the metadata as text.
             Method::Status => {

@@ -8,29 +8,18 @@ use front::loops::Protocols;
 
 use crate::client::{Client, Inbound, frame, reply, within};
 use crate::echo::Server;
+use crate::raw::{self, connect};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const GOAWAY: u8 = 7;
 
 /// Reads the next frame's type and payload. `None` after the server has closed.
 fn next_frame(socket: &mut impl Read) -> Option<(u8, Vec<u8>)> {
-    let mut header = [0; 9];
-    socket.read_exact(&mut header).ok()?;
-    let mut payload = vec![0; u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize];
-    socket.read_exact(&mut payload).ok()?;
-    Some((header[3], payload))
+    raw::next_frame(socket).map(|(header, payload)| (header.kind, payload))
 }
 
 /// Frames until the server closes.
 fn frames(socket: &mut TcpStream) -> Vec<(u8, Vec<u8>)> {
     std::iter::from_fn(|| next_frame(socket)).collect()
-}
-
-fn connect(server: &Server) -> TcpStream {
-    let mut socket = TcpStream::connect(server.address).expect("a connection");
-    socket.set_read_timeout(Some(test_support::TIMEOUT)).expect("an option");
-    socket.write_all(PREFACE).expect("open");
-    socket
 }
 
 #[tokio::test]
@@ -111,7 +100,7 @@ async fn rapid_resets_do_not_harm_others() {
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"alive").await.messages, ["alive"]);
 }
 
-/// h2's budget for tiny DATA frames must not break normal keep-alive streams.
+/// The limits against floods must not break normal keep-alive streams.
 #[tokio::test]
 async fn a_thousand_keep_alive_streams_with_tiny_messages() {
     let server = Server::start();

@@ -11,7 +11,7 @@ use crate::echo::{FLOOD_MESSAGE, Server};
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The client keeps sending on rejected calls, far more frames than h2 tolerates on forgotten streams.
+/// The client keeps sending on rejected calls, far more frames than a flood limit would allow.
 #[tokio::test]
 async fn a_rejection_affects_only_its_call() {
     let server = Server::with(|options| options.max_receive_bytes = 1000, Protocols::EVERYTHING);

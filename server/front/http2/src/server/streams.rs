@@ -1,0 +1,191 @@
+//! The table of open streams.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hasher, RandomState};
+
+use super::queue::SendQueue;
+use super::window::ReceiveWindow;
+
+/// A table with more slots is freed when its last stream closes.
+const MAX_IDLE_SLOTS: usize = 1024;
+
+/// Identifies a stream. After the stream has closed, calls with its key do nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct StreamKey {
+    id: u32,
+    slot: u32,
+}
+
+impl StreamKey {
+    /// The stream identifier in frames.
+    #[inline]
+    pub fn id(self) -> u32 {
+        self.id
+    }
+
+    /// A small number that no other open stream has, for the caller's own table.
+    #[inline]
+    pub fn slot(self) -> u32 {
+        self.slot
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Stream {
+    /// Zero in a vacant slot.
+    id: u32,
+    /// The client has sent END_STREAM.
+    pub(super) remote_closed: bool,
+    pub(super) response: Response,
+    /// The slot is in the connection's list of streams that can send. This outlives the stream, so that the list has
+    /// each slot at most once.
+    pub(super) is_scheduled: bool,
+    /// Negative after the client has lowered its initial window.
+    pub(super) send_window: i64,
+    pub(super) receive_window: ReceiveWindow,
+    /// Received bytes that the caller has not released.
+    pub(super) held: u32,
+    /// The rest of `content-length`.
+    pub(super) expected_bytes: Option<u64>,
+    /// Never empty.
+    pub(super) queue: Option<Box<SendQueue>>,
+    /// The caller waits until at most this many bytes are queued.
+    pub(super) low_watermark: Option<usize>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Response {
+    #[default]
+    Open,
+    /// The caller has finished the stream, and its queue is still being sent.
+    Queued,
+    /// END_STREAM is in the output.
+    Sent,
+}
+
+impl Stream {
+    #[inline]
+    pub(super) fn queued(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.len())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Streams {
+    slots: Vec<Stream>,
+    vacant: Vec<u32>,
+    /// Not in `by_id`. Most calls end before the next one starts, and then never touch the map.
+    newest: Option<StreamKey>,
+    by_id: HashMap<u32, u32, IdHasher>,
+}
+
+impl Streams {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.slots.len() - self.vacant.len()
+    }
+
+    /// The number of slots, vacant ones too.
+    pub(super) fn slots(&self) -> u32 {
+        self.slots.len() as u32
+    }
+
+    /// Opens a stream in its default state.
+    #[inline]
+    pub(super) fn insert(&mut self, id: u32) -> (StreamKey, &mut Stream) {
+        let slot = self.vacant.pop().unwrap_or_else(|| {
+            self.slots.push(Stream::default());
+            self.slots() - 1
+        });
+        let key = StreamKey { id, slot };
+        if let Some(previous) = self.newest.replace(key) {
+            self.by_id.insert(previous.id, previous.slot);
+        }
+        let stream = &mut self.slots[slot as usize];
+        stream.id = id;
+        (key, stream)
+    }
+
+    #[inline]
+    pub(super) fn find(&mut self, id: u32) -> Option<(StreamKey, &mut Stream)> {
+        let slot = match self.newest {
+            Some(newest) if newest.id == id => newest.slot,
+            _ => *self.by_id.get(&id)?,
+        };
+        Some((StreamKey { id, slot }, &mut self.slots[slot as usize]))
+    }
+
+    #[inline]
+    pub(super) fn get(&self, key: StreamKey) -> Option<&Stream> {
+        self.slots.get(key.slot as usize).filter(|stream| stream.id == key.id)
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, key: StreamKey) -> Option<&mut Stream> {
+        self.slots.get_mut(key.slot as usize).filter(|stream| stream.id == key.id)
+    }
+
+    /// The content of a slot, which may be vacant.
+    pub(super) fn at(&mut self, slot: u32) -> (StreamKey, &mut Stream) {
+        let stream = &mut self.slots[slot as usize];
+        (StreamKey { id: stream.id, slot }, stream)
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, key: StreamKey) -> Option<Stream> {
+        let stream = self.get_mut(key)?;
+        let vacant = Stream { is_scheduled: stream.is_scheduled, ..Stream::default() };
+        let removed = std::mem::replace(stream, vacant);
+        self.vacant.push(key.slot);
+        if self.newest.take_if(|newest| *newest == key).is_none() {
+            self.by_id.remove(&key.id);
+        }
+        Some(removed)
+    }
+
+    /// Whether the table is empty and large enough to be worth freeing.
+    #[inline]
+    pub(super) fn is_oversized(&self) -> bool {
+        self.slots.len() > MAX_IDLE_SLOTS && self.len() == 0
+    }
+}
+
+/// One multiplication by a random factor. The client chooses the identifiers, so it must not know the factor.
+#[derive(Clone)]
+struct IdHasher {
+    factor: u64,
+    hash: u64,
+}
+
+impl Default for IdHasher {
+    fn default() -> IdHasher {
+        IdHasher { factor: RandomState::new().hash_one(0) | 1, hash: 0 }
+    }
+}
+
+impl BuildHasher for IdHasher {
+    type Hasher = IdHasher;
+
+    #[inline]
+    fn build_hasher(&self) -> IdHasher {
+        self.clone()
+    }
+}
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u32((*byte).into()));
+    }
+
+    #[inline]
+    fn write_u32(&mut self, id: u32) {
+        let product =
+            u128::from(self.hash ^ self.factor.rotate_left(32) ^ u64::from(id)) * u128::from(self.factor);
+        self.hash = product as u64 ^ (product >> 64) as u64;
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.hash
+    }
+}

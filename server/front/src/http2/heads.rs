@@ -1,0 +1,141 @@
+//! The request headers that a connection's calls share. A client sends the same ones with nearly every call of a method,
+//! so a call allocates nothing for them.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, HeaderValue};
+use http2::server::{Fields, REMEMBERED_HEADS};
+use spans::Span;
+
+use super::gzip::Encoding;
+use super::request::{self, ParsedHead, Rejection};
+use crate::call::{ClientCounter, EventLoop, Metadata, Method, start_span};
+use crate::net::Origin;
+
+/// Methods share these places by their number, which gives Range, Put, Txn and DeleteRange one each.
+const RECENT_HEADS: usize = 4;
+
+/// The valid headers of a gRPC call, apart from its timeout.
+pub(super) struct Head {
+    pub(super) method: Method,
+    pub(super) runs_as_stream: bool,
+    /// Has no deadline and no span.
+    metadata: Metadata,
+    /// The encoding of request messages. Responses are not compressed.
+    pub(super) encoding: Encoding,
+    /// The text after `application/grpc+`, which the response repeats.
+    pub(super) subtype: Box<[u8]>,
+    /// The W3C trace context, if tracing is enabled.
+    trace: Option<Box<HeaderMap>>,
+    client: ClientCounter,
+    /// The size of the values that the client chose.
+    pub(super) bytes: usize,
+}
+
+/// The headers of one call.
+pub(super) struct Request {
+    pub(super) head: Rc<Head>,
+    pub(super) deadline: Option<Instant>,
+    pub(super) span: Option<Span>,
+}
+
+/// A head with the call's `grpc-timeout`.
+pub(super) type TimedHead = (Rc<Head>, Option<Duration>);
+
+#[derive(Default)]
+pub(super) struct Heads {
+    recent: [Option<Rc<Head>>; RECENT_HEADS],
+    /// What the numbers of `Event::RepeatedRequest` stand for.
+    pub(super) remembered: [Option<TimedHead>; REMEMBERED_HEADS],
+}
+
+impl Heads {
+    pub(super) fn parse(
+        &mut self,
+        fields: &Fields,
+        event_loop: &EventLoop,
+        origin: &Origin,
+    ) -> Result<TimedHead, Rejection> {
+        let parsed = request::parse(fields.iter(), &*event_loop.services, origin.serves.tag)?;
+        let recent = &mut self.recent[parsed.method as usize % RECENT_HEADS];
+        let head = match recent {
+            Some(head) if head.trace.is_none() && head.matches(&parsed) => head,
+            _ => recent.insert(Rc::new(Head::new(&parsed, fields, event_loop)?)),
+        };
+        Ok((head.clone(), parsed.timeout))
+    }
+}
+
+impl Head {
+    fn new(parsed: &ParsedHead<'_>, fields: &Fields, event_loop: &EventLoop) -> Result<Head, Rejection> {
+        let value = |bytes: Option<&[u8]>| HeaderValue::from_bytes(bytes?).ok();
+        let metadata = Metadata {
+            token: value(parsed.token),
+            authorization: value(parsed.authorization),
+            client_api_version: value(parsed.client_api_version),
+            require_leader: parsed.require_leader,
+            from_gateway: parsed.from_gateway,
+            ..Metadata::default()
+        };
+        let trace = event_loop.options.tracer.as_ref().map(|_| {
+            let header =
+                |name| Some((http::HeaderName::from_static(name), value(fields.get(name.as_bytes()))?));
+            Box::new(["traceparent", "tracestate"].into_iter().filter_map(header).collect::<HeaderMap>())
+        });
+        let values = [parsed.token, parsed.authorization, parsed.client_api_version, Some(parsed.subtype)];
+        let traced = trace.iter().flat_map(|trace| trace.values()).map(HeaderValue::as_bytes);
+        Ok(Head {
+            method: parsed.method,
+            runs_as_stream: parsed.method.runs_as_stream(),
+            encoding: parsed.encoding,
+            subtype: parsed.subtype.into(),
+            client: ClientCounter::new(&metadata, &event_loop.counters, event_loop.id)?,
+            bytes: values.into_iter().flatten().chain(traced).map(<[u8]>::len).sum(),
+            metadata,
+            trace,
+        })
+    }
+
+    fn matches(&self, parsed: &ParsedHead<'_>) -> bool {
+        let same = |known: &Option<HeaderValue>, value| known.as_ref().map(HeaderValue::as_bytes) == value;
+        let metadata = &self.metadata;
+        (self.method, self.encoding, &*self.subtype) == (parsed.method, parsed.encoding, parsed.subtype)
+            && (metadata.require_leader, metadata.from_gateway)
+                == (parsed.require_leader, parsed.from_gateway)
+            && same(&metadata.token, parsed.token)
+            && same(&metadata.authorization, parsed.authorization)
+            && same(&metadata.client_api_version, parsed.client_api_version)
+    }
+}
+
+impl Request {
+    /// Counts the request, and starts its span if it is sampled.
+    #[inline]
+    pub(super) fn start(
+        (head, timeout): TimedHead,
+        event_loop: &EventLoop,
+        origin: &Origin,
+        now: Instant,
+    ) -> Request {
+        head.client.count(head.method.kind().is_stream());
+        let span = match (&head.trace, &event_loop.options.tracer) {
+            (Some(trace), Some(tracer)) => {
+                start_span(tracer, head.method, trace, origin.local_address.as_ref(), now)
+            }
+            _ => None,
+        };
+        Request { head, deadline: timeout.map(|timeout| now + timeout), span }
+    }
+
+    #[inline]
+    pub(super) fn with_metadata<R>(&self, run: impl FnOnce(&Metadata) -> R) -> R {
+        let own;
+        run(if self.deadline.is_none() && self.span.is_none() {
+            &self.head.metadata
+        } else {
+            own = Metadata { deadline: self.deadline, span: self.span.clone(), ..self.head.metadata.clone() };
+            &own
+        })
+    }
+}

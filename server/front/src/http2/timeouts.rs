@@ -1,0 +1,166 @@
+//! The one timer of a connection: deadlines of calls, keepalive, slow readers and shutdown.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use tokio::time::{Sleep, sleep_until};
+
+use super::connection::{Connection, End};
+use super::slots::State;
+use crate::call::{REPORT_STEP, STOPPED};
+
+/// How often a client that does not read is checked.
+const SLOW_READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for a client to read its last responses before the connection closes.
+pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_millis(400);
+
+pub(super) struct Timeouts {
+    /// No timeout expires before this time.
+    next_due: Option<Instant>,
+    armed: Option<Instant>,
+    timer: Pin<Box<Sleep>>,
+    /// The client's settings must have arrived by then.
+    settings_deadline: Instant,
+    backlog: Option<Backlog>,
+    shutdown: Shutdown,
+}
+
+/// Tracks a client that has much left to read.
+struct Backlog {
+    /// When the client last read a significant amount, and the bytes written to the socket by then.
+    since: Instant,
+    written: u64,
+    next_check: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shutdown {
+    No,
+    /// GOAWAY was sent, and calls in flight may finish.
+    Draining(Instant),
+    /// All calls have ended, and the client may read the responses.
+    Closing(Instant),
+}
+
+impl Timeouts {
+    pub(super) fn new(settings_deadline: Instant) -> Timeouts {
+        let timer = Box::pin(sleep_until(settings_deadline.into()));
+        Timeouts {
+            next_due: None,
+            armed: None,
+            timer,
+            settings_deadline,
+            backlog: None,
+            shutdown: Shutdown::No,
+        }
+    }
+
+    pub(super) fn schedule(&mut self, at: Instant) {
+        if self.next_due.is_none_or(|due| at < due) {
+            self.next_due = Some(at);
+        }
+    }
+}
+
+impl Connection {
+    /// Sets the timer before the connection sleeps. It is only ever moved to an earlier time, so most turns leave it alone.
+    pub(super) fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let timeouts = &mut self.timeouts;
+        if let Some(deadline) = self.protocol.deadline() {
+            timeouts.schedule(deadline);
+        }
+        if !self.protocol.is_established() {
+            timeouts.schedule(timeouts.settings_deadline);
+        }
+        let Some(due) = timeouts.next_due else { return Poll::Pending };
+        if timeouts.armed.is_some_and(|armed| self.turn.now < armed && armed <= due) {
+            return Poll::Pending;
+        }
+        timeouts.timer.as_mut().reset(due.into());
+        timeouts.armed = Some(due);
+        timeouts.timer.as_mut().poll(cx)
+    }
+
+    pub(super) fn must_start_shutdown(&self) -> bool {
+        self.event_loop.is_stopping() && self.timeouts.shutdown == Shutdown::No
+    }
+
+    /// Starts a shutdown if the loop is stopping, and handles expired timeouts.
+    pub(super) fn check_timeouts(&mut self) -> Result<(), End> {
+        let now = self.turn.now;
+        if let (Shutdown::No, Some(until)) = (self.timeouts.shutdown, self.event_loop.stop_deadline()) {
+            self.protocol.shut_down();
+            self.timeouts.shutdown = Shutdown::Draining(until);
+            self.timeouts.schedule(until);
+            self.stop_calls(|state| matches!(state, State::Stream(call) if call.method().is_long_lived()));
+        }
+        if self.timeouts.next_due.take_if(|due| *due <= now).is_none() {
+            return Ok(());
+        }
+        if !self.protocol.is_established() && self.timeouts.settings_deadline <= now {
+            tracing::debug!("HTTP/2 handshake timed out");
+            return Err(End::Abrupt);
+        }
+        if self.protocol.on_deadline(now).is_err() {
+            tracing::debug!("keepalive ping timed out");
+            return Err(End::Abrupt);
+        }
+        for slot in self.slots.indices() {
+            match self.slots.at(slot).and_then(|call| Some((call.stream, call.state.due()?))) {
+                Some((stream, due)) if due <= now => self.on_due(stream),
+                Some((_, due)) => self.timeouts.schedule(due),
+                None => {}
+            }
+        }
+        match self.timeouts.shutdown {
+            Shutdown::Draining(until) if until <= now => {
+                self.stop_calls(|_| true);
+                self.timeouts.shutdown = Shutdown::Closing(now + SHUTDOWN_GRACE);
+                self.timeouts.schedule(now + SHUTDOWN_GRACE);
+            }
+            Shutdown::Closing(until) if until <= now => return Err(End::Abrupt),
+            Shutdown::Draining(until) | Shutdown::Closing(until) => self.timeouts.schedule(until),
+            Shutdown::No => {}
+        }
+        Ok(())
+    }
+
+    fn stop_calls(&mut self, is_selected: impl Fn(&State) -> bool) {
+        for slot in self.slots.indices() {
+            if let Some(call) = self.slots.at(slot).filter(|call| is_selected(&call.state)) {
+                self.abort(call.stream, &STOPPED);
+            }
+        }
+    }
+
+    /// Disconnects a client that does not read while memory is short, because other clients may be waiting for what it
+    /// holds. It counts as not reading if its connection or some of its calls make no progress.
+    pub(super) fn check_slow_reader(&mut self) -> Result<(), End> {
+        let (unsent, now, written) = (self.unsent.get(), self.turn.now, self.socket.written());
+        if unsent < REPORT_STEP {
+            self.timeouts.backlog = None;
+            return Ok(());
+        }
+        let next_check = now + SLOW_READER_CHECK_INTERVAL;
+        let backlog = self.timeouts.backlog.get_or_insert(Backlog { since: now, written, next_check });
+        // Pongs and small responses do not count as progress.
+        if written - backlog.written >= REPORT_STEP as u64 {
+            (backlog.since, backlog.written) = (now, written);
+        }
+        if backlog.next_check <= now {
+            backlog.next_check = next_check;
+            let timeout = self.event_loop.options.head_timeout;
+            let is_stalled = self.protocol.stalled_bytes(REPORT_STEP, timeout, now) >= REPORT_STEP
+                || now.saturating_duration_since(backlog.since) >= timeout;
+            if is_stalled && self.unsent.is_over_limit() {
+                tracing::warn!(unsent, "closing the connection of a client that does not read its responses");
+                return Err(End::Abrupt);
+            }
+        }
+        // The total may change without waking this connection, and its waiting calls depend on it.
+        let next_check = backlog.next_check;
+        self.timeouts.schedule(next_check);
+        Ok(())
+    }
+}
