@@ -70,7 +70,7 @@ fn lower_crates_do_not_use_the_libraries_of_upper_ones() {
         ("wal", storage),
         ("replication", "tokio prometheus tonic"),
         ("server/api", "tokio raft h2 tracing"),
-        ("server/front", "raft prometheus"),
+        ("server/front", "raft prometheus h2"),
         ("server/front/http2", "tokio prost h2 tracing"),
     ] {
         for name in forbidden.split(' ') {

@@ -36,10 +36,8 @@ fn raft_rs_is_used_by_four_files() {
 
 #[test]
 fn the_client_port_does_not_use_h2() {
-    let sources = production_sources(&root().join("server/front"));
-    let mut files = files_with(&sources, |line| line.contains("h2::"));
-    files.retain(|file| !file.contains("/tests/"));
-    assert_eq!(files, NO_FILES);
+    let sources = production_sources(&root().join("server/front/src"));
+    assert_eq!(files_with(&sources, |line| line.contains("h2::")), NO_FILES);
 }
 
 #[test]

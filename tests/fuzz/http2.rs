@@ -11,7 +11,8 @@ mod http2_server;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-static IS_HPACK: LazyLock<bool> = LazyLock::new(|| std::env::var("GRAVEN_PARSER").is_ok_and(|name| name == "hpack"));
+static IS_HPACK: LazyLock<bool> =
+    LazyLock::new(|| std::env::var("GRAVEN_PARSER").is_ok_and(|name| name == "hpack"));
 
 fn write_examples() {
     let examples = if *IS_HPACK { hpack::examples() } else { http2_server::scripts() };

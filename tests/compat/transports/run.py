@@ -92,7 +92,8 @@ def through_grpcio(target: str, *options: tuple[str, object]) -> None:
 def through_browser(port: int) -> None:
     with Browser("chromium") as browser:
         target = browser.call("Target.createTarget", session=False, url="about:blank")["targetId"]
-        browser.session = browser.call("Target.attachToTarget", session=False, targetId=target, flatten=True)["sessionId"]
+        attached = browser.call("Target.attachToTarget", session=False, targetId=target, flatten=True)
+        browser.session = attached["sessionId"]
         browser.call("Security.setIgnoreCertificateErrors", ignore=True)
         browser.call("Page.enable")
         browser.events.clear()

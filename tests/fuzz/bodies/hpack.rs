@@ -8,7 +8,8 @@ const MAX_LIST_BYTES: usize = 1000;
 
 pub(crate) fn examples() -> Vec<Vec<u8>> {
     vec![
-        b"\x11\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff\x04\x82\x86\x84\xbe".to_vec(),
+        b"\x11\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff\x04\x82\x86\x84\xbe"
+            .to_vec(),
         b"\x07\x3f\x29\x40\x01a\x01b\x07\x7e\x01c\x7e\x01d\xbf\x0a\x10\x01x\x01y\x0f\x2f\x01z\xbe".to_vec(),
     ]
 }
@@ -22,7 +23,9 @@ pub(crate) fn blocks(mut input: &[u8]) {
         && let Some(block) = input.split_off(..input.len().min(usize::from(*length)))
         && let Some((fields, changed_table)) = decode(&mut decoder, block)
     {
-        assert!(fields.iter().map(|(name, value)| name.len() + value.len() + 32).sum::<usize>() <= MAX_LIST_BYTES);
+        assert!(
+            fields.iter().map(|(name, value)| name.len() + value.len() + 32).sum::<usize>() <= MAX_LIST_BYTES
+        );
         if !changed_table {
             assert_eq!(decode(&mut decoder, block), Some((fields.clone(), false)));
         }

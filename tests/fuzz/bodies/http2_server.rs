@@ -34,7 +34,8 @@ static BODY: LazyLock<Vec<u8>> = LazyLock::new(|| (0..80_000).map(|at| (at % 251
 
 pub(crate) fn scripts() -> Vec<Vec<u8>> {
     use command::{FINISH, LARGE_DATA, RAW, RELEASE, RESET, SEND, SHUT_DOWN, WAIT, WRITE};
-    let frame = |kind, flags, stream, payload: &[u8]| [&[kind, flags, stream, payload.len() as u8], payload].concat();
+    let frame =
+        |kind, flags, stream, payload: &[u8]| [&[kind, flags, stream, payload.len() as u8], payload].concat();
     let open = |stream| frame(kind::HEADERS, flag::END_HEADERS, stream, b"\x83\x86\x84");
     let more = |stream| frame(kind::WINDOW_UPDATE, 0, stream, &[0, 0, 0x80, 0]);
     let calls = [
@@ -167,20 +168,26 @@ impl Server {
 
     fn execute(&mut self, command: u8, argument: usize) {
         match command {
-            command::LARGE_DATA => self.send_frame(kind::DATA, 0, argument as u32, &BODY[..DEFAULT_FRAME_BYTES]),
+            command::LARGE_DATA => {
+                self.send_frame(kind::DATA, 0, argument as u32, &BODY[..DEFAULT_FRAME_BYTES])
+            }
             command::WRITE => drop(self.write(argument * argument)),
             command::SHUT_DOWN if !self.client.has_failed => self.connection.shut_down(),
             command::WAIT if !self.client.has_failed => {
                 self.now += Duration::from_secs(argument as u64);
                 self.client.has_failed = self.connection.on_deadline(self.now).is_err();
-                assert!(self.client.has_failed || self.connection.deadline().is_none_or(|next| next > self.now));
+                assert!(
+                    self.client.has_failed || self.connection.deadline().is_none_or(|next| next > self.now)
+                );
             }
             _ => self.respond(command, argument),
         }
     }
 
     fn respond(&mut self, command: u8, argument: usize) {
-        let Some(key) = self.keys.iter().rev().nth(argument % self.keys.len().clamp(1, 4)).copied() else { return };
+        let Some(key) = self.keys.iter().rev().nth(argument % self.keys.len().clamp(1, 4)).copied() else {
+            return;
+        };
         let call = self.client.calls.get_mut(&key.id()).expect("a key has a call");
         match command {
             command::SEND => {
@@ -283,7 +290,8 @@ impl Client {
         let mut unread = std::mem::take(&mut self.unread);
         unread.extend_from_slice(bytes);
         let mut rest = &unread[..];
-        while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES).expect("a frame within the limit") {
+        while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES).expect("a frame within the limit")
+        {
             self.check(&frame);
         }
         unread.drain(..unread.len() - rest.len());

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use http2::frame::{self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting};
+use http2::frame::{
+    self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting,
+};
 
 use super::super::Failure;
 use super::super::events::Events;

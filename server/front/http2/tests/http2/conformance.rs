@@ -1,7 +1,8 @@
 //! The rules of RFC 9113 for a server, by section. They include the cases that h2spec checks.
 
 use http2::frame::code::{
-    CANCEL, COMPRESSION_ERROR, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, STREAM_CLOSED,
+    CANCEL, COMPRESSION_ERROR, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, PROTOCOL_ERROR, REFUSED_STREAM,
+    STREAM_CLOSED,
 };
 use http2::frame::flag::{ACK, END_HEADERS, END_STREAM, PADDED};
 use http2::frame::kind::{
@@ -13,7 +14,9 @@ use self::Expected::{ConnectionError, Nothing, Served, StreamError};
 use crate::echo::{Echo, MAX_HEADER_BYTES, MAX_STREAMS};
 use crate::hpack::INVALID_BLOCKS;
 use crate::transcript::Seen;
-use crate::wire::{block, data, depends_on, fields, headers, hex, open, post, raw, request, reset, settings, window_update};
+use crate::wire::{
+    block, data, depends_on, fields, headers, hex, open, post, raw, request, reset, settings, window_update,
+};
 
 const RESERVED_BIT: u32 = 1 << 31;
 const UNKNOWN: u8 = 0x16;
@@ -106,7 +109,9 @@ fn section_4_frames() {
         check(what, &[whole(0, &[&hex(block)])], ConnectionError(COMPRESSION_ERROR));
     }
     check("size updates before the fields", &[whole(0, &[&hex("203fe11f"), &valid()])], Served);
-    for within in [raw(PRIORITY, 0, 1, &depends_on(0)), request(3, "/"), data(1, 0, b"x"), raw(UNKNOWN, 0, 1, b"")] {
+    for within in
+        [raw(PRIORITY, 0, 1, &depends_on(0)), request(3, "/"), data(1, 0, b"x"), raw(UNKNOWN, 0, 1, b"")]
+    {
         check("a frame within a block", &[unfinished(1), within], ConnectionError(PROTOCOL_ERROR));
     }
 }
@@ -149,7 +154,9 @@ fn section_5_stream_states() {
     }
     let (half_closed, closed) = (request(1, "/hold"), request(1, "/"));
     let canceled = [open(1, "/"), reset(1, CANCEL)].concat();
-    for (state, before) in [("half closed", &half_closed), ("closed", &closed), ("reset by the client", &canceled)] {
+    for (state, before) in
+        [("half closed", &half_closed), ("closed", &closed), ("reset by the client", &canceled)]
+    {
         let case = |frame| [before.clone(), frame];
         check(state, &case(data(1, END_STREAM, b"x")), StreamError(STREAM_CLOSED));
         check(state, &case(continuation(1)), ConnectionError(PROTOCOL_ERROR));
@@ -162,10 +169,15 @@ fn section_5_stream_states() {
     for before in [closed, canceled] {
         check("HEADERS when closed", &[before, request(1, "/")], ConnectionError(PROTOCOL_ERROR));
     }
-    for in_flight in [data(1, 0, b"x"), headers(1, END_STREAM, "a=b"), window_update(1, 1), reset(1, CANCEL)] {
+    for in_flight in [data(1, 0, b"x"), headers(1, END_STREAM, "a=b"), window_update(1, 1), reset(1, CANCEL)]
+    {
         check("reset by the server", &[open(1, "/cancel"), in_flight], Nothing);
     }
-    check("the rest of a request after its response", &[open(1, "/early"), data(1, END_STREAM, b"x")], Nothing);
+    check(
+        "the rest of a request after its response",
+        &[open(1, "/early"), data(1, END_STREAM, b"x")],
+        Nothing,
+    );
 }
 
 #[test]
@@ -174,8 +186,16 @@ fn section_5_identifiers_concurrency_and_priority() {
     check("a lower stream", &[request(5, "/"), request(3, "/")], ConnectionError(PROTOCOL_ERROR));
     check("PRIORITY opens nothing", &[raw(PRIORITY, 0, 9, &depends_on(0)), request(1, "/")], Served);
     check("a dependency", &[whole(flag::PRIORITY, &[&depends_on(3 | RESERVED_BIT), &valid()])], Served);
-    check("depends on itself", &[whole(flag::PRIORITY, &[&depends_on(1), &valid()])], StreamError(PROTOCOL_ERROR));
-    check("depends on itself", &[open(1, "/"), raw(PRIORITY, 0, 1, &depends_on(1))], StreamError(PROTOCOL_ERROR));
+    check(
+        "depends on itself",
+        &[whole(flag::PRIORITY, &[&depends_on(1), &valid()])],
+        StreamError(PROTOCOL_ERROR),
+    );
+    check(
+        "depends on itself",
+        &[open(1, "/"), raw(PRIORITY, 0, 1, &depends_on(1))],
+        StreamError(PROTOCOL_ERROR),
+    );
 
     let mut echo = Echo::established();
     (0..MAX_STREAMS).for_each(|number| drop(echo.exchange(&open(1 + 2 * number, "/"))));
@@ -224,7 +244,11 @@ fn section_6_padding_and_continuation() {
     check("padded DATA", &padded(b"\x02ab\0\0"), Served);
     check("only padding", &padded(b"\x02\0\0"), Served);
     check("too much padding", &padded(b"\x03\0\0"), ConnectionError(PROTOCOL_ERROR));
-    check("padded HEADERS", &[whole(PADDED | flag::PRIORITY, &[&[2], &depends_on(0), &valid(), &[0; 2]])], Served);
+    check(
+        "padded HEADERS",
+        &[whole(PADDED | flag::PRIORITY, &[&[2], &depends_on(0), &valid(), &[0; 2]])],
+        Served,
+    );
     check("too much padding", &[whole(PADDED, &[&[200], &valid()])], ConnectionError(PROTOCOL_ERROR));
 
     check("CONTINUATION", &[unfinished(1), continuation(1)], Served);
@@ -287,7 +311,9 @@ fn section_8_valid_requests() {
         check(text, &[headers(1, END_STREAM, text)], Served);
     }
     // What etcd's Go client 3.5.0 and gRPC's C core send.
-    for authority in ["#initially=[https://a:2379;https://b:2379]", "a:1,b:2", "/run/db.sock", "run%2Fdb.sock", ""] {
+    for authority in
+        ["#initially=[https://a:2379;https://b:2379]", "a:1,b:2", "/run/db.sock", "run%2Fdb.sock", ""]
+    {
         let text = format!(":method=POST|:scheme=http|:path=/|:authority={authority}");
         check(&text, &[headers(1, END_STREAM, &text)], Served);
     }
@@ -321,7 +347,10 @@ fn section_8_malformed_requests() {
         ("trailers without END_STREAM", [open(1, "/"), headers(1, 0, "a=b")]),
         ("a pseudo-header in trailers", [open(1, "/"), headers(1, END_STREAM, ":method=POST")]),
         ("a long body", [sized.clone(), data(1, 0, b"abc")]),
-        ("a long body in two frames", [[sized.clone(), data(1, 0, b"ab")].concat(), data(1, END_STREAM, b"c")]),
+        (
+            "a long body in two frames",
+            [[sized.clone(), data(1, 0, b"ab")].concat(), data(1, END_STREAM, b"c")],
+        ),
         ("a short body", [sized.clone(), data(1, END_STREAM, b"a")]),
         ("a short body before trailers", [sized, headers(1, END_STREAM, "a=b")]),
     ] {
@@ -336,7 +365,8 @@ fn section_10_header_limit() {
     for (length, status) in [(fits, "200"), (fits + 1, "431"), (3 * fits, "431")] {
         let text = format!("{}|a={}", post("/"), "x".repeat(length));
         let seen = Echo::established().exchange(&headers(1, END_STREAM, &text));
-        let has_status = |seen: &Seen| matches!(seen, Seen::Headers(1, fields) if fields[0].value == status.as_bytes());
+        let has_status =
+            |seen: &Seen| matches!(seen, Seen::Headers(1, fields) if fields[0].value == status.as_bytes());
         assert!(seen.iter().any(has_status), "{length}: {seen:?}");
     }
 }

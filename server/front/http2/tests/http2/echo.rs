@@ -6,7 +6,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http2::frame::{PREFACE, code};
-use http2::server::{Config, Connection, ConnectionError, Event, Fields, Headers, REMEMBERED_HEADS, StreamKey};
+use http2::server::{
+    Config, Connection, ConnectionError, Event, Fields, Headers, REMEMBERED_HEADS, StreamKey,
+};
 
 use crate::transcript::{Payload, Seen, Transcript};
 use crate::wire::{Field, settings};
@@ -148,7 +150,8 @@ impl Echo {
     fn handle(&mut self, event: Event<'_>) {
         match event {
             Event::Request { stream, end_stream } => {
-                let request: Vec<_> = self.fields.iter().map(|(name, value)| Field::new(name, value)).collect();
+                let request: Vec<_> =
+                    self.fields.iter().map(|(name, value)| Field::new(name, value)).collect();
                 if let Some(head) = self.connection.remember_head() {
                     self.heads[head].clone_from(&request);
                 }

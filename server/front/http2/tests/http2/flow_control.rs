@@ -63,7 +63,10 @@ fn requests_beyond_the_window_of_the_connection_end_it() {
     let mut echo = Echo::established();
     echo.exchange(&[1, 3, 5].map(|stream| open(stream, "/hold")).concat());
     let rest = CONNECTION_WINDOW - 2 * STREAM_WINDOW;
-    assert_eq!(echo.exchange(&[upload(1, STREAM_WINDOW), upload(3, STREAM_WINDOW), upload(5, rest)].concat()), []);
+    assert_eq!(
+        echo.exchange(&[upload(1, STREAM_WINDOW), upload(3, STREAM_WINDOW), upload(5, rest)].concat()),
+        []
+    );
     assert_eq!(echo.exchange(&upload(5, 1)), [Seen::GoAway(code::FLOW_CONTROL_ERROR)]);
 }
 

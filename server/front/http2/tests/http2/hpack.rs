@@ -25,7 +25,11 @@ fn check_sequence(table_size_update: &str, steps: &[(&str, &str, &str)]) {
     let mut decoder = Decoder::new(MAX_LIST_BYTES);
     assert_eq!(decode(&mut decoder, &hex(table_size_update)).map(|(fields, _)| fields), Ok(vec![]));
     for (block, expected, entries) in steps {
-        assert_eq!(decode(&mut decoder, &hex(block)).map(|(fields, _)| fields), Ok(fields(expected)), "{block}");
+        assert_eq!(
+            decode(&mut decoder, &hex(block)).map(|(fields, _)| fields),
+            Ok(fields(expected)),
+            "{block}"
+        );
         assert_eq!(table(&mut decoder), fields(entries), "{block}");
     }
 }
@@ -51,7 +55,8 @@ fn decodes_the_requests_of_the_standard() {
         "828684be5886a8eb10649cbf",
         "828785bf408825a849e95ba97d7f8925a849e95bb8e8b4bf",
     ];
-    let (host, cache, custom) = (":authority=www.example.com", "cache-control=no-cache", "custom-key=custom-value");
+    let (host, cache, custom) =
+        (":authority=www.example.com", "cache-control=no-cache", "custom-key=custom-value");
     for [first, second, third] in [plain, coded] {
         let steps = [
             (first, &*format!(":method=GET|:scheme=http|:path=/|{host}"), host),
@@ -84,12 +89,25 @@ fn decodes_the_responses_of_the_standard() {
     ];
     let (cache, place) = ("cache-control=private", "location=https://www.example.com");
     let (date, later) = ("date=Mon, 21 Oct 2013 20:13:21 GMT", "date=Mon, 21 Oct 2013 20:13:22 GMT");
-    let (gzip, cookie) = ("content-encoding=gzip", "set-cookie=foo=ASDJKHQKBZXOQWEOPIUAXQWEOIU; max-age=3600; version=1");
+    let (gzip, cookie) =
+        ("content-encoding=gzip", "set-cookie=foo=ASDJKHQKBZXOQWEOPIUAXQWEOIU; max-age=3600; version=1");
     for [first, second, third] in [plain, coded] {
         let steps = [
-            (first, &*format!(":status=302|{cache}|{date}|{place}"), &*format!("{place}|{date}|{cache}|:status=302")),
-            (second, &format!(":status=307|{cache}|{date}|{place}"), &format!(":status=307|{place}|{date}|{cache}")),
-            (third, &format!(":status=200|{cache}|{later}|{place}|{gzip}|{cookie}"), &format!("{cookie}|{gzip}|{later}")),
+            (
+                first,
+                &*format!(":status=302|{cache}|{date}|{place}"),
+                &*format!("{place}|{date}|{cache}|:status=302"),
+            ),
+            (
+                second,
+                &format!(":status=307|{cache}|{date}|{place}"),
+                &format!(":status=307|{place}|{date}|{cache}"),
+            ),
+            (
+                third,
+                &format!(":status=200|{cache}|{later}|{place}|{gzip}|{cookie}"),
+                &format!("{cookie}|{gzip}|{later}"),
+            ),
         ];
         check_sequence("3fe101", &steps);
     }
@@ -163,7 +181,8 @@ fn generated_blocks_decode_to_their_fields_and_repeat_within_a_generation() {
     let (mut cached, mut repeats) = (None::<(u64, Vec<u8>, Vec<Field>)>, 0);
     for _ in 0..20_000 {
         let field = |_| {
-            let length = [0, 1, 10, 300, 2000, 4063, 4064][random.random_range(0..7) / random.random_range(1..4)];
+            let length =
+                [0, 1, 10, 300, 2000, 4063, 4064][random.random_range(0..7) / random.random_range(1..4)];
             Field::new(&[b'a' + random.random_range(0..5u8)], &vec![random.random_range(30..33); length])
         };
         let expected: Vec<Field> = (0..2).map(field).collect();

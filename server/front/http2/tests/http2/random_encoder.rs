@@ -93,14 +93,17 @@ impl RandomEncoder {
     /// The indexes of the field and of its name.
     fn find(&self, field: &Field) -> (Option<usize>, Option<usize>) {
         let fixed = STATIC.iter().map(|(index, name, value)| (*index, name.as_bytes(), value.as_bytes()));
-        let own = self.table.iter().zip(62..).map(|(entry, index)| (index, &entry.name[..], &entry.value[..]));
+        let own =
+            self.table.iter().zip(62..).map(|(entry, index)| (index, &entry.name[..], &entry.value[..]));
         let mut named = own.chain(fixed).filter(|entry| entry.1 == field.name);
         let exact = named.clone().find(|entry| entry.2 == field.value);
         (exact.map(|entry| entry.0), named.next().map(|entry| entry.0))
     }
 
     fn evict(&mut self) {
-        while self.table.iter().map(|field| field.name.len() + field.value.len() + 32).sum::<usize>() > self.max_bytes {
+        while self.table.iter().map(|field| field.name.len() + field.value.len() + 32).sum::<usize>()
+            > self.max_bytes
+        {
             self.table.pop();
         }
     }

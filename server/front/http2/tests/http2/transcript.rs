@@ -57,7 +57,12 @@ pub(crate) struct Transcript {
 
 impl Transcript {
     pub(crate) fn new() -> Transcript {
-        Transcript { seen: Vec::new(), output: Vec::new(), window_increments: 0, decoder: Decoder::new(1 << 20) }
+        Transcript {
+            seen: Vec::new(),
+            output: Vec::new(),
+            window_increments: 0,
+            decoder: Decoder::new(1 << 20),
+        }
     }
 
     /// Returns everything since the last call, ordered by stream. The output must consist of complete frames.
@@ -85,14 +90,17 @@ impl Transcript {
             kind::HEADERS => {
                 assert!(frame.has(flag::END_HEADERS), "the responses of these tests have few headers");
                 let mut fields = Vec::new();
-                let _ = self.decoder.decode(payload, |name, value| fields.push(Field::new(name, value))).unwrap();
+                let _ =
+                    self.decoder.decode(payload, |name, value| fields.push(Field::new(name, value))).unwrap();
                 self.seen.push(Seen::Headers(id, fields));
             }
             kind::DATA if !payload.is_empty() => self.seen.push(Seen::Data(id, Payload(payload.to_vec()))),
             kind::RST_STREAM => self.seen.push(Seen::Reset(id, frame.u32().unwrap())),
             kind::SETTINGS if frame.has(flag::ACK) => self.seen.push(Seen::SettingsAck),
             kind::PING if frame.has(flag::ACK) => self.seen.push(Seen::PingAck(payload.to_vec())),
-            kind::GOAWAY => self.seen.push(Seen::GoAway(u32::from_be_bytes(payload[4..8].try_into().unwrap()))),
+            kind::GOAWAY => {
+                self.seen.push(Seen::GoAway(u32::from_be_bytes(payload[4..8].try_into().unwrap())))
+            }
             kind::WINDOW_UPDATE if id == 0 => self.window_increments += u64::from(frame.u32().unwrap()),
             _ => {}
         }

@@ -37,7 +37,9 @@ impl Divergence<'_> {
 
     pub(super) fn is_after_request(&self) -> bool {
         let (last, earlier) = self.frames.split_last().unwrap();
-        let ends = |frame: &Frame<'_>| matches!(frame.kind, kind::HEADERS | kind::DATA) && frame.has(flag::END_STREAM);
+        let ends = |frame: &Frame<'_>| {
+            matches!(frame.kind, kind::HEADERS | kind::DATA) && frame.has(flag::END_STREAM)
+        };
         let mut own = earlier.iter().filter(|frame| frame.stream == last.stream && ends(frame));
         // The HEADERS frame that a CONTINUATION frame belongs to does not count.
         own.next().is_some_and(|first| last.kind != kind::CONTINUATION || Some(first) != self.block_start())
@@ -48,8 +50,10 @@ impl Divergence<'_> {
     }
 
     pub(super) fn is_connection_window_used_up(&self) -> bool {
-        let updates = self.frames.iter().filter(|frame| frame.kind == kind::WINDOW_UPDATE && frame.stream == 0);
-        let increments: usize = updates.filter_map(Frame::u32).map(|increment| (increment << 1 >> 1) as usize).sum();
+        let updates =
+            self.frames.iter().filter(|frame| frame.kind == kind::WINDOW_UPDATE && frame.stream == 0);
+        let increments: usize =
+            updates.filter_map(Frame::u32).map(|increment| (increment << 1 >> 1) as usize).sum();
         data_bytes(&self.earlier) + data_bytes(self.ours) == DEFAULT_WINDOW as usize + increments
     }
 
@@ -68,10 +72,12 @@ impl Divergence<'_> {
                 kind::HEADERS | kind::CONTINUATION => 0,
                 _ => continue,
             };
-            let payload = if frame.kind == kind::CONTINUATION { Some(frame.payload) } else { frame.unpadded() };
+            let payload =
+                if frame.kind == kind::CONTINUATION { Some(frame.payload) } else { frame.unpadded() };
             block.extend_from_slice(payload.and_then(|payload| payload.get(skipped..)).unwrap_or_default());
             if frame.has(flag::END_HEADERS) {
-                let _ = decoder.decode(&std::mem::take(&mut block), |name, value| fields.push(Field::new(name, value)));
+                let _ = decoder
+                    .decode(&std::mem::take(&mut block), |name, value| fields.push(Field::new(name, value)));
             }
         }
         all
@@ -80,8 +86,10 @@ impl Divergence<'_> {
     /// Whether the block breaks a rule of RFC 9113, sections 8.1 to 8.3 or 8.5.
     pub(super) fn is_malformed(&self) -> bool {
         let fields = self.fields();
-        let (pseudo, regular) = fields.split_at(fields.iter().take_while(|field| field.name.starts_with(b":")).count());
-        let value = |name: &[u8]| pseudo.iter().find(|field| field.name == name).map(|field| &field.value[..]);
+        let (pseudo, regular) =
+            fields.split_at(fields.iter().take_while(|field| field.name.starts_with(b":")).count());
+        let value =
+            |name: &[u8]| pseudo.iter().find(|field| field.name == name).map(|field| &field.value[..]);
         let mut names: Vec<_> = pseudo.iter().map(|field| String::from_utf8_lossy(&field.name)).collect();
         names.sort();
         let has_valid_names = match &names.concat()[..] {
@@ -100,7 +108,10 @@ impl Divergence<'_> {
         };
         let mut lengths: Vec<_> = regular.iter().filter(|field| field.name == b"content-length").collect();
         lengths.dedup();
-        !has_valid_names || regular.iter().any(is_forbidden) || lengths.len() > 1 || fields.iter().any(has_invalid_text)
+        !has_valid_names
+            || regular.iter().any(is_forbidden)
+            || lengths.len() > 1
+            || fields.iter().any(has_invalid_text)
     }
 
     /// Whether the `http` crate rejects a part of the request's URI.
@@ -127,11 +138,15 @@ pub(super) fn has_invalid_text(Field { name, value }: &Field) -> bool {
 
 pub(super) fn depends_on_itself(frame: &Frame<'_>) -> bool {
     let priority = match frame.kind {
-        kind::HEADERS if frame.has(flag::PRIORITY) => frame.payload.get(usize::from(frame.has(flag::PADDED))..),
+        kind::HEADERS if frame.has(flag::PRIORITY) => {
+            frame.payload.get(usize::from(frame.has(flag::PADDED))..)
+        }
         kind::PRIORITY => Some(frame.payload),
         _ => None,
     };
-    priority.and_then(<[u8]>::first_chunk).is_some_and(|stream| u32::from_be_bytes(*stream) << 1 >> 1 == frame.stream)
+    priority
+        .and_then(<[u8]>::first_chunk)
+        .is_some_and(|stream| u32::from_be_bytes(*stream) << 1 >> 1 == frame.stream)
 }
 
 pub(super) fn data_bytes(seen: &[Seen]) -> usize {

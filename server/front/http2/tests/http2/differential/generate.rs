@@ -7,9 +7,22 @@ use rand_chacha::ChaCha8Rng;
 use crate::random_encoder::RandomEncoder;
 use crate::wire::{Field, depends_on, fields, raw, reset, settings, window_update};
 
-const PATHS: [&str; 12] =
-    ["/", "/", "/etcdserverpb.KV/Put", "/a?b=c", "/", "/", "/page", "/page", "/large", "/early", "/cancel", "/hold"];
-const FIELDS: &str = "content-type=application/grpc|te=trailers|grpc-timeout=5S|token=abc.7|a=|a=b|cookie=c|x-y_z=\t~";
+const PATHS: [&str; 12] = [
+    "/",
+    "/",
+    "/etcdserverpb.KV/Put",
+    "/a?b=c",
+    "/",
+    "/",
+    "/page",
+    "/page",
+    "/large",
+    "/early",
+    "/cancel",
+    "/hold",
+];
+const FIELDS: &str =
+    "content-type=application/grpc|te=trailers|grpc-timeout=5S|token=abc.7|a=|a=b|cookie=c|x-y_z=\t~";
 const BAD_FIELDS: &str = "Upper=a|=a|a b=c|a=\0|a=b\r\nc|:unknown=a|:status=200|:protocol=a|:method=GET|:path=/|\
     connection=close|transfer-encoding=chunked|te=gzip|content-length=1|content-length=x";
 const ODD_VALUES: &str = ":authority=#initially=[a;b]|:authority=a:1,b:2|:authority=|:path=|:path=a|:path=*|:path=/a b|\
@@ -77,7 +90,11 @@ impl Client<'_> {
             0..12 if !self.open.is_empty() => self.body(),
             0..22 => self.request(),
             22..26 => {
-                let increment = if self.is_faulty() { self.pick(&[0, 0x7fff_ffff]) } else { self.pick(&[1, 100, 70_000]) };
+                let increment = if self.is_faulty() {
+                    self.pick(&[0, 0x7fff_ffff])
+                } else {
+                    self.pick(&[1, 100, 70_000])
+                };
                 let stream = self.pick(&[0, used, used]);
                 self.frames.push(window_update(stream, increment));
             }
@@ -91,7 +108,12 @@ impl Client<'_> {
                 self.frames.push(raw(kind::PING, flags, 0, &payload));
             }
             30 => self.frames.push(raw(kind::PRIORITY, 0, used + 1, &depends_on(used))),
-            _ => self.frames.push(raw(self.random.random_range(10..=255), self.random.random(), used, b"unknown")),
+            _ => self.frames.push(raw(
+                self.random.random_range(10..=255),
+                self.random.random(),
+                used,
+                b"unknown",
+            )),
         }
         if self.is_faulty() {
             self.corrupt(start);
@@ -105,8 +127,16 @@ impl Client<'_> {
                 0 => (setting::HEADER_TABLE_SIZE, &[0, 50, 4096, 65_536], 0),
                 1 => (setting::ENABLE_PUSH, &[0, 1], 2),
                 2 => (setting::MAX_FRAME_SIZE, &[16_384, 1 << 20], self.pick(&[16_383, 1 << 24])),
-                3 => (self.pick(&[setting::MAX_CONCURRENT_STREAMS, setting::MAX_HEADER_LIST_SIZE, 77]), &[1000], 0),
-                _ => (setting::INITIAL_WINDOW_SIZE, &[0, 1, 50, 65_535, 1 << 20], self.pick(&[0x7fff_ffff, 1 << 31])),
+                3 => (
+                    self.pick(&[setting::MAX_CONCURRENT_STREAMS, setting::MAX_HEADER_LIST_SIZE, 77]),
+                    &[1000],
+                    0,
+                ),
+                _ => (
+                    setting::INITIAL_WINDOW_SIZE,
+                    &[0, 1, 50, 65_535, 1 << 20],
+                    self.pick(&[0x7fff_ffff, 1 << 31]),
+                ),
             };
             values.push((name, if self.is_faulty() { invalid } else { self.pick(valid) }));
         }
@@ -134,7 +164,8 @@ impl Client<'_> {
 
     fn fields(&mut self) -> Vec<Field> {
         let (method, path) = (self.pick(&["POST", "POST", "GET", "PUT"]), self.pick(&PATHS));
-        let mut request = fields(&format!(":method={method}|:scheme=http|:path={path}|:authority=member:2379"));
+        let mut request =
+            fields(&format!(":method={method}|:scheme=http|:path={path}|:authority=member:2379"));
         request.swap(0, self.random.random_range(0..4));
         while self.one_in(2) {
             request.push(self.pick(&fields(FIELDS)));
@@ -142,7 +173,11 @@ impl Client<'_> {
         if self.one_in(4) {
             // Some are larger than the dynamic table, and a few exceed the header limit.
             let length = if self.one_in(20) { self.pick(&[2000, 4200, 9000]) } else { 12 };
-            let value: Vec<_> = self.bytes(length).iter().map(|byte| if *byte == 0x7f { b'x' } else { *byte.max(&b'!') }).collect();
+            let value: Vec<_> = self
+                .bytes(length)
+                .iter()
+                .map(|byte| if *byte == 0x7f { b'x' } else { *byte.max(&b'!') })
+                .collect();
             request.push(Field::new(b"random", &value));
         }
         request
@@ -155,7 +190,10 @@ impl Client<'_> {
             1 => request[at..].rotate_left(1),
             2 => {
                 let odd = self.pick(&fields(ODD_VALUES));
-                request.iter_mut().filter(|field| field.name == odd.name).for_each(|field| *field = odd.clone());
+                request
+                    .iter_mut()
+                    .filter(|field| field.name == odd.name)
+                    .for_each(|field| *field = odd.clone());
             }
             _ => request.insert(at + 1, self.pick(&fields(BAD_FIELDS))),
         }

@@ -82,7 +82,8 @@ fn compare(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
     let mut reference = Reference::new();
     for (at, ours) in steps.iter().enumerate() {
         // `h2` handles all frames of a read before its application runs, so no read spans two frames.
-        let (first, second) = frames[at].split_at(random.random_range(0..frames[at].len() * 3).min(frames[at].len()));
+        let (first, second) =
+            frames[at].split_at(random.random_range(0..frames[at].len() * 3).min(frames[at].len()));
         [first, second].into_iter().filter(|part| !part.is_empty()).for_each(|part| reference.read(part));
         let theirs = normalized(reference.transcript.take());
         if *ours != theirs {
@@ -116,8 +117,10 @@ fn behaves_like_h2() {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (first, streams) = (number("GRAVEN_HTTP2_SEED", 0), number("GRAVEN_HTTP2_STREAMS", 10_000));
     let mut counts = Counts::default();
-    let failures: Vec<_> =
-        (first..first + streams).filter_map(|seed| compare(seed, |_| (), &mut counts).err()).take(number("DBG", 5) as usize).collect();
+    let failures: Vec<_> = (first..first + streams)
+        .filter_map(|seed| compare(seed, |_| (), &mut counts).err())
+        .take(5)
+        .collect();
     println!("{streams} byte streams from seed {first}: {counts:#?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     if streams >= 10_000 {
@@ -131,8 +134,12 @@ fn behaves_like_h2() {
 #[test]
 fn finds_planted_faults() {
     let faults: [(&str, Fault); 6] = [
-        ("padding is taken for data", |frame| frame[4] &= if frame[3] == kind::DATA { !flag::PADDED } else { 0xff }),
-        ("an acknowledgment is acknowledged", |frame| frame[4] &= if frame[3] == kind::PING { 0 } else { 0xff }),
+        ("padding is taken for data", |frame| {
+            frame[4] &= if frame[3] == kind::DATA { !flag::PADDED } else { 0xff }
+        }),
+        ("an acknowledgment is acknowledged", |frame| {
+            frame[4] &= if frame[3] == kind::PING { 0 } else { 0xff }
+        }),
         ("resets are ignored", |frame| frame[3] |= if frame[3] == kind::RST_STREAM { 0x80 } else { 0 }),
         ("pushes are ignored", |frame| frame[3] |= if frame[3] == kind::PUSH_PROMISE { 0x80 } else { 0 }),
         ("a window is one byte too large", |frame| {

@@ -26,7 +26,11 @@ struct Socket {
 }
 
 impl AsyncRead for Socket {
-    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let mut input = self.input.borrow_mut();
         if input.is_empty() {
             return Poll::Pending;
@@ -85,8 +89,15 @@ impl Reference {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .reset_stream_duration(Duration::from_secs(86_400))
             .handshake(socket.clone());
-        let Poll::Ready(connection) = Pin::new(&mut handshake).poll(&mut context()) else { panic!("no preface") };
-        Reference { socket, connection: Some(connection.unwrap()), calls: Vec::new(), transcript: Transcript::new() }
+        let Poll::Ready(connection) = Pin::new(&mut handshake).poll(&mut context()) else {
+            panic!("no preface")
+        };
+        Reference {
+            socket,
+            connection: Some(connection.unwrap()),
+            calls: Vec::new(),
+            transcript: Transcript::new(),
+        }
     }
 
     /// Receives `bytes` in one read, and runs until nothing more happens.
@@ -115,13 +126,17 @@ impl Reference {
             (":authority", uri.authority().map(|authority| authority.as_str())),
             (":path", uri.path_and_query().map(|path| path.as_str())),
         ];
-        let pseudo_headers = pseudo_headers.into_iter().filter_map(|(name, value)| Some((name, value?.as_bytes())));
+        let pseudo_headers =
+            pseudo_headers.into_iter().filter_map(|(name, value)| Some((name, value?.as_bytes())));
         let others = request.headers().iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-        let fields: Vec<_> = pseudo_headers.chain(others).map(|(name, value)| Field::new(name.as_bytes(), value)).collect();
+        let fields: Vec<_> =
+            pseudo_headers.chain(others).map(|(name, value)| Field::new(name.as_bytes(), value)).collect();
         let action = Action::of(&fields);
         self.transcript.seen.push(Seen::Request(response.stream_id().as_u32(), fields));
         match action {
-            Action::Early => drop(response.send_response(Response::builder().status(404).body(()).unwrap(), true)),
+            Action::Early => {
+                drop(response.send_response(Response::builder().status(404).body(()).unwrap(), true))
+            }
             Action::Cancel => response.send_reset(Reason::CANCEL),
             _ => {}
         }
