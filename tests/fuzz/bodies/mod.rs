@@ -39,8 +39,8 @@ pub struct Target {
 /// All fuzz targets.
 pub const ALL: &[Target] = &[
     Target { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
-    Target { name: "hpack", feed: hpack::blocks, examples: hpack::examples, rounds: 50_000 },
-    Target { name: "http2_server", feed: http2_server::run, examples: http2_server::scripts, rounds: 20_000 },
+    Target { name: "hpack", feed: hpack::blocks, examples: hpack::examples, rounds: 100_000 },
+    Target { name: "http2_server", feed: http2_server::run, examples: http2_server::scripts, rounds: 30_000 },
     Target { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
     Target { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
     Target { name: "peer_stream", feed: peers::stream, examples: peers::streams, rounds: 100_000 },

@@ -2,7 +2,10 @@ module graven/go-3.5.0
 
 go 1.26
 
-require go.etcd.io/etcd/client/v3 v3.5.0
+require (
+	go.etcd.io/etcd/client/v3 v3.5.0
+	go.uber.org/zap v1.17.0
+)
 
 require (
 	github.com/coreos/go-semver v0.3.0 // indirect
@@ -13,7 +16,6 @@ require (
 	go.etcd.io/etcd/client/pkg/v3 v3.5.0 // indirect
 	go.uber.org/atomic v1.7.0 // indirect
 	go.uber.org/multierr v1.6.0 // indirect
-	go.uber.org/zap v1.17.0 // indirect
 	golang.org/x/net v0.0.0-20210405180319-a5a99cb37ef4 // indirect
 	golang.org/x/sys v0.0.0-20210603081109-ebe580a85c40 // indirect
 	golang.org/x/text v0.3.5 // indirect

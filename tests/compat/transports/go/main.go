@@ -12,6 +12,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 )
 
 func must[T any](value T, err error) T {
@@ -25,7 +26,7 @@ func main() {
 	log.SetFlags(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:]}))
+	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:], Logger: zap.NewNop()}))
 	defer client.Close()
 
 	lease := must(client.Grant(ctx, 600)).ID

@@ -137,6 +137,21 @@ fn section_4_header_state_survives_stream_errors() {
 }
 
 #[test]
+fn section_4_a_repeated_block_follows_the_dynamic_table() {
+    let mut echo = Echo::established();
+    let mut streams = (1..).step_by(2);
+    for value in ["b", "c"] {
+        let inserts = [&valid()[..], b"\x40\x01a\x01", value.as_bytes()].concat();
+        let newest_entry = [valid(), hex("be")].concat();
+        for (block, stream) in [&inserts, &newest_entry, &newest_entry].into_iter().zip(&mut streams) {
+            let seen = echo.exchange(&raw(HEADERS, END_STREAM | END_HEADERS, stream, block));
+            assert_eq!(seen[0], Seen::Request(stream, fields(&format!("{}|a={value}", post("/")))));
+        }
+    }
+    assert_eq!(echo.repeated, 2);
+}
+
+#[test]
 fn section_4_responses_respect_a_smaller_table() {
     let mut echo = Echo::established();
     echo.exchange(&[request(1, "/"), settings(&[(setting::HEADER_TABLE_SIZE, 0)])].concat());

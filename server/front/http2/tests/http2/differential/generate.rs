@@ -39,6 +39,7 @@ pub(super) fn frames(random: &mut ChaCha8Rng) -> Vec<Vec<u8>> {
         next_stream: 1,
         open: Vec::new(),
         request: Vec::new(),
+        indexed_block: None,
     };
     client.settings();
     client.frames.push(raw(kind::SETTINGS, flag::ACK, 0, &[]));
@@ -58,6 +59,8 @@ struct Client<'r> {
     open: Vec<(u32, Option<usize>)>,
     /// The fields of the last request.
     request: Vec<Field>,
+    /// The last block that has only indexes. Their meaning changes with the dynamic table.
+    indexed_block: Option<Vec<u8>>,
 }
 
 impl Client<'_> {
@@ -146,6 +149,15 @@ impl Client<'_> {
     fn request(&mut self) {
         let stream = self.next_stream;
         self.next_stream += 2;
+        if let Some(block) = self.indexed_block.clone().filter(|_| self.faults_per_100 > 0 && self.one_in(3))
+        {
+            return self.frames.push(raw(
+                kind::HEADERS,
+                flag::END_HEADERS | flag::END_STREAM,
+                stream,
+                &block,
+            ));
+        }
         if self.request.is_empty() || self.one_in(3) {
             self.request = self.fields();
         }
@@ -201,6 +213,9 @@ impl Client<'_> {
 
     fn block(&mut self, stream: u32, end_stream: bool, fields: &[Field]) {
         let block = self.encoder.encode(fields, self.random);
+        if block.len() > 3 && block.iter().all(|byte| *byte >= 0x80) {
+            self.indexed_block = Some(block.clone());
+        }
         let (mut kind, mut rest) = (kind::HEADERS, &block[..]);
         for parts in 1.. {
             let is_cut = parts < 3 && self.one_in(6);

@@ -9,6 +9,7 @@ mod generate;
 mod reference;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use http2::frame::{Frame, HEADER_BYTES, PREFACE, flag, kind};
 use rand::{RngExt, SeedableRng};
@@ -32,6 +33,7 @@ struct Counts {
     connection_errors: usize,
     /// The byte streams whose comparison has ended at a known difference.
     stopped_early: usize,
+    panics_of_h2: usize,
     differences: BTreeMap<&'static str, usize>,
 }
 
@@ -84,7 +86,13 @@ fn compare(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
         // `h2` handles all frames of a read before its application runs, so no read spans two frames.
         let (first, second) =
             frames[at].split_at(random.random_range(0..frames[at].len() * 3).min(frames[at].len()));
-        [first, second].into_iter().filter(|part| !part.is_empty()).for_each(|part| reference.read(part));
+        let parts = [first, second].into_iter().filter(|part| !part.is_empty());
+        if catch_unwind(AssertUnwindSafe(|| parts.for_each(|part| reference.read(part)))).is_err() {
+            // `h2` has failed one of its debug assertions, and its destructors would panic too.
+            std::mem::forget(reference);
+            counts.panics_of_h2 += 1;
+            return Ok(());
+        }
         let theirs = normalized(reference.transcript.take());
         if *ours != theirs {
             let divergence = Divergence {
@@ -125,7 +133,7 @@ fn behaves_like_h2() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     if streams >= 10_000 {
         let streams = streams as usize;
-        assert!(counts.stopped_early < streams / 3);
+        assert!(counts.stopped_early < streams / 4 && counts.panics_of_h2 <= streams / 100_000);
         assert!(counts.responses > streams && counts.repeated_requests > streams / 20);
         assert!(counts.stream_errors > streams / 10 && counts.connection_errors > streams / 20);
     }
