@@ -9,7 +9,9 @@ use super::event::ConnectionError;
 const PERIOD: Duration = Duration::from_secs(60);
 /// Consecutive control frames that a client may send without a request or data.
 const MAX_CONTROL_FRAMES: u32 = 10_000;
-/// Each response frame allows two more control frames, such as window updates, up to this number.
+/// Each response frame allows two more control frames, and one per this many of its bytes. Some clients update both
+/// windows after every read.
+const BYTES_PER_EARNED_FRAME: usize = 128;
 const MAX_EARNED_CONTROL_FRAMES: u32 = 1 << 20;
 /// Streams that the server resets because of the client's errors.
 const MAX_STREAM_ERRORS: u32 = 1 << 16;
@@ -43,8 +45,9 @@ impl FloodLimits {
     }
 
     #[inline]
-    pub(super) fn response_frame(&mut self) {
-        self.control_frames = (self.control_frames + 2).min(MAX_EARNED_CONTROL_FRAMES);
+    pub(super) fn response_frame(&mut self, bytes: usize) {
+        let earned = 2 + (bytes / BYTES_PER_EARNED_FRAME) as u32;
+        self.control_frames = (self.control_frames + earned).min(MAX_EARNED_CONTROL_FRAMES);
     }
 
     pub(super) fn control_frames(&mut self, count: u32, now: Instant) -> Result<(), ConnectionError> {
@@ -103,7 +106,8 @@ mod tests {
             assert!(limits.control_frames(count, now).is_ok() && limits.control_frames(1, now).is_err());
         };
         assert_allowed(|_| {}, MAX_CONTROL_FRAMES, now);
-        assert_allowed(FloodLimits::response_frame, 2, now);
+        assert_allowed(|limits| limits.response_frame(0), 2, now);
+        assert_allowed(|limits| limits.response_frame(16 << 10), 130, now);
         assert_allowed(FloodLimits::progress, MAX_CONTROL_FRAMES, now);
         assert_allowed(|_| {}, MAX_CONTROL_FRAMES, now + PERIOD);
     }

@@ -23,7 +23,7 @@ impl Connection {
     pub fn send_headers(&mut self, stream: StreamKey, headers: Headers<'_>) {
         if self.streams.get(stream).is_some_and(|stream| stream.response == Response::Open) {
             self.encoder.write(stream.id(), &headers.into(), 0, self.output.frames());
-            self.count_response_frame();
+            self.count_response_frame(0);
         }
     }
 
@@ -45,7 +45,7 @@ impl Connection {
             stream.send_window -= length;
             self.send_window -= length;
             self.output.copy_data(key.id(), &data);
-            return self.count_response_frame();
+            return self.count_response_frame(data.len());
         }
         self.queued_bytes += data.len();
         stream.queue.get_or_insert_default().push(data);
@@ -172,10 +172,10 @@ impl Connection {
         let window = stream.send_window.min(self.send_window);
         let Some(queue) = stream.queue.as_mut().filter(|_| window > 0) else { return };
         let data = queue.pop(DEFAULT_FRAME_BYTES.min(window as usize));
-        let rest = queue.len();
-        stream.send_window -= data.len() as i64;
-        self.send_window -= data.len() as i64;
-        self.queued_bytes -= data.len();
+        let (sent, rest) = (data.len(), queue.len());
+        stream.send_window -= sent as i64;
+        self.send_window -= sent as i64;
+        self.queued_bytes -= sent;
         self.output.push_data(key.id(), data);
         if stream.low_watermark.take_if(|low_watermark| rest <= *low_watermark).is_some() {
             self.drained.push_back(key);
@@ -187,7 +187,7 @@ impl Connection {
             }
             _ => self.schedule_stream(slot),
         }
-        self.count_response_frame();
+        self.count_response_frame(sent);
     }
 
     #[inline]
@@ -203,12 +203,50 @@ impl Connection {
         } else {
             self.drain(key);
         }
-        self.count_response_frame();
+        self.count_response_frame(0);
     }
 
     #[inline]
-    fn count_response_frame(&mut self) {
+    fn count_response_frame(&mut self, bytes: usize) {
         self.pings.response_sent();
-        self.floods.response_frame();
+        self.floods.response_frame(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Config, Event, Fields};
+    use super::*;
+    use crate::frame::PREFACE;
+
+    #[test]
+    fn a_stream_without_window_is_stalled_while_another_makes_progress() {
+        const BYTES: usize = 1 << 20;
+        const GET_ROOT: &[u8] = &[0x82, 0x86, 0x84];
+        let (start, timeout) = (Instant::now(), Duration::from_secs(10));
+        let mut connection = Connection::new(Config::default(), start);
+        let mut exchange = |wire: &[u8], now| {
+            let mut input = wire;
+            while let Some(event) = connection.receive(&mut input, &mut Fields::default(), now).unwrap() {
+                if let Event::Request { stream, .. } = event {
+                    connection.send_data(stream, vec![0; 65_535 + BYTES].into());
+                }
+            }
+            connection.schedule();
+            connection.advance(connection.output().len());
+            connection.stalled_bytes(1000, timeout, now)
+        };
+        let mut wire = PREFACE.to_vec();
+        frame::write_settings(&[], &mut wire);
+        frame::write_u32(kind::WINDOW_UPDATE, 0, 1 << 30, &mut wire);
+        for stream in [1, 3] {
+            frame::write(kind::HEADERS, flag::END_HEADERS, stream, GET_ROOT, &mut wire);
+        }
+        assert_eq!(exchange(&wire, start), 0);
+        wire.clear();
+        frame::write_u32(kind::WINDOW_UPDATE, 1, 1000, &mut wire);
+        frame::write_u32(kind::WINDOW_UPDATE, 3, 1, &mut wire);
+        assert_eq!(exchange(&wire, start + timeout / 2), 0);
+        assert_eq!(exchange(&wire, start + timeout), BYTES - 2);
     }
 }
