@@ -30,9 +30,19 @@ pub(crate) fn nested<E>(
 
 /// A length-delimited field with these contents.
 pub(crate) fn bytes(out: &mut BytesMut, tag: u32, contents: &[u8]) {
-    encode_key(tag, WireType::LengthDelimited, out);
-    encode_varint(contents.len() as u64, out);
+    begin_bytes(out, tag, contents.len());
     out.put_slice(contents);
+}
+
+/// What precedes the contents of a length-delimited field.
+pub(crate) fn begin_bytes(out: &mut BytesMut, tag: u32, length: usize) {
+    encode_key(tag, WireType::LengthDelimited, out);
+    encode_varint(length as u64, out);
+}
+
+/// The size of a length-delimited field with a number below 16.
+pub(crate) fn bytes_len(contents: usize) -> usize {
+    1 + encoded_len_varint(contents as u64) + contents
 }
 
 /// A message field. An empty message is still written, as two bytes.

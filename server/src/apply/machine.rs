@@ -229,7 +229,8 @@ impl Applier {
                 let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
                 self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
                 let write = self.store.begin();
-                txn::execute(write, &request, &mut writer, &mut self.executed, &mut self.changes)
+                let budget = self.metrics.budget();
+                txn::execute(write, &request, &mut writer, budget, &mut self.executed, &mut self.changes)
             }
             Operation::Compaction => {
                 // As for alarms and lease grants, permissions are not rechecked: etcd does not recheck them, and all
@@ -323,7 +324,9 @@ impl Applier {
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
-            Ticket::Call(id) | Ticket::Login { call: id, .. } => self.responses.push(id, response),
+            Ticket::Call(id) | Ticket::Login { call: id, .. } => {
+                self.responses.push(id, self.metrics.budget().hand_over(id, response))
+            }
             Ticket::OverQuota(id) => self.responses.push(id, Err(grpc::NO_SPACE)),
             Ticket::Errand(internal) => self.finish_internal(internal, response.map(drop)),
         }

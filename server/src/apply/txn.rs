@@ -3,15 +3,15 @@
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Change, Contents, KeyRange, Write};
-use front::grpc::{self, Code, Status};
+use front::grpc::{self, Code, MemoryBudget, Status};
 use mutants::fault;
 
 use super::response_writer::{ApplyResult, ResponseWriter};
 use super::txn_responses::Responses;
 use super::{delete, put};
 use crate::kv::{
-    Failure, MAX_MESSAGE_BYTES, Op, Path, RESPONSE_RANGE, SUCCEEDED, Step, TXN_HEADER, Txn, append_range,
-    check_revision,
+    Allowance, Failure, MAX_MESSAGE_BYTES, Op, Path, RESPONSE_RANGE, SUCCEEDED, Step, TXN_HEADER, Txn,
+    append_range_within, check_revision,
 };
 use crate::metrics::{Executed, Operations};
 use crate::wire;
@@ -26,6 +26,7 @@ pub(super) fn execute(
     mut write: Write<'_>,
     txn: &Txn,
     writer: &mut ResponseWriter<'_>,
+    budget: &MemoryBudget,
     executed: &mut Executed,
     changes: &mut Vec<Change>,
 ) -> Result<ApplyResult, Failure> {
@@ -38,7 +39,8 @@ pub(super) fn execute(
     checked?;
     let mut responses = Responses::default();
     let mut counted = Operations::default();
-    let too_large = run(&mut write, &path, &mut counted, writer.has_caller.then_some(&mut responses))?;
+    let too_large =
+        run(&mut write, &path, budget, &mut counted, writer.has_caller.then_some(&mut responses))?;
     executed.add(counted);
     let revision = write.finish_into(changes)?;
     if let Some(status) = too_large {
@@ -81,10 +83,12 @@ fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Resu
 }
 
 /// Executes all steps. After the first write it must finish, so an oversized response is not a failure: it is returned
-/// as a status.
+/// as a status. The budget changes only that response, never the store. Its memory was reserved before the proposal,
+/// so the limit matters only if the response has outgrown that estimate.
 fn run(
     write: &mut Write<'_>,
     path: &Path<'_>,
+    budget: &MemoryBudget,
     counted: &mut Operations,
     mut out: Option<&mut Responses>,
 ) -> Result<Option<Status>, Failure> {
@@ -93,6 +97,8 @@ fn run(
     for step in path.steps() {
         if out.as_ref().is_some_and(|out| out.len() > MAX_MESSAGE_BYTES) {
             too_large.get_or_insert_with(response_too_large);
+        } else if out.as_ref().is_some_and(|out| out.len() > budget.limit()) {
+            too_large.get_or_insert_with(|| budget.too_large());
         }
         if too_large.is_some() {
             out = None;
@@ -115,9 +121,11 @@ fn run(
                     counted.ranges += 1;
                     let contents = write.view_current();
                     let header = ResponseHeader { revision: contents.revision(), ..none };
-                    let appended =
-                        out.response(RESPONSE_RANGE, |out| append_range(contents, range, &header, out));
-                    match appended {
+                    let mut allowance = Allowance::new(budget.limit(), usize::MAX);
+                    let append =
+                        |out: &mut _| append_range_within(contents, range, &header, &mut allowance, out);
+                    match out.response(RESPONSE_RANGE, append) {
+                        Err(_) if allowance.is_exceeded() => too_large = Some(budget.too_large()),
                         // The range was validated, so only its size can be rejected.
                         Err(Failure::Rejected(status)) => too_large = Some(status),
                         other => other?,

@@ -5,7 +5,7 @@
 //! nested transactions begin and end, and are wrapped at the end with one copy each.
 
 use bytes::{BufMut, BytesMut};
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{WireType, encode_key, encode_varint};
 
 use crate::kv::{Failure, RESPONSES, SUCCEEDED, TXN_HEADER};
 use crate::wire;
@@ -68,7 +68,7 @@ impl Responses {
             done = mark.at;
             if let Kind::Begin { succeeded, length } = mark.kind {
                 encode_key(RESPONSES, WireType::LengthDelimited, out);
-                encode_varint(field_length(length) as u64, out);
+                encode_varint(wire::bytes_len(length) as u64, out);
                 encode_key(RESPONSE_TXN, WireType::LengthDelimited, out);
                 encode_varint(length as u64, out);
                 // An empty header.
@@ -101,15 +101,10 @@ impl Responses {
                         *length = whole;
                     }
                     if let Some((_, length)) = open.last_mut() {
-                        *length += field_length(field_length(whole));
+                        *length += wire::bytes_len(wire::bytes_len(whole));
                     }
                 }
             }
         }
     }
-}
-
-/// Bytes of a length-delimited field with a number below 16.
-fn field_length(contents: usize) -> usize {
-    1 + encoded_len_varint(contents as u64) + contents
 }

@@ -7,7 +7,7 @@ use super::http::HttpOptions;
 use super::urls::{self, Listener};
 use super::{ConfigError, at_least_one, nonzero, reject};
 use crate::descriptors;
-use crate::limits::{MAX_LOOPS, MAX_REQUEST_BYTES};
+use crate::limits::{MAX_LOOPS, MAX_REQUEST_BYTES, MIN_RESPONSE_MEMORY_BYTES};
 
 const RECOMMENDED_REQUEST_BYTES: usize = 10 * 1024 * 1024;
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(10 * 60);
@@ -69,6 +69,11 @@ impl Clients {
                 "--advertise-client-urls {:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (unexpected empty host ({}))",
                 flags.text("advertise-client-urls"),
                 url.text
+            ));
+        }
+        if (1..MIN_RESPONSE_MEMORY_BYTES).contains(&flags.uint("response-memory-bytes")) {
+            return reject(format!(
+                "--response-memory-bytes must be 0 or at least {MIN_RESPONSE_MEMORY_BYTES}"
             ));
         }
         let mut max_request_bytes = at_least_one(flags, "max-request-bytes")?;

@@ -320,6 +320,12 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Bytes of changes in memory that trigger a checkpoint; 0 is 1/64 of the memory, from 16 MiB to 256 MiB.",
     ),
+    own(
+        "response-memory-bytes",
+        Uint,
+        "0",
+        "Memory for responses that are being built or sent; 0 is 1/8 of the memory, from 32 MiB to 2 GiB.",
+    ),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
         "auto-defragment",

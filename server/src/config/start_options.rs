@@ -8,11 +8,16 @@ use super::Flags;
 pub struct StartOptions {
     /// Join etcd members of releases that apply some entries differently.
     pub allow_outdated_etcd: bool,
+    /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
+    pub response_memory_bytes: u64,
 }
 
 impl StartOptions {
     /// Takes the settings from the flags.
     pub fn from_flags(flags: &Flags) -> StartOptions {
-        StartOptions { allow_outdated_etcd: flags.bool("allow-outdated-etcd") }
+        StartOptions {
+            allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
+            response_memory_bytes: flags.uint("response-memory-bytes"),
+        }
     }
 }

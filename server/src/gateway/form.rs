@@ -5,7 +5,9 @@ use bytes::{Bytes, BytesMut};
 use front::grpc::{Code, Frame, Kind, Method, Status};
 use front::http::{GatewayCodec, HttpResponse};
 
-use super::json::{self, Values, append_text, escape_for_html};
+use super::json::{self, PieceWriter, Values, append_text, escape_for_html};
+
+const UNDECODABLE: Status = Status::fixed(Code::Internal, "etcdserver: an answer that is none");
 
 pub(super) struct Json {
     call: &'static Call,
@@ -13,6 +15,8 @@ pub(super) struct Json {
     values: Values,
     /// The request was invalid JSON, and never reached a service.
     rejected: bool,
+    /// Set while a large response is converted.
+    pieces: Option<PieceWriter>,
 }
 
 impl Json {
@@ -22,7 +26,7 @@ impl Json {
             rest.and_then(|rest| rest.strip_prefix('/')) == Some(method.name())
         };
         let call = CALLS.iter().find(is_match)?;
-        Some(Json { call, kind: method.kind(), values: Values::default(), rejected: false })
+        Some(Json { call, kind: method.kind(), values: Values::default(), rejected: false, pieces: None })
     }
 
     fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
@@ -52,14 +56,24 @@ impl GatewayCodec for Json {
             text.push_str("{\"result\":");
         }
         if json::write(&message.message(), self.call.response, &mut text).is_none() {
-            return rejection(&Status::fixed(Code::Internal, "etcdserver: an answer that is none"));
+            return rejection(&UNDECODABLE);
         }
         if self.kind.is_stream() {
             text = escape_for_html(text) + "}\n";
         }
-        let mut response = HttpResponse::json(text);
-        response.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
-        response
+        success(text)
+    }
+
+    fn response_head(&mut self, length: usize) -> Option<HttpResponse> {
+        let mut text = String::new();
+        self.pieces = Some(PieceWriter::new(self.call.response, length, &mut text));
+        Some(success(text))
+    }
+
+    fn response_piece(&mut self, piece: &[u8]) -> Result<Bytes, Status> {
+        let mut text = String::with_capacity(piece.len() / 2 * 3);
+        self.pieces.as_mut().and_then(|writer| writer.write(piece, &mut text)).ok_or(UNDECODABLE)?;
+        Ok(text.into())
     }
 
     fn end(&mut self, status: &Status) -> HttpResponse {
@@ -72,6 +86,12 @@ impl GatewayCodec for Json {
         let text = format!("{{\"error\":{}}}\n", escape_for_html(status_text(status)));
         HttpResponse { status: http_status(status.code), ..HttpResponse::json(text) }
     }
+}
+
+fn success(text: String) -> HttpResponse {
+    let mut response = HttpResponse::json(text);
+    response.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
+    response
 }
 
 /// The HTTP response for a call that fails without a message.

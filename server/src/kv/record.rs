@@ -1,7 +1,9 @@
 //! Reads and writes the protobuf record of a key without the generated types.
 
+use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
-use engine::Head;
+use engine::{Contents, Head, Item, KeyRange};
 use prost::encoding::encoded_len_varint;
 
 use crate::wire;
@@ -12,6 +14,56 @@ const CREATE: u32 = 2;
 const MODIFIED: u32 = 3;
 const VERSION: u32 = 4;
 const VALUE: u32 = 5;
+
+/// What a response contains for each key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Projection {
+    Record,
+    /// Everything but the value.
+    WithoutValue,
+    /// The fields in etcd's key index.
+    Key,
+}
+
+impl Projection {
+    pub(super) fn of(request: &RangeRequest) -> Projection {
+        match (request.keys_only, request.sort_target == SortTarget::Value as i32) {
+            (false, _) => Projection::Record,
+            (true, true) => Projection::WithoutValue,
+            (true, false) => Projection::Key,
+        }
+    }
+
+    /// Iterates over a range. Records are not prefetched if the response needs none.
+    pub(super) fn keys<'v>(self, view: Contents<'v>, range: &KeyRange, at: i64) -> engine::Range<'v> {
+        let keys = view.range(range, at);
+        if self == Projection::Key { keys.heads_only() } else { keys }
+    }
+
+    /// Empty if the response does not need the record.
+    #[inline]
+    pub(super) fn record_of<'v>(self, item: &Item<'_, 'v>) -> Result<&'v [u8], engine::Error> {
+        if self == Projection::Key { Ok(&[]) } else { item.record() }
+    }
+
+    /// Appends the beginning of a key's field, and returns the stored bytes that complete it.
+    #[inline]
+    pub(super) fn begin<'v>(
+        self,
+        out: &mut BytesMut,
+        tag: u32,
+        key: &[u8],
+        head: &Head,
+        record: &'v [u8],
+    ) -> &'v [u8] {
+        match self {
+            Projection::Record => wire::begin_bytes(out, tag, record.len()),
+            Projection::WithoutValue => append_without_value(out, tag, record),
+            Projection::Key => append_key(out, tag, key, head),
+        }
+        if self == Projection::Record { record } else { &[] }
+    }
+}
 
 /// Splits a record into the bytes before the value field, the value, and the bytes after it. `None` if it has no value
 /// field.

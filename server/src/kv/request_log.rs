@@ -27,6 +27,9 @@ const KVS: u32 = 2;
 const COUNT: u32 = 4;
 const DELETED: u32 = 2;
 
+/// gRPC's flag and length before a message.
+const FRAME_PREFIX_BYTES: usize = 5;
+
 /// etcd's value of a count or size that it does not report.
 const UNKNOWN: i64 = -1;
 
@@ -115,6 +118,14 @@ pub(crate) struct RequestStats {
     sizes: Sizes,
 }
 
+/// What the log needs to know about a response that is sent in pieces.
+pub(crate) struct Outline {
+    /// The outermost message without its keys and responses.
+    pub(super) fields: Bytes,
+    /// The number of keys in each range.
+    pub(super) keys: Vec<usize>,
+}
+
 /// Where a slow request spent its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Phases {
@@ -131,6 +142,12 @@ pub(crate) struct Phases {
 impl RequestStats {
     pub(crate) fn of(request: &impl Measure, response: Option<&Frame>) -> RequestStats {
         RequestStats { content: request.describe(), sizes: request.measure(&message_of(response)) }
+    }
+
+    pub(crate) fn of_pieces(request: &impl Measure, response: &Frame, outline: &Outline) -> RequestStats {
+        let sizes =
+            Sizes { response_size: message_bytes(response) as i64, ..request.measure(&outline.fields) };
+        RequestStats { content: request.describe(), sizes }
     }
 
     pub(crate) fn of_proposal(operation: Operation, body: Bytes, response: Option<&Frame>) -> RequestStats {
@@ -215,15 +232,25 @@ pub(crate) fn warn_slow_read(
     kind: Request,
     request: &impl Describe,
     response: Result<&Frame, &Status>,
+    outline: Option<&Outline>,
     (took, apply): (Duration, Duration),
     expected: Duration,
 ) {
-    let count = |range: &[u8]| format!("range_response_count:{}", nested(range, KVS).count());
-    let summary = response.ok().map(Frame::message).map(|message| match kind {
-        Request::Range => format!("{} size:{}", count(&message), message.len()),
-        _ => {
-            let ranges = nested(&message, RESPONSES).flat_map(|op| nested(op, RESPONSE_RANGE));
-            format!("responses:<{}> size:{}", ranges.map(count).collect::<Vec<_>>().join(" "), message.len())
+    let summary = response.ok().map(|frame| {
+        let message = frame.message();
+        let count = |range: &[u8]| nested(range, KVS).count();
+        let keys = match outline {
+            Some(outline) => outline.keys.clone(),
+            None if kind == Request::Range => vec![count(&message)],
+            None => {
+                nested(&message, RESPONSES).flat_map(|op| nested(op, RESPONSE_RANGE)).map(count).collect()
+            }
+        };
+        let counts: Vec<_> = keys.iter().map(|keys| format!("range_response_count:{keys}")).collect();
+        let (counts, size) = (counts.join(" "), message_bytes(frame));
+        match kind {
+            Request::Range => format!("{counts} size:{size}"),
+            _ => format!("responses:<{counts}> size:{size}"),
         }
     });
     warn!(
@@ -246,7 +273,7 @@ pub(crate) fn warn_slow_apply(
     took: Duration,
     expected: Duration,
 ) {
-    let size = response.ok().flatten().map(|frame| format!("size:{}", frame.message().len()));
+    let size = response.ok().flatten().map(|frame| format!("size:{}", message_bytes(frame)));
     warn!(
         ?took,
         expected_duration = ?expected,
@@ -284,6 +311,10 @@ fn method_path(kind: Request) -> &'static str {
     };
     let mut paths = api::METHODS.iter().map(|rpc| rpc.path);
     paths.find(|path| path.rsplit('/').next() == Some(name)).unwrap_or_default()
+}
+
+fn message_bytes(response: &Frame) -> usize {
+    response.len() - FRAME_PREFIX_BYTES
 }
 
 fn message_of(response: Option<&Frame>) -> Bytes {

@@ -1,16 +1,10 @@
-//! Chooses the branches of a transaction, and executes read-only transactions.
+//! Chooses the branches of a transaction.
 
-use api::etcdserverpb::ResponseHeader;
-use bytes::BytesMut;
 use engine::Contents;
 use front::grpc::{self, Status};
 
 use super::compare::all_succeed;
-use super::failure::Failure;
 use super::flat_txn::{Op, Txn};
-use super::range::append_response;
-use crate::metrics::Operations;
-use crate::wire;
 
 // Fields of TxnResponse and ResponseOp.
 pub(crate) const HEADER: u32 = 1;
@@ -143,35 +137,4 @@ pub(crate) fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), St
     } else {
         Ok(())
     }
-}
-
-/// Appends the `TxnResponse` of a read-only transaction.
-pub(crate) fn append_read_only(
-    view: Contents<'_>,
-    txn: &Txn,
-    header: &ResponseHeader,
-    counted: &mut Operations,
-    out: &mut BytesMut,
-) -> Result<(), Failure> {
-    let path = Path::of(view, txn)?;
-    counted.ranges += path.compared;
-    let ranges = || {
-        path.steps().filter_map(|step| match step {
-            Step::Run(Op::Range(range)) => Some(range),
-            _ => None,
-        })
-    };
-    for range in ranges() {
-        check_revision(view, range.revision)?;
-    }
-    wire::message(out, HEADER, header);
-    wire::bool(out, SUCCEEDED, path.succeeded());
-    let inner = ResponseHeader { revision: view.revision(), ..ResponseHeader::default() };
-    for range in ranges() {
-        counted.ranges += 1;
-        wire::nested(out, RESPONSES, |out| {
-            wire::nested(out, RESPONSE_RANGE, |out| append_response(view, range, &inner, out))
-        })?;
-    }
-    Ok(())
 }

@@ -29,6 +29,7 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
+        self.show_budget();
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
@@ -73,6 +74,18 @@ impl Member {
                     families.disk_wal_write_duration_seconds.observe(seconds);
                 });
             }
+        });
+    }
+
+    fn show_budget(&self) {
+        let (budget, families) = (Arc::clone(self.metrics.budget()), &self.metrics.private);
+        let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
+        families.response_memory_limit_bytes.set(signed(budget.limit()));
+        let (used, waiting) =
+            (families.response_memory_used_bytes.clone(), families.response_memory_waiting.clone());
+        self.metrics.on_scrape(move |_| {
+            used.set(signed(budget.used_bytes()));
+            waiting.set(signed(budget.waiting()));
         });
     }
 

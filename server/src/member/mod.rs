@@ -1,11 +1,12 @@
-//! The state and operations that all services share. Writes start in `propose.rs`, linearizable reads in
-//! `read_index.rs`.
+//! The state and operations that all services share. Writes start in `propose.rs`, and reads in `key_reads.rs`.
 
 mod availability;
 mod continuation;
 mod hub_sink;
 #[cfg(test)]
 mod install_tests;
+mod key_reads;
+mod large_writes;
 mod leadership;
 mod lease_renewal;
 mod log_disk;
@@ -16,6 +17,7 @@ mod peering;
 mod propose;
 mod quota_alarm;
 mod read_index;
+mod read_threads;
 mod snapshot_slots;
 
 use std::sync::Arc;
@@ -40,6 +42,7 @@ use crate::watch::Hub;
 pub use crate::deprecated::member::*;
 pub(crate) use availability::NOT_PROPOSED;
 pub use hub_sink::HubSink;
+pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::Member;
 use super::availability::Availability;
 use super::peer_requests::ForwardLimiter;
+use super::read_threads::ReadThreads;
 use crate::apply::TaskNotifier;
 use crate::descriptors;
 
@@ -33,6 +34,7 @@ pub struct Peering {
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
     pub(crate) availability: Availability,
     pub(super) forwarding: ForwardLimiter,
+    pub(super) read_threads: ReadThreads,
     /// The calls for which a task runs. A message cancels the task.
     calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
     tasks: mpsc::UnboundedSender<Task>,
@@ -48,6 +50,7 @@ impl Peering {
             peers: OnceLock::new(),
             last_stall_transfer: Mutex::default(),
             availability: Availability::default(),
+            read_threads: ReadThreads::default(),
             calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),

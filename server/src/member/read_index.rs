@@ -16,14 +16,15 @@ use super::Member;
 use super::availability::NOT_PROPOSED;
 use super::continuation::resume;
 use crate::apply::rejection;
-use crate::kv::request_log::{self, Measure, Phases, RequestStats};
+use crate::kv::request_log::{self, Measure, Outline, Phases, RequestStats};
 use crate::logging::events;
 use crate::metrics::{ReadTimes, Request};
 
 /// A read that waits this long for its read index counts as slow. etcd resends the request at this point.
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
-type Read = Box<dyn FnOnce(&Member, &mut BytesMut) -> Result<Frame, Status> + Send>;
+/// Returns `None` if it completes the call later.
+type Read = Box<dyn FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>> + Send>;
 
 /// The caller of a read. `kind` is its label in the metrics, or `None` if it is not counted.
 #[derive(Clone, Copy)]
@@ -60,16 +61,28 @@ impl Member {
     ) -> Result<Frame, Status> {
         let started = laps.begin();
         let response = read();
-        if let Some(kind) = caller.kind {
-            let times = ReadTimes { received_at: caller.received_at, started, ended: laps.end() };
-            let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), times);
-            if slow_apply.is_some()
-                || times.ended.duration_since(caller.received_at) > self.metrics.slow_request()
-            {
-                self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
-            }
-        }
+        let times = ReadTimes { received_at: caller.received_at, started, ended: laps.end() };
+        self.record_read(caller, request, &response, None, times);
         response
+    }
+
+    /// Updates the metrics, and logs a slow read. Call it on the caller's event loop.
+    #[inline]
+    pub(super) fn record_read(
+        &self,
+        caller: ReadCaller,
+        request: &impl Measure,
+        response: &Result<Frame, Status>,
+        outline: Option<&Outline>,
+        times: ReadTimes,
+    ) {
+        let Some(kind) = caller.kind else { return };
+        let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), times);
+        if slow_apply.is_some()
+            || times.ended.duration_since(caller.received_at) > self.metrics.slow_request()
+        {
+            self.warn_of_read(caller.id, kind, request, (response.as_ref(), outline), times, slow_apply);
+        }
     }
 
     #[cold]
@@ -78,53 +91,43 @@ impl Member {
         id: CallId,
         kind: Request,
         request: &impl Measure,
-        response: Result<&Frame, &Status>,
+        (response, outline): (Result<&Frame, &Status>, Option<&Outline>),
         ReadTimes { received_at, started, ended }: ReadTimes,
         slow_apply: Option<Duration>,
     ) {
         let (queue, apply) = (started.duration_since(received_at), ended.duration_since(started));
         if let Some(took) = slow_apply {
-            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics.slow_apply());
+            request_log::warn_slow_read(
+                kind,
+                request,
+                response,
+                outline,
+                (took, apply),
+                self.metrics.slow_apply(),
+            );
         }
         if queue + apply > self.metrics.slow_request() {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
             let client = self.completions.client_address(id, received_at);
-            RequestStats::of(request, response.ok()).warn(
-                kind,
-                client,
-                phases,
-                self.metrics.slow_request(),
-                1,
-            );
+            let stats = match response.ok().zip(outline) {
+                Some((frame, outline)) => RequestStats::of_pieces(request, frame, outline),
+                None => RequestStats::of(request, response.ok()),
+            };
+            stats.warn(kind, client, phases, self.metrics.slow_request(), 1);
         }
     }
 
-    pub(crate) fn read_now<Q: Measure>(
-        &self,
-        call: Call<'_>,
-        kind: Option<Request>,
-        request: &Q,
-        read: impl FnOnce(&Member, &Q, &mut BytesMut) -> Result<Frame, Status>,
-    ) -> Outcome {
-        let caller = ReadCaller { id: call.id, kind, received_at: call.now };
-        Outcome::Ready(self.read(caller, call.laps, request, || read(self, request, call.buffer)))
-    }
-
-    /// Responds with a linearizable read, immediately or after a ReadIndex request.
-    pub(crate) fn read_linearizably<Q: Measure + Send + 'static>(
+    /// Responds with a short linearizable read that the metrics do not count, now or after a ReadIndex request.
+    pub(crate) fn read_linearizably(
         self: &Arc<Self>,
         call: Call<'_>,
-        kind: Option<Request>,
-        request: Q,
-        read: impl FnOnce(&Member, &Q, &mut BytesMut) -> Result<Frame, Status> + Send + 'static,
+        read: fn(&Member, &mut BytesMut) -> Frame,
     ) -> Outcome {
         match self.reads.read_index() {
-            ReadGate::Now => self.read_now(call, kind, &request, read),
+            ReadGate::Now => read(self, call.buffer).into(),
             ReadGate::Wait(waiter) => {
-                let caller = ReadCaller { id: call.id, kind, received_at: call.now };
-                let parked = move |member: &Member, buffer: &mut BytesMut| {
-                    member.read(caller, &CallTimer::default(), &request, || read(member, &request, buffer))
-                };
+                let caller = ReadCaller { id: call.id, kind: None, received_at: call.now };
+                let parked = move |member: &Arc<Member>| Some(Ok(read(member, &mut BytesMut::new())));
                 Outcome::Pending(self.park(waiter, caller, Box::new(parked)))
             }
         }
@@ -135,14 +138,14 @@ impl Member {
         match self.reads.read_index() {
             ReadGate::Now => None,
             ReadGate::Wait(waiter) => {
-                let nothing = |_: &Member, buffer: &mut BytesMut| Ok(Frame::build(buffer).finish());
+                let nothing = |_: &Arc<Member>| Some(Ok(Frame::build(&mut BytesMut::new()).finish()));
                 let caller = ReadCaller { id, kind: None, received_at: Instant::now() };
                 Some(self.park(waiter, caller, Box::new(nothing)))
             }
         }
     }
 
-    fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
+    pub(super) fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
         let (posts, member) = (self.hub.posts.clone(), Arc::downgrade(self));
         let finish = move |result: Result<(), Status>| {
             let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
@@ -157,13 +160,13 @@ impl Member {
         self.request_timeout()
     }
 
-    fn run_parked_read(&self, caller: ReadCaller, result: Result<(), Status>, read: Read) {
+    fn run_parked_read(self: &Arc<Self>, caller: ReadCaller, result: Result<(), Status>, read: Read) {
         if caller.received_at.elapsed() > SLOW_READ_INDEX {
             self.metrics.server_slow_read_indexes_total.inc();
             events::health::read_index_slow(SLOW_READ_INDEX);
         }
         let response = match result {
-            Ok(()) => read(self, &mut BytesMut::new()),
+            Ok(()) => read(self),
             Err(status) => {
                 self.metrics.server_read_indexes_failed_total.inc();
                 events::health::read_index_failed(
@@ -176,10 +179,12 @@ impl Member {
                     let cells = self.metrics.of_loop(caller.id.loop_id());
                     cells.request(Request::Range, false, caller.received_at.elapsed(), 1);
                 }
-                Err(status)
+                Some(Err(status))
             }
         };
-        self.completions.complete(caller.id, response);
+        if let Some(response) = response {
+            self.completions.complete(caller.id, response);
+        }
     }
 }
 

@@ -200,7 +200,10 @@ impl Components {
             quota: Arc::new(quota),
             memory: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(loops.completions())),
-            hub: Arc::new(Hub::new(reader.clone(), loops.inbox(), Box::new(header), options)),
+            hub: Arc::new(
+                Hub::new(reader.clone(), loops.inbox(), Box::new(header), options)
+                    .with_budget(metrics.budget()),
+            ),
             loops,
             hooks,
             reader,

@@ -26,7 +26,9 @@ use tracing::info;
 
 use crate::auth::Authorizer;
 use crate::config::{Config, StartOptions};
+use crate::limits::response_memory_bytes;
 use crate::logging::events;
+use crate::memory;
 use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::LivenessProbe;
@@ -74,6 +76,7 @@ impl Server {
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
+        metrics.budget().set_limit(response_memory_bytes(options.response_memory_bytes, memory::bytes()));
         let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
         let mut opened = storage::open(config, options, &client, &metrics)?;
@@ -112,7 +115,8 @@ impl Server {
             }
             None => (None, None),
         };
-        let options = Options { tracer, ..sockets::options(config) };
+        let unsent_bytes = assembled.member.metrics.budget().limit();
+        let options = Options { tracer, unsent_bytes, ..sockets::options(config) };
         let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
         Ok(Server {
             loops,

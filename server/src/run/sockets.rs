@@ -16,8 +16,7 @@ use super::listener_tls::ListenerTls;
 use super::tcp_bind;
 use crate::config::{Address, Config, Listener, Security};
 use crate::descriptors;
-use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS, unsent_bytes};
-use crate::memory;
+use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS};
 use crate::os_error::reason;
 use crate::services::METRICS;
 
@@ -162,7 +161,6 @@ pub(super) fn options(config: &Config) -> loops::Options {
         keepalive_timeout: clients.keepalive_timeout.unwrap_or(NEVER),
         keepalive_min_time: clients.keepalive_min_time,
         max_connections: descriptors::for_connections(clients.loops, all_listeners(config).len()),
-        unsent_bytes: unsent_bytes(memory::bytes()),
         ..loops::Options::default()
     }
 }

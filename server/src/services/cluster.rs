@@ -104,7 +104,7 @@ impl Member {
         if !admitted.request.linearizable {
             return self.member_list_response(call.buffer).into();
         }
-        self.read_linearizably(call, None, (), |member, _, buffer| Ok(member.member_list_response(buffer)))
+        self.read_linearizably(call, Member::member_list_response)
     }
 
     fn member_list_response(&self, buffer: &mut BytesMut) -> Frame {

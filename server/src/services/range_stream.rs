@@ -2,32 +2,37 @@
 //!
 //! Each chunk uses a new view, so a slow client does not pin pages of the store. If the revision is compacted
 //! meanwhile, the stream fails with that error. Chunk sizes are etcd's: 10 keys at first, doubled while a chunk is
-//! below half of `--max-request-bytes`, and halved above twice that size.
+//! below half of `--max-request-bytes`, and halved above twice that size. The chunks are read on the read threads,
+//! each after its memory is reserved, and a chunk ends early if it outgrows the reservation.
 //!
 //! With a sort target and no order, the result matches Range: ascending by the target. All keys are collected and
 //! sorted first, and their records are read chunk by chunk. (etcd sorts each chunk separately, and loses keys.)
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use front::grpc::{self, CallId, Frame, Status, StreamOut, Timeout};
+use front::grpc::{self, CallId, Frame, Reservation, Status, StreamOut, Timeout};
 use spans::Span;
+use tokio::sync::oneshot;
 
 use super::admission::Handler;
 use super::tracing_spans;
 use crate::auth::Caller;
 use crate::kv::{
-    Failure, SortedKeys, append_key, append_one, append_range, append_record, effective_revision,
+    Failure, LongRange, SortedKeys, append_key, append_one, append_range, append_record, effective_revision,
+    limit_of,
 };
 use crate::member::Member;
 use crate::metrics::Operations;
 use crate::wire::{self, build};
 
 const FIRST_CHUNK_KEYS: usize = 10;
+/// A chunk ends at this many times `--max-request-bytes`, or at a quarter of the memory budget.
+const MAX_CHUNK_FACTOR: usize = 16;
 
 // Fields of RangeStreamResponse and RangeResponse.
 const RANGE_RESPONSE: u32 = 1;
@@ -48,7 +53,10 @@ enum State {
     Idle,
     /// Waiting for the read index, with a deadline and its error.
     Waiting(RangeRequest, Instant, Status),
-    Sending(Cursor),
+    /// Waiting for the client to read.
+    Sending(Box<Cursor>),
+    /// A read thread has the cursor. It returns it with the duration of the read, unless the range is complete.
+    Reading(oneshot::Receiver<(Option<Box<Cursor>>, Duration)>),
     Ended,
 }
 
@@ -57,28 +65,36 @@ impl RangeStream {
         RangeStream { member, id, caller: Caller::default(), span, state: State::Idle }
     }
 
+    /// Starts to read the next chunk, if the client is ready for it.
     fn advance(&mut self, out: &mut StreamOut<'_>) {
-        let State::Sending(cursor) = &mut self.state else { return };
-        while out.ready() {
-            let (view, started) = (self.member.reader.view(), Instant::now());
-            let chunk = cursor.chunk(view.contents(), &self.member, out.buffer());
-            let chunk =
-                chunk.and_then(|chunk| Ok(self.member.rights.confirm(&self.caller).map(|()| chunk)?));
-            self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), started.elapsed());
-            match chunk {
-                Ok(Chunk { frame, last }) => {
-                    out.send(frame);
-                    if last {
-                        self.state = State::Ended;
-                        return out.finish(Status::OK);
-                    }
-                }
-                Err(failure) => {
-                    self.state = State::Ended;
-                    return out.finish(self.member.status_of(failure));
-                }
-            }
-        }
+        let mut cursor = match std::mem::replace(&mut self.state, State::Ended) {
+            State::Sending(cursor) if out.ready() => cursor,
+            other => return self.state = other,
+        };
+        let (id, caller, (sender, receiver)) = (self.id, self.caller.clone(), oneshot::channel());
+        self.state = State::Reading(receiver);
+        self.member.spawn_long_read(id, move |member| async move {
+            let started = Instant::now();
+            let chunk = cursor.next_chunk(&member).await.map_err(|failure| member.status_of(failure));
+            let chunk = chunk.and_then(|chunk| member.rights.confirm(&caller).map(|()| chunk));
+            let next = chunk.as_ref().is_ok_and(|chunk| !chunk.last).then_some(cursor);
+            // The stream may have ended.
+            let _ = sender.send((next, started.elapsed()));
+            member.complete_long_read(id, chunk.map(|chunk| chunk.frame));
+        });
+    }
+
+    /// Continues at `next`, or ends the stream.
+    fn continue_at(&mut self, next: Option<Box<Cursor>>, out: &mut StreamOut<'_>) {
+        let Some(cursor) = next else { return out.finish(Status::OK) };
+        self.state = State::Sending(cursor);
+        self.advance(out);
+    }
+}
+
+impl Drop for RangeStream {
+    fn drop(&mut self) {
+        self.member.cancel_long_read(self.id);
     }
 }
 
@@ -96,10 +112,7 @@ impl Handler<RangeRequest> for RangeStream {
         });
         let timeout = if request.serializable { None } else { self.member.wait_for_read_index(self.id) };
         match timeout {
-            None => {
-                self.state = State::Sending(Cursor::new(request));
-                self.advance(out);
-            }
+            None => self.continue_at(Some(Cursor::new(request)), out),
             Some(Timeout { limit, late }) => {
                 let due = out.now() + limit;
                 out.wake_at(due);
@@ -108,14 +121,20 @@ impl Handler<RangeRequest> for RangeStream {
         }
     }
 
-    fn answered(&mut self, read_index: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        let State::Waiting(request, ..) = std::mem::replace(&mut self.state, State::Ended) else { return };
-        match read_index {
-            Ok(_) => {
-                self.state = State::Sending(Cursor::new(request));
-                self.advance(out);
+    fn answered(&mut self, result: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        match (std::mem::replace(&mut self.state, State::Ended), result) {
+            (State::Waiting(request, ..), Ok(_)) => self.continue_at(Some(Cursor::new(request)), out),
+            (State::Reading(mut receiver), chunk) => {
+                let (next, took) = receiver.try_recv().unwrap_or_default();
+                self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), took);
+                match chunk {
+                    Ok(frame) => out.send(frame),
+                    Err(status) => return out.finish(status),
+                }
+                self.continue_at(next, out);
             }
-            Err(status) => out.finish(status),
+            (_, Err(status)) => out.finish(status),
+            (other, Ok(_)) => self.state = other,
         }
     }
 
@@ -144,7 +163,7 @@ struct Cursor {
     /// The store's revision and the read revision, fixed by the first chunk.
     pinned: Option<(i64, i64)>,
     /// The remaining keys, if the result is not in key order.
-    sorted: Option<SortedKeys>,
+    sorted: Option<(SortedKeys, Reservation)>,
 }
 
 /// The totals that the last chunk carries.
@@ -159,26 +178,43 @@ struct Chunk {
 }
 
 impl Cursor {
-    fn new(request: RangeRequest) -> Cursor {
-        let wanted = match usize::try_from(request.limit) {
-            Ok(limit) if limit > 0 => limit,
-            _ => usize::MAX,
-        };
-        Cursor { request, wanted, chunk: FIRST_CHUNK_KEYS, sent: 0, pinned: None, sorted: None }
+    fn new(request: RangeRequest) -> Box<Cursor> {
+        let wanted = limit_of(&request);
+        Box::new(Cursor { request, wanted, chunk: FIRST_CHUNK_KEYS, sent: 0, pinned: None, sorted: None })
     }
 
-    fn chunk(
-        &mut self,
-        view: Contents<'_>,
-        member: &Member,
-        buffer: &mut BytesMut,
-    ) -> Result<Chunk, Failure> {
+    /// Waits for memory, and reads.
+    async fn next_chunk(&mut self, member: &Member) -> Result<Chunk, Failure> {
         Operations { ranges: 1, ..Operations::default() }.report(&member.metrics);
-        let (current, at) = match self.pinned {
-            Some(pinned) => pinned,
-            None => (view.revision(), effective_revision(view, self.request.revision)?),
-        };
-        self.pinned = Some((current, at));
+        let budget = member.metrics.budget();
+        let max_bytes = (MAX_CHUNK_FACTOR * member.limits.max_request_bytes).min(budget.limit() / 4);
+        let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
+        if is_sorted && self.sorted.is_none() {
+            let view = member.reader.view();
+            self.pin(view.contents())?;
+            let range = LongRange::of_keys(view.contents(), &self.request).await?;
+            let reservation = budget.reserve(range.sort_bytes + max_bytes).await?;
+            self.sorted = Some((range.into_sorted_keys().await?, reservation));
+        }
+        // The reservation for sorted keys includes one chunk.
+        let reservation = if is_sorted { budget.charge(0) } else { budget.reserve(max_bytes).await? };
+        let Chunk { frame, last } = self.chunk(member.reader.view().contents(), member, max_bytes)?;
+        Ok(Chunk { frame: frame.with_reservation(reservation), last })
+    }
+
+    fn pin(&mut self, view: Contents<'_>) -> Result<(i64, i64), Status> {
+        match self.pinned {
+            Some(pinned) => Ok(pinned),
+            None => {
+                Ok(*self.pinned.insert((view.revision(), effective_revision(view, self.request.revision)?)))
+            }
+        }
+    }
+
+    /// Reads keys until the chunk has its number of keys, or `max_bytes`.
+    fn chunk(&mut self, view: Contents<'_>, member: &Member, max_bytes: usize) -> Result<Chunk, Failure> {
+        let (current, at) = self.pin(view)?;
+        let buffer = &mut BytesMut::new();
         let header = member.header(current);
         if self.request.count_only {
             let frame = build(buffer, |out| {
@@ -192,8 +228,8 @@ impl Cursor {
             let before = out.len();
             wire::nested::<Failure>(out, RANGE_RESPONSE, |out| {
                 let end = match self.request.sort_target == SortTarget::Key as i32 {
-                    true => self.append(view, at, out)?,
-                    false => self.append_sorted(view, at, out)?,
+                    true => self.append(view, at, max_bytes, out)?,
+                    false => self.append_sorted(view, at, max_bytes, out)?,
                 };
                 last = end.is_some();
                 if let Some(End { more, count }) = end {
@@ -210,9 +246,15 @@ impl Cursor {
     }
 
     /// Appends the next keys and advances the cursor.
-    fn append(&mut self, view: Contents<'_>, at: i64, out: &mut BytesMut) -> Result<Option<End>, Failure> {
+    fn append(
+        &mut self,
+        view: Contents<'_>,
+        at: i64,
+        max_bytes: usize,
+        out: &mut BytesMut,
+    ) -> Result<Option<End>, Failure> {
         let range = KeyRange::from_etcd(self.request.key.clone(), self.request.range_end.clone());
-        let chunk = self.chunk.min(self.wanted);
+        let mut chunk = self.chunk.min(self.wanted);
         let mut sent = 0;
         let mut more = false;
         // The start of the next chunk, or of the keys that remain to be counted.
@@ -230,7 +272,8 @@ impl Cursor {
                 append_record(out, KVS, item.record()?);
             }
             sent += 1;
-            if sent == chunk {
+            if sent == chunk || out.len() >= max_bytes {
+                chunk = sent;
                 next = [item.key, b"\0"].concat();
             }
         }
@@ -253,18 +296,17 @@ impl Cursor {
         &mut self,
         view: Contents<'_>,
         at: i64,
+        max_bytes: usize,
         out: &mut BytesMut,
     ) -> Result<Option<End>, Failure> {
-        let mut sorted = match self.sorted.take() {
-            Some(sorted) => sorted,
-            None => SortedKeys::read(view, &self.request, at)?,
-        };
+        let (sorted, _) = self.sorted.as_mut().expect("the keys are sorted before the first chunk");
         for key in sorted.keys.by_ref().take(self.chunk) {
             append_one(view, &self.request, &key, at, out)?;
+            if out.len() >= max_bytes {
+                break;
+            }
         }
-        let end = (sorted.keys.len() == 0).then_some(End { more: sorted.more, count: sorted.count });
-        self.sorted = Some(sorted);
-        Ok(end)
+        Ok((sorted.keys.len() == 0).then_some(End { more: sorted.more, count: sorted.count }))
     }
 
     /// Adjusts the keys per chunk after a chunk of `size` bytes.

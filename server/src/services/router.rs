@@ -199,9 +199,14 @@ impl Services for Router {
     }
 
     fn abandoned(&self, method: Method, id: CallId) {
+        self.member.cancel_long_read(id);
         if method != Method::Range {
             self.member.abandon(id);
         }
+    }
+
+    fn is_running(&self, id: CallId) -> bool {
+        self.member.is_long_read_running(id)
     }
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {

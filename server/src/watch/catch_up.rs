@@ -1,25 +1,34 @@
 //! Unsynced watchers catch up by reading history from their cursor, one bounded slice at a time.
 
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
-use engine::ChangeKind;
-use front::grpc::StreamOut;
+use engine::{ChangeKind, View};
+use front::grpc::{Claim, LARGE_RESPONSE_BYTES, StreamOut};
 use mutants::fault;
 
-use super::events::WatchEvent;
+use super::events::StoredEvent;
 use super::hub::{Hub, StreamState};
 use super::index::Index;
 use super::response;
 use super::stream::send_events;
+use super::watcher::Watcher;
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;
+/// The comparisons of a record with a watcher in one slice.
+const SLICE_COMPARISONS: usize = 64 * SLICE_RECORDS;
 /// The bytes collected for one watcher in one slice.
 const SLICE_BYTES: usize = 512 * 1024;
+/// The bytes for all watchers in one slice. A revision is never split, so a large one serves only some of the watchers.
+const SLICE_TOTAL_BYTES: usize = 4 << 20;
 /// Revisions in one response, as in etcd.
 const SLICE_REVISIONS: usize = 1000;
+
+/// Events are encoded, and then copied into their response.
+pub(super) const COPIES: usize = 2;
 
 pub(super) struct CaughtUp {
     /// All watchers of the stream are synced.
@@ -28,12 +37,31 @@ pub(super) struct CaughtUp {
     pub(super) canceled: usize,
 }
 
-/// Advances the unsynced watchers of a stream by one slice. They share one pass over the history.
+/// The events of one slice, which are still in the store.
+struct Selection<'v> {
+    events: Vec<StoredEvent<'v>>,
+    receivers: Vec<Receiver>,
+    /// The sum over the receivers.
+    bytes: usize,
+    /// The last revision that was read.
+    reached: i64,
+}
+
+struct Receiver {
+    watch_id: i64,
+    /// Indexes into `Selection::events`.
+    events: Vec<usize>,
+    bytes: usize,
+}
+
+/// Advances the unsynced watchers of a stream by one slice. They share one pass over the history. If the slice has to
+/// wait for memory, it sends nothing and leaves its claim in `stream`.
 pub(super) fn slice(
     hub: &Hub,
     number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
+    claim: Option<Claim>,
     out: &mut StreamOut<'_>,
 ) -> Result<CaughtUp, engine::Error> {
     let view = hub.reader.view();
@@ -42,62 +70,38 @@ pub(super) fn slice(
         return Ok(CaughtUp { done: false, canceled });
     }
     let current = view.revision();
-    let mut gathered: Vec<(i64, Vec<Bytes>, usize)> = Vec::new();
-    for (watch_id, watcher) in stream.watchers.iter().filter(|(_, w)| !w.synced) {
-        if watcher.next <= current {
-            gathered.push((*watch_id, Vec::new(), 0));
-        }
-    }
-    let from = gathered.iter().map(|(id, ..)| stream.watchers[id].next).min();
-    let mut reached = current;
-    if let Some(from) = from {
-        let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
-        for change in view.changes(from) {
-            let change = change?;
-            if change.revision.main != last {
-                let full = records >= SLICE_RECORDS || largest >= SLICE_BYTES || revisions >= SLICE_REVISIONS;
-                if full {
-                    reached = last;
-                    break;
-                }
-                last = change.revision.main;
-                revisions += 1;
+    let selection = select(&view, stream, hub.budget.limit())?;
+    let mut reservation = None;
+    if selection.bytes >= LARGE_RESPONSE_BYTES {
+        // The second copy exists only briefly, and is no reason to cancel a watcher.
+        let bytes = (COPIES * selection.bytes).min(hub.budget.limit()).max(selection.bytes);
+        let mut claim = claim.unwrap_or_else(|| hub.budget.claim());
+        match claim.poll(bytes, &stream.waker.clone().into()) {
+            Poll::Ready(Ok(granted)) => reservation = Some(granted),
+            Poll::Ready(Err(status)) => {
+                let (watch_id, cancel_reason) =
+                    (selection.receivers[0].watch_id, status.message.into_owned());
+                let header = Some((hub.header)(current));
+                stream.sent_revision = stream.sent_revision.max(current);
+                cancel(
+                    hub,
+                    number,
+                    stream,
+                    index,
+                    WatchResponse { header, watch_id, cancel_reason, ..Default::default() },
+                    out,
+                );
+                return Ok(CaughtUp { done: false, canceled: canceled + 1 });
             }
-            records += 1;
-            let delete = change.kind == ChangeKind::Delete;
-            let mut shared = None;
-            for (watch_id, events, bytes) in &mut gathered {
-                let watcher = &stream.watchers[watch_id];
-                if !watcher.accepts(change.revision.main, delete) || !watcher.range.contains(change.key) {
-                    continue;
-                }
-                let event = shared.get_or_insert_with(|| WatchEvent::stored(&change));
-                let encoded = match watcher.previous {
-                    false => event.encoded(),
-                    true => event.encoded_with_previous(&view)?,
-                };
-                *bytes += encoded.len();
-                largest = largest.max(*bytes);
-                events.push(encoded);
+            Poll::Pending => {
+                stream.claim = Some(claim);
+                return Ok(CaughtUp { done: false, canceled });
             }
         }
     }
-    let header = (hub.header)(current);
-    for (watch_id, events, _) in gathered {
-        let watcher =
-            stream.watchers.get_mut(&watch_id).expect("no watcher was removed since the list was built");
-        if watcher.next > reached {
-            continue;
-        }
-        if !events.is_empty() {
-            let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
-            stream.sent_revision = stream.sent_revision.max(current);
-            send_events(&header, watch_id, &events, limit, out);
-            hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
-            watcher.active = true;
-        }
-        watcher.next = reached + 1;
-    }
+    send(hub, &selection, current, stream, out);
+    // From here on the connection counts the responses as unsent.
+    drop(reservation);
     let mut done = true;
     for watcher in stream.watchers.values_mut().filter(|w| !w.synced) {
         if watcher.next > current {
@@ -108,6 +112,97 @@ pub(super) fn slice(
         }
     }
     Ok(CaughtUp { done, canceled })
+}
+
+/// Finds the events of the next slice. If they exceed the budget, there is only one receiver.
+fn select<'v>(
+    view: &'v View,
+    stream: &StreamState,
+    budget_bytes: usize,
+) -> Result<Selection<'v>, engine::Error> {
+    let is_behind = |(_, watcher): &(&i64, &Watcher)| !watcher.synced && watcher.next <= view.revision();
+    let receiver =
+        |(id, watcher): (&i64, _)| (Receiver { watch_id: *id, events: Vec::new(), bytes: 0 }, watcher);
+    let mut behind: Vec<(Receiver, &Watcher)> =
+        stream.watchers.iter().filter(is_behind).map(receiver).collect();
+    // The watchers at the end are the first to be left out, so those that are furthest behind always advance.
+    behind.sort_by_key(|(_, watcher)| watcher.next);
+    let mut selection =
+        Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached: view.revision() };
+    let Some(from) = behind.first().map(|(_, watcher)| watcher.next) else { return Ok(selection) };
+    let max_bytes = SLICE_TOTAL_BYTES.min(budget_bytes / 4);
+    let max_records = SLICE_RECORDS.min(SLICE_COMPARISONS.div_ceil(behind.len()));
+    let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
+    for change in view.changes(from) {
+        let change = change?;
+        if change.revision.main != last {
+            let is_large = largest >= SLICE_BYTES || selection.bytes >= max_bytes / 2;
+            if is_large || records >= max_records || revisions >= SLICE_REVISIONS {
+                selection.reached = last;
+                break;
+            }
+            last = change.revision.main;
+            revisions += 1;
+        }
+        records += 1;
+        // The event's indexes without and with the previous key-value.
+        let mut found = [None; 2];
+        for (receiver, watcher) in &mut behind {
+            if !watcher.accepts(last, change.kind == ChangeKind::Delete)
+                || !watcher.range.contains(change.key)
+            {
+                continue;
+            }
+            let found = &mut found[usize::from(watcher.previous)];
+            if found.is_none() {
+                selection.events.push(match watcher.previous {
+                    false => StoredEvent::new(&change),
+                    true => StoredEvent::with_previous(&change, view)?,
+                });
+            }
+            let at = *found.get_or_insert(selection.events.len() - 1);
+            let bytes = selection.events[at].encoded_len();
+            receiver.events.push(at);
+            receiver.bytes += bytes;
+            selection.bytes += bytes;
+            largest = largest.max(receiver.bytes);
+        }
+        while selection.bytes > max_bytes && behind.len() > 1 {
+            selection.bytes -= behind.pop().map_or(0, |(receiver, _)| receiver.bytes);
+        }
+        if selection.bytes > budget_bytes {
+            break;
+        }
+    }
+    selection.receivers = behind.into_iter().map(|(receiver, _)| receiver).collect();
+    selection.receivers.sort_by_key(|receiver| receiver.watch_id);
+    Ok(selection)
+}
+
+/// Sends the selected events, and advances the cursors. Each event is encoded once.
+fn send(
+    hub: &Hub,
+    selection: &Selection<'_>,
+    current: i64,
+    stream: &mut StreamState,
+    out: &mut StreamOut<'_>,
+) {
+    let header = (hub.header)(current);
+    let mut encoded: Vec<Option<Bytes>> = vec![None; selection.events.len()];
+    for Receiver { watch_id, events, .. } in &selection.receivers {
+        let watcher = stream.watchers.get_mut(watch_id).expect("no watcher was removed since the selection");
+        if !events.is_empty() {
+            let encode =
+                |at: &usize| encoded[*at].get_or_insert_with(|| selection.events[*at].encode()).clone();
+            let events: Vec<Bytes> = events.iter().map(encode).collect();
+            let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
+            stream.sent_revision = stream.sent_revision.max(current);
+            send_events(&header, *watch_id, &events, limit, out);
+            hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
+            watcher.active = true;
+        }
+        watcher.next = watcher.next.max(selection.reached + 1);
+    }
 }
 
 /// Cancels the watchers whose next revision is compacted, because they would miss events.
@@ -126,19 +221,27 @@ fn cancel_compacted(
     let lost = stream.watchers.iter().filter(|(_, w)| !w.synced && w.next < compacted);
     let lost: Vec<i64> = lost.map(|(id, _)| *id).collect();
     for watch_id in &lost {
-        let watcher = stream.watchers.remove(watch_id).expect("it was just listed");
-        index.remove(&watcher.range, (number, *watch_id));
         stream.compacted.insert(*watch_id);
-        hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
-        let reply = WatchResponse {
-            header: Some((hub.header)(0)),
-            watch_id: *watch_id,
-            canceled: true,
-            compact_revision: compacted,
-            ..WatchResponse::default()
-        };
-        let frame = response::plain(&reply, out.buffer());
-        out.send(frame);
+        let header = Some((hub.header)(0));
+        let reply =
+            WatchResponse { header, watch_id: *watch_id, compact_revision: compacted, ..Default::default() };
+        cancel(hub, number, stream, index, reply, out);
     }
     lost.len()
+}
+
+/// Removes the unsynced watcher that `reply` names, and tells the client.
+fn cancel(
+    hub: &Hub,
+    number: u64,
+    stream: &mut StreamState,
+    index: &mut Index<(u64, i64)>,
+    reply: WatchResponse,
+    out: &mut StreamOut<'_>,
+) {
+    let watcher = stream.watchers.remove(&reply.watch_id).expect("the caller has just found it");
+    index.remove(&watcher.range, (number, reply.watch_id));
+    hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
+    let frame = response::plain(&WatchResponse { canceled: true, ..reply }, out.buffer());
+    out.send(frame);
 }

@@ -7,6 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ChangeKind, StoredChange, View};
 use prost::Message;
 
+use crate::wire;
+
 /// The events of one applied batch, in revision order.
 #[derive(Debug)]
 pub struct EventBatch {
@@ -68,18 +70,6 @@ impl WatchEvent {
         }
     }
 
-    pub(super) fn stored(change: &StoredChange<'_>) -> WatchEvent {
-        WatchEvent {
-            revision: change.revision.main,
-            delete: change.kind == ChangeKind::Delete,
-            key: Bytes::copy_from_slice(change.key),
-            record: Bytes::copy_from_slice(change.record),
-            may_have_previous: !creates(change.record),
-            plain: OnceLock::new(),
-            with_previous: OnceLock::new(),
-        }
-    }
-
     pub(super) fn revision(&self) -> i64 {
         self.revision
     }
@@ -128,18 +118,56 @@ impl WatchEvent {
     }
 }
 
-/// Whether a stored key-value starts a generation. As in etcd, such an event has no previous key-value, even if the
-/// same transaction deleted the key first.
-fn creates(record: &[u8]) -> bool {
-    // Stored records passed their checksum, so they decode.
-    api::mvccpb::KeyValue::decode(record).is_ok_and(|kv| kv.version == 1)
+/// An event in the history, which is not copied before it is encoded.
+#[derive(Clone, Copy)]
+pub(super) struct StoredEvent<'v> {
+    delete: bool,
+    record: &'v [u8],
+    previous: Option<&'v [u8]>,
+}
+
+/// The fields of `mvccpb.KeyValue` that tell whether it starts a generation.
+#[derive(Clone, PartialEq, Message)]
+struct Generation {
+    #[prost(int64, tag = "2")]
+    create_revision: i64,
+    #[prost(int64, tag = "4")]
+    version: i64,
+}
+
+impl<'v> StoredEvent<'v> {
+    pub(super) fn new(change: &StoredChange<'v>) -> StoredEvent<'v> {
+        StoredEvent { delete: change.kind == ChangeKind::Delete, record: change.record, previous: None }
+    }
+
+    /// With the previous key-value, unless that is compacted. As in etcd, an event that starts a generation has none,
+    /// even if the same transaction deleted the key first.
+    pub(super) fn with_previous(change: &StoredChange<'v>, view: &'v View) -> Result<Self, engine::Error> {
+        let (mut event, revision) = (StoredEvent::new(change), change.revision.main);
+        let starts = |kv: Generation| kv.version == 1 || kv.create_revision == revision;
+        if revision > view.compact_revision() && !Generation::decode(change.record).is_ok_and(starts) {
+            event.previous = view.get(change.key, revision - 1)?.map(|item| item.record()).transpose()?;
+        }
+        Ok(event)
+    }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        wire::bytes_len(event_length(self.delete, self.record, self.previous))
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        encode(self.delete, self.record, self.previous)
+    }
+}
+
+fn event_length(delete: bool, record: &[u8], previous: Option<&[u8]>) -> usize {
+    let kind = if delete { 2 } else { 0 };
+    kind + wire::bytes_len(record.len()) + previous.map_or(0, |previous| wire::bytes_len(previous.len()))
 }
 
 fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
-    let field = |bytes: &[u8]| 1 + varint_length(bytes.len()) + bytes.len();
-    let kind = if delete { 2 } else { 0 };
-    let length = kind + field(record) + previous.map_or(0, field);
-    let mut out = BytesMut::with_capacity(1 + varint_length(length) + length);
+    let length = event_length(delete, record, previous);
+    let mut out = BytesMut::with_capacity(wire::bytes_len(length));
     out.put_u8(EVENTS_TAG);
     put_varint(&mut out, length);
     if delete {
@@ -158,8 +186,4 @@ fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
 
 fn put_varint(out: &mut BytesMut, number: usize) {
     prost::encoding::encode_varint(number as u64, out);
-}
-
-fn varint_length(number: usize) -> usize {
-    prost::encoding::encoded_len_varint(number as u64)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
-use front::grpc::StreamWaker;
+use front::grpc::{Claim, MemoryBudget, StreamWaker};
 use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
@@ -47,6 +47,7 @@ pub struct Hub {
     pub(super) options: WatchOptions,
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
+    pub(super) budget: Arc<MemoryBudget>,
     pub(crate) posts: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
@@ -98,6 +99,8 @@ pub(super) struct StreamState {
     pub(super) sent_revision: i64,
     /// The store's revision at the pending progress request.
     pub(super) progress_requested_at: Option<i64>,
+    /// The stream's place in the queue for memory, while its next slice of history waits.
+    pub(super) claim: Option<Claim>,
 }
 
 /// The events of one revision for one watcher, queued until its stream runs.
@@ -126,10 +129,16 @@ impl Hub {
             options,
             header,
             counters,
+            budget: Arc::default(),
             posts: PostQueue::new(&inbox),
             loops,
             numbers: AtomicU64::new(0),
         }
+    }
+
+    /// Makes large responses wait for this budget.
+    pub(crate) fn with_budget(self, budget: &Arc<MemoryBudget>) -> Hub {
+        Hub { budget: Arc::clone(budget), ..self }
     }
 
     /// Posts a batch to every loop that has watchers. The driver thread calls this in order, after readers can see the
@@ -234,6 +243,7 @@ impl Hub {
             is_affected: false,
             sent_revision: 0,
             progress_requested_at: None,
+            claim: None,
         };
         self.state(id).streams.insert(number, stream);
         self.counters.streams.fetch_add(1, Ordering::Relaxed);

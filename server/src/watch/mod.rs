@@ -21,6 +21,9 @@
 //! store. So a slow watcher uses no memory, blocks no other, and loses no events. Only a compaction can remove its
 //! history, and then it is canceled with the compact revision.
 //!
+//! A large response needs room in the memory budget. Without room a synced watcher becomes unsynced too, and `catch_up`
+//! waits for the memory before it builds the response.
+//!
 //! A loop's watchers are accessed only on that loop's thread. An event is encoded once, and shared by its watchers on
 //! all loops.
 //!

@@ -8,13 +8,13 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::Bytes;
 use engine::{KeyRange, View};
-use front::grpc::{Code, Status, StreamOut};
+use front::grpc::{Code, LARGE_RESPONSE_BYTES, Status, StreamOut};
 use front::loops::LoopId;
 use mutants::fault;
 use spans::{Span, Value};
 
 use super::catch_up;
-use super::hub::{Hub, LoopState, StreamState};
+use super::hub::{Delivery, Hub, LoopState, StreamState};
 use super::response;
 use super::watcher::Watcher;
 use crate::limits::MAX_WATCHERS;
@@ -198,6 +198,8 @@ impl WatchStream {
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
         let stream = streams.get_mut(&self.number).expect("the stream is registered while it lives");
+        // Only a slice that still waits puts it back, because it blocks all later claims.
+        let claim = stream.claim.take();
         fault!(Mutant::ProgressOvertakes, self.progress(&hub, stream, *seen, out));
         if let Err(error) = deliver(&hub, stream, out) {
             return close_with_error(&error, out);
@@ -205,9 +207,9 @@ impl WatchStream {
         let mut pending_progress = self.progress(&hub, stream, *seen, out);
         let mut behind = false;
         if stream.watchers.values().any(|w| !w.synced) {
-            match catch_up::slice(&hub, self.number, stream, index, out) {
+            match catch_up::slice(&hub, self.number, stream, index, claim, out) {
                 Ok(caught_up) => {
-                    behind = !caught_up.done;
+                    behind = !caught_up.done && stream.claim.is_none();
                     hub.forget(self.id, caught_up.canceled);
                 }
                 Err(error) => return close_with_error(&error, out),
@@ -304,8 +306,8 @@ fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
     out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));
 }
 
-/// Sends the events posted since the stream last ran. Under backpressure a watcher becomes unsynced: it keeps its
-/// cursor, and reads the events from history later.
+/// Sends the events posted since the stream last ran. Under backpressure or without memory a watcher becomes unsynced:
+/// it keeps its cursor, and reads the events from history later.
 fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
     if stream.deliveries.is_empty() {
         return Ok(());
@@ -318,18 +320,11 @@ fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Resu
         if !watcher.synced || delivery.revision < watcher.next {
             continue;
         }
-        if !out.ready() {
+        if !out.ready() || !encode_events(hub, &delivery, watcher, &mut view, &mut events)? {
             watcher.synced = false;
             watcher.next = delivery.revision;
             hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
             continue;
-        }
-        events.clear();
-        for event in delivery.events() {
-            events.push(match watcher.previous {
-                false => event.encoded(),
-                true => event.encoded_with_previous(view.get_or_insert_with(|| hub.reader.view()))?,
-            });
         }
         let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
         let header = (hub.header)(delivery.revision);
@@ -341,6 +336,30 @@ fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Resu
     }
     stream.deliveries = deliveries;
     Ok(())
+}
+
+/// Fills `events` for one delivery. Returns false if the budget has no room for them.
+fn encode_events(
+    hub: &Hub,
+    delivery: &Delivery,
+    watcher: &Watcher,
+    view: &mut Option<View>,
+    events: &mut Vec<Bytes>,
+) -> Result<bool, engine::Error> {
+    events.clear();
+    let mut bytes = 0;
+    for event in delivery.events() {
+        let encoded = match watcher.previous {
+            false => event.encoded(),
+            true => event.encoded_with_previous(view.get_or_insert_with(|| hub.reader.view()))?,
+        };
+        bytes += encoded.len();
+        if bytes >= LARGE_RESPONSE_BYTES && !hub.budget.has_room(catch_up::COPIES * bytes) {
+            return Ok(false);
+        }
+        events.push(encoded);
+    }
+    Ok(true)
 }
 
 pub(super) fn send_events(

@@ -12,6 +12,7 @@
 
 mod builder;
 mod number;
+mod pieces;
 #[cfg(test)]
 mod random_tests;
 mod read;
@@ -21,6 +22,7 @@ mod write;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+pub(super) use pieces::PieceWriter;
 pub(super) use read::read;
 pub(super) use write::{append_text, escape_for_html, write};
 

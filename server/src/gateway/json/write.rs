@@ -13,26 +13,51 @@ pub(in super::super) fn write(bytes: &[u8], of: &'static Message, out: &mut Stri
     out.push('{');
     while let Some(level) = levels.last_mut() {
         let Some((position, value)) = level.found.get(level.next).copied() else {
-            out.push_str(if level.list.is_some() { "]}" } else { "}" });
+            level.members.close(out);
             levels.pop();
             continue;
         };
         let field = &level.of.fields[position];
-        level.name(position, field, out);
+        level.members.name(position, field, out);
         level.next += 1;
         match (value, &field.kind) {
             (Value::Bytes(bytes), Kind::Message(of)) => {
                 levels.push(Level::read(bytes, of)?);
                 out.push('{');
             }
-            (Value::Bytes(bytes), Kind::String) => append_text(std::str::from_utf8(bytes).ok()?, out),
-            (Value::Bytes(bytes), _) => {
-                out.push('"');
-                STANDARD.encode_string(bytes, out);
-                out.push('"');
-            }
-            (Value::Number(number), kind) => append_number(number, kind, out),
+            (value, kind) => append_scalar(value, kind, out)?,
         }
+    }
+    Some(())
+}
+
+/// Appends some complete fields of a message whose object is open.
+pub(super) fn write_fields(
+    bytes: &[u8],
+    of: &'static Message,
+    members: &mut Members,
+    out: &mut String,
+) -> Option<()> {
+    for (position, value) in Level::read(bytes, of)?.found {
+        let field = &of.fields[position];
+        members.name(position, field, out);
+        match (value, &field.kind) {
+            (Value::Bytes(bytes), Kind::Message(of)) => write(bytes, of, out)?,
+            (value, kind) => append_scalar(value, kind, out)?,
+        }
+    }
+    Some(())
+}
+
+fn append_scalar(value: Value<'_>, kind: &Kind, out: &mut String) -> Option<()> {
+    match (value, kind) {
+        (Value::Bytes(bytes), Kind::String) => append_text(std::str::from_utf8(bytes).ok()?, out),
+        (Value::Bytes(bytes), _) => {
+            out.push('"');
+            STANDARD.encode_string(bytes, out);
+            out.push('"');
+        }
+        (Value::Number(number), kind) => append_number(number, kind, out),
     }
     Some(())
 }
@@ -48,8 +73,7 @@ struct Level<'b> {
     /// (field position, value) for each value.
     found: Vec<(usize, Value<'b>)>,
     next: usize,
-    /// The position of the field whose array is open.
-    list: Option<usize>,
+    members: Members,
 }
 
 impl<'b> Level<'b> {
@@ -92,17 +116,32 @@ impl<'b> Level<'b> {
         if !found.is_sorted_by_key(|(position, _)| *position) {
             found.sort_by_key(|(position, _)| *position);
         }
-        Some(Level { of, found, next: 0, list: None })
+        Some(Level { of, found, next: 0, members: Members::default() })
+    }
+}
+
+/// The punctuation between the members of an object.
+#[derive(Default)]
+pub(super) struct Members {
+    has_any: bool,
+    /// The position of the field whose array is open.
+    list: Option<usize>,
+}
+
+impl Members {
+    pub(super) fn close(&self, out: &mut String) {
+        out.push_str(if self.list.is_some() { "]}" } else { "}" });
     }
 
-    fn name(&mut self, position: usize, field: &Field, out: &mut String) {
+    /// Appends what precedes a value of this field.
+    pub(super) fn name(&mut self, position: usize, field: &Field, out: &mut String) {
         if self.list == Some(position) {
             return out.push(',');
         }
         if self.list.take().is_some() {
             out.push(']');
         }
-        if self.next > 0 {
+        if std::mem::replace(&mut self.has_any, true) {
             out.push(',');
         }
         out.push('"');

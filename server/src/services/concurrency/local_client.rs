@@ -44,7 +44,7 @@ impl LocalClient {
             Some(result) => Poll::Ready(result),
             None => Poll::Pending,
         });
-        decode(result.await)
+        decode(result.await).await
     }
 
     /// Starts watchers that replace the previous ones.
@@ -62,7 +62,7 @@ impl LocalClient {
             Some(event) => Poll::Ready(event),
             None => Poll::Pending,
         });
-        let response: WatchResponse = decode(event.await)?;
+        let response: WatchResponse = decode(event.await).await?;
         if response.compact_revision != 0 {
             let text = "etcdserver: mvcc: required revision has been compacted";
             return Err(Status::fixed(Code::Unknown, text));
@@ -114,7 +114,7 @@ impl LocalClient {
     }
 }
 
-fn decode<A: Message + Default>(result: Result<Frame, Status>) -> Result<A, Status> {
-    let frame = result.map_err(as_client_error)?;
-    A::decode(frame.message()).map_err(|error| Status::undecodable(&error))
+async fn decode<A: Message + Default>(result: Result<Frame, Status>) -> Result<A, Status> {
+    let message = result.map_err(as_client_error)?.collect().await.map_err(as_client_error)?;
+    A::decode(message).map_err(|error| Status::undecodable(&error))
 }

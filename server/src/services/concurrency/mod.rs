@@ -101,8 +101,9 @@ impl<M> MultiStepCall<M> {
     /// Polls the future and performs its actions until it has to wait.
     fn advance(&mut self, out: &mut StreamOut<'_>) {
         while let Some(steps) = &mut self.steps {
-            // No waker is needed, because every result arrives through this handler.
-            let state = steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            // Results arrive through this handler. Only the pieces of a large one use the waker.
+            let waker = Waker::from(self.context.waker.clone());
+            let state = steps.as_mut().poll(&mut Context::from_waker(&waker));
             self.client.take_responses().into_iter().for_each(|frame| out.send(frame));
             if let Poll::Ready(outcome) = state {
                 self.steps = None;

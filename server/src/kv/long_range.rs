@@ -1,0 +1,218 @@
+//! Ranges of any size, read in two passes over one view: the first computes the length, and the second sends the bytes.
+//!
+//! These futures run on the read threads, and let other reads run after each slice. A range in key order needs no
+//! memory besides its pieces. Any other order needs a row for each key, which the caller reserves first.
+
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::BytesMut;
+use engine::Contents;
+use tokio::task::yield_now;
+
+use super::allowance::check_message_size;
+use super::failure::Failure;
+use super::piece_sender::PieceSender;
+use super::range::{HEADER, KVS, RangeSummary, effective_revision};
+use super::record::Projection;
+use super::sorted::{
+    Collector, Row, Sorted, is_in_key_order, keys_to_visit, limit_of, passes_filters, range_of,
+};
+use crate::wire;
+
+/// A slice ends after this many keys, or as many KiB of records.
+const SLICE_KEYS: usize = 1024;
+
+#[derive(Default)]
+struct Slice(usize);
+
+impl Slice {
+    async fn visit(&mut self, record_bytes: usize) {
+        self.0 += 1 + (record_bytes >> 10);
+        if self.0 >= SLICE_KEYS {
+            self.0 = 0;
+            yield_now().await;
+        }
+    }
+}
+
+/// Where the bytes of a pass go.
+pub(super) struct Output<'s> {
+    pub(super) bytes: usize,
+    /// `None` in the first pass.
+    sender: Option<&'s mut PieceSender>,
+}
+
+impl<'s> Output<'s> {
+    pub(super) fn new(sender: Option<&'s mut PieceSender>) -> Output<'s> {
+        Output { bytes: 0, sender }
+    }
+
+    /// Writes and clears `fields`, then writes `record`.
+    pub(super) async fn write(&mut self, fields: &mut BytesMut, record: &[u8]) -> Result<(), Failure> {
+        self.bytes += fields.len() + record.len();
+        check_message_size(self.bytes)?;
+        if let Some(sender) = &mut self.sender {
+            sender.write(fields).await?;
+            sender.write(record).await?;
+        }
+        fields.clear();
+        Ok(())
+    }
+}
+
+pub(crate) struct LongRange<'r, 'v> {
+    view: Contents<'v>,
+    request: &'r RangeRequest,
+    at: i64,
+    projection: Projection,
+    /// The number and the memory of the rows to sort.
+    rows: usize,
+    pub(crate) sort_bytes: usize,
+    /// Kept between the passes.
+    sorted: Option<Sorted<'v>>,
+    pub(super) summary: Option<RangeSummary>,
+    /// The number of keys in the response.
+    pub(super) keys: usize,
+}
+
+/// The keys of a range in the requested order, without their records.
+pub(crate) struct SortedKeys {
+    pub(crate) keys: std::vec::IntoIter<Vec<u8>>,
+    pub(crate) more: bool,
+    pub(crate) count: i64,
+}
+
+impl<'r, 'v> LongRange<'r, 'v> {
+    /// Checks the revision and computes `sort_bytes`.
+    pub(super) async fn new(view: Contents<'v>, request: &'r RangeRequest) -> Result<Self, Failure> {
+        LongRange::with_projection(view, request, Projection::of(request)).await
+    }
+
+    /// Like `new`, for `into_sorted_keys`.
+    pub(crate) async fn of_keys(view: Contents<'v>, request: &'r RangeRequest) -> Result<Self, Failure> {
+        LongRange::with_projection(view, request, Projection::Key).await
+    }
+
+    async fn with_projection(
+        view: Contents<'v>,
+        request: &'r RangeRequest,
+        projection: Projection,
+    ) -> Result<Self, Failure> {
+        let at = effective_revision(view, request.revision)?;
+        let (mut rows, mut sort_bytes) = (0, 0);
+        if !request.count_only && !is_in_key_order(request) {
+            let (mut keys, mut slice) = (view.range(&range_of(request), at).heads_only(), Slice::default());
+            for _ in 0..keys_to_visit(request) {
+                let Some(item) = keys.try_next()? else { break };
+                if passes_filters(request, &item.head) {
+                    rows += 1;
+                    sort_bytes += Row::bytes(projection, item.key);
+                }
+                slice.visit(0).await;
+            }
+        }
+        Ok(LongRange {
+            view,
+            request,
+            at,
+            projection,
+            rows,
+            sort_bytes,
+            sorted: None,
+            summary: None,
+            keys: 0,
+        })
+    }
+
+    pub(crate) async fn into_sorted_keys(self) -> Result<SortedKeys, Failure> {
+        let Sorted { rows, more, count } = self.sort().await?;
+        let keys: Vec<_> = rows.into_iter().map(|row| row.key).collect();
+        Ok(SortedKeys { keys: keys.into_iter(), more, count })
+    }
+
+    /// Writes the `RangeResponse`. Every call writes the same bytes.
+    pub(super) async fn write(
+        &mut self,
+        header: &ResponseHeader,
+        out: &mut Output<'_>,
+    ) -> Result<(), Failure> {
+        let mut fields = BytesMut::new();
+        wire::message(&mut fields, HEADER, header);
+        let summary = if self.request.count_only {
+            RangeSummary { more: false, count: self.count()? }
+        } else if is_in_key_order(self.request) {
+            self.write_in_key_order(&mut fields, out).await?
+        } else {
+            self.write_sorted(&mut fields, out).await?
+        };
+        self.summary = Some(summary);
+        summary.append(&mut fields);
+        out.write(&mut fields, &[]).await
+    }
+
+    /// Frees the rows. The next pass sorts again.
+    pub(super) fn drop_rows(&mut self) {
+        self.sorted = None;
+    }
+
+    fn count(&self) -> Result<i64, engine::Error> {
+        match self.summary {
+            Some(summary) => Ok(summary.count),
+            None => Ok(self.view.count(&range_of(self.request), self.at)?.cast_signed()),
+        }
+    }
+
+    async fn write_in_key_order(
+        &mut self,
+        fields: &mut BytesMut,
+        out: &mut Output<'_>,
+    ) -> Result<RangeSummary, Failure> {
+        let mut keys = self.projection.keys(self.view, &range_of(self.request), self.at);
+        let (mut slice, mut count) = (Slice::default(), 0);
+        self.keys = 0;
+        while let Some(item) = keys.try_next()? {
+            count += 1;
+            let mut record = &[][..];
+            if passes_filters(self.request, &item.head) {
+                if self.keys == limit_of(self.request) {
+                    return Ok(RangeSummary { more: true, count: self.count()? });
+                }
+                self.keys += 1;
+                record = self.projection.record_of(&item)?;
+                let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
+                out.write(fields, rest).await?;
+            }
+            slice.visit(record.len()).await;
+        }
+        Ok(RangeSummary { more: false, count })
+    }
+
+    async fn write_sorted(
+        &mut self,
+        fields: &mut BytesMut,
+        out: &mut Output<'_>,
+    ) -> Result<RangeSummary, Failure> {
+        let sorted = match self.sorted.take() {
+            Some(sorted) => sorted,
+            None => self.sort().await?,
+        };
+        let mut slice = Slice::default();
+        for row in &sorted.rows {
+            let rest = self.projection.begin(fields, KVS, &row.key, &row.head, row.record);
+            out.write(fields, rest).await?;
+            slice.visit(row.record.len()).await;
+        }
+        let summary = RangeSummary { more: sorted.more, count: sorted.count };
+        (self.keys, self.sorted) = (sorted.rows.len(), Some(sorted));
+        Ok(summary)
+    }
+
+    async fn sort(&self) -> Result<Sorted<'v>, engine::Error> {
+        let mut collector = Collector::new(self.view, self.request, self.at, self.projection);
+        collector.reserve(self.rows);
+        let mut slice = Slice::default();
+        while collector.step()? {
+            slice.visit(0).await;
+        }
+        collector.finish()
+    }
+}

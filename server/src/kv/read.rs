@@ -1,0 +1,215 @@
+//! A range or a read-only transaction, and the two ways to build its response: in one pass within an allowance, or in
+//! two passes at any size.
+
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::BytesMut;
+use engine::Contents;
+
+use super::allowance::{Allowance, check_message_size};
+use super::failure::Failure;
+use super::flat_txn::{Op, Txn};
+use super::long_range::{LongRange, Output};
+use super::piece_sender::PieceSender;
+use super::range::append_within;
+use super::request_log::{Measure, Outline};
+use super::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
+use crate::metrics::Operations;
+use crate::wire;
+
+pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
+    /// Appends the response, unless it exceeds the allowance.
+    fn append(
+        &self,
+        view: Contents<'_>,
+        header: &ResponseHeader,
+        allowance: &mut Allowance,
+        counted: &mut Operations,
+        out: &mut BytesMut,
+    ) -> Result<(), Failure>;
+
+    fn layout(
+        &self,
+        view: Contents<'_>,
+        header: &ResponseHeader,
+        counted: &mut Operations,
+    ) -> Result<Layout<'_>, Failure>;
+
+    fn is_single_key(&self) -> bool {
+        false
+    }
+}
+
+/// The parts of a response.
+pub(crate) struct Layout<'r> {
+    /// The fields before the ranges of a transaction. `None` for a single range.
+    txn_fields: Option<BytesMut>,
+    ranges: Vec<&'r RangeRequest>,
+    /// The header of each range.
+    header: ResponseHeader,
+}
+
+impl<'r> Layout<'r> {
+    /// For estimating the response to a write, which contains these ranges.
+    pub(crate) fn of_ranges(ranges: &'r [RangeRequest]) -> Layout<'r> {
+        Layout { txn_fields: None, ranges: ranges.iter().collect(), header: ResponseHeader::default() }
+    }
+}
+
+impl KeyRead for RangeRequest {
+    #[inline]
+    fn append(
+        &self,
+        view: Contents<'_>,
+        header: &ResponseHeader,
+        allowance: &mut Allowance,
+        counted: &mut Operations,
+        out: &mut BytesMut,
+    ) -> Result<(), Failure> {
+        counted.ranges += 1;
+        append_within(view, self, header, allowance, out)
+    }
+
+    fn layout(
+        &self,
+        _: Contents<'_>,
+        header: &ResponseHeader,
+        counted: &mut Operations,
+    ) -> Result<Layout<'_>, Failure> {
+        counted.ranges += 1;
+        Ok(Layout { txn_fields: None, ranges: vec![self], header: *header })
+    }
+
+    fn is_single_key(&self) -> bool {
+        self.range_end.is_empty()
+    }
+}
+
+/// Only for a transaction that `is_read_only`.
+impl KeyRead for Txn {
+    fn append(
+        &self,
+        view: Contents<'_>,
+        header: &ResponseHeader,
+        allowance: &mut Allowance,
+        counted: &mut Operations,
+        out: &mut BytesMut,
+    ) -> Result<(), Failure> {
+        for compare in &self.outermost().compare {
+            if compare.range_end.is_empty() { allowance.visit_key()? } else { allowance.scan()? }
+        }
+        let path = begin_txn(view, self, header, counted, out)?;
+        let inner = inner_header(view);
+        for range in ranges(&path) {
+            wire::nested(out, RESPONSES, |out| {
+                wire::nested(out, RESPONSE_RANGE, |out| range.append(view, &inner, allowance, counted, out))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn layout(
+        &self,
+        view: Contents<'_>,
+        header: &ResponseHeader,
+        counted: &mut Operations,
+    ) -> Result<Layout<'_>, Failure> {
+        let mut fields = BytesMut::new();
+        let ranges: Vec<_> = ranges(&begin_txn(view, self, header, counted, &mut fields)?).collect();
+        counted.ranges += ranges.len() as u64;
+        Ok(Layout { txn_fields: Some(fields), ranges, header: inner_header(view) })
+    }
+}
+
+/// Chooses and validates the branch, and appends the fields before its responses.
+fn begin_txn<'t>(
+    view: Contents<'_>,
+    txn: &'t Txn,
+    header: &ResponseHeader,
+    counted: &mut Operations,
+    out: &mut BytesMut,
+) -> Result<Path<'t>, Failure> {
+    let path = Path::of(view, txn)?;
+    counted.ranges += path.compared;
+    for range in ranges(&path) {
+        check_revision(view, range.revision)?;
+    }
+    wire::message(out, HEADER, header);
+    wire::bool(out, SUCCEEDED, path.succeeded());
+    Ok(path)
+}
+
+fn ranges<'t>(path: &Path<'t>) -> impl Iterator<Item = &'t RangeRequest> {
+    path.steps().filter_map(|step| match step {
+        Step::Run(Op::Range(range)) => Some(range),
+        _ => None,
+    })
+}
+
+fn inner_header(view: Contents<'_>) -> ResponseHeader {
+    ResponseHeader { revision: view.revision(), ..ResponseHeader::default() }
+}
+
+/// A response that is built in two passes: `measure`, then `send`.
+pub(crate) struct LongResponse<'r, 'v> {
+    layout: Layout<'r>,
+    ranges: Vec<LongRange<'r, 'v>>,
+    /// The length of each `RangeResponse`.
+    lengths: Vec<usize>,
+}
+
+impl<'r, 'v> LongResponse<'r, 'v> {
+    pub(crate) async fn new(view: Contents<'v>, layout: Layout<'r>) -> Result<Self, Failure> {
+        let mut ranges = Vec::new();
+        for request in &layout.ranges {
+            ranges.push(LongRange::new(view, request).await?);
+        }
+        Ok(LongResponse { layout, ranges, lengths: Vec::new() })
+    }
+
+    /// The memory that both passes need for sorting. Only one range is sorted at a time.
+    pub(crate) fn sort_bytes(&self) -> usize {
+        self.ranges.iter().map(|range| range.sort_bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the length of the message.
+    pub(crate) async fn measure(&mut self) -> Result<usize, Failure> {
+        let mut total = self.layout.txn_fields.as_ref().map_or(0, BytesMut::len);
+        let has_several = self.ranges.len() > 1;
+        for range in &mut self.ranges {
+            let mut out = Output::new(None);
+            range.write(&self.layout.header, &mut out).await?;
+            if has_several {
+                range.drop_rows();
+            }
+            self.lengths.push(out.bytes);
+            let is_nested = self.layout.txn_fields.is_some();
+            total += if is_nested { wire::bytes_len(wire::bytes_len(out.bytes)) } else { out.bytes };
+            check_message_size(total)?;
+        }
+        Ok(total)
+    }
+
+    /// What the log reports about the measured response.
+    pub(crate) fn outline(&self) -> Outline {
+        let mut fields = self.layout.txn_fields.clone().unwrap_or_default();
+        if self.layout.txn_fields.is_none() {
+            self.ranges.iter().filter_map(|range| range.summary).for_each(|end| end.append(&mut fields));
+        }
+        Outline { fields: fields.freeze(), keys: self.ranges.iter().map(|range| range.keys).collect() }
+    }
+
+    pub(crate) async fn send(self, sender: &mut PieceSender) -> Result<(), Failure> {
+        let mut out = Output::new(Some(sender));
+        let is_nested = self.layout.txn_fields.is_some();
+        let mut fields = self.layout.txn_fields.unwrap_or_default();
+        for (mut range, length) in self.ranges.into_iter().zip(self.lengths) {
+            if is_nested {
+                wire::begin_bytes(&mut fields, RESPONSES, wire::bytes_len(length));
+                wire::begin_bytes(&mut fields, RESPONSE_RANGE, length);
+                out.write(&mut fields, &[]).await?;
+            }
+            range.write(&self.layout.header, &mut out).await?;
+        }
+        out.write(&mut fields, &[]).await
+    }
+}

@@ -1,0 +1,210 @@
+//! Ranges and read-only transactions. A read takes the first of three ways that is enough for it:
+//!
+//! ```text
+//!   on its event loop    a few keys and a small response. No memory is reserved
+//!   on a read thread     one pass, within a reservation of a few MiB
+//!   on a read thread     two passes over one view: one for the length, one to send the message in pieces
+//! ```
+//!
+//! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
+use replication::ReadGate;
+
+use super::Member;
+use super::read_index::ReadCaller;
+use crate::auth::Caller;
+use crate::kv::request_log::Outline;
+use crate::kv::{Allowance, Failure, KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
+use crate::limits::UNREAD_RESPONSE_TIMEOUT;
+use crate::metrics::{Operations, ReadTimes, Request};
+use crate::wire::build;
+
+/// A get of one large value stays on the loop up to this size, if the budget has room.
+const LOOP_VALUE_BYTES: usize = 2 << 20;
+/// All reads of one ReadIndex request are built before any is sent, so the budget counts them from this size.
+const PARKED_RESPONSE_BYTES: usize = 4 << 10;
+/// One pass takes a few milliseconds at most.
+const ONE_PASS_BYTES: usize = 4 << 20;
+const ONE_PASS_KEYS: usize = 16 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Consistency {
+    Serializable,
+    Linearizable,
+}
+
+struct Read<Q> {
+    call: ReadCaller,
+    request: Q,
+    caller: Caller,
+}
+
+impl Member {
+    pub(crate) fn read_keys<Q: KeyRead>(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        (kind, consistency): (Request, Consistency),
+        request: Q,
+        caller: Caller,
+    ) -> Outcome {
+        let read = Read {
+            call: ReadCaller { id: call.id, kind: Some(kind), received_at: call.now },
+            request,
+            caller,
+        };
+        if consistency == Consistency::Linearizable
+            && let ReadGate::Wait(waiter) = self.reads.read_index()
+        {
+            let caller = read.call;
+            return Outcome::Pending(self.park(waiter, caller, Box::new(|member| member.read_parked(read))));
+        }
+        let started = call.laps.begin();
+        let response = self
+            .read_in_one_pass(&read, Allowance::for_loop(), call.buffer)
+            .or_else(|| self.read_large_value(&read, call.buffer));
+        let Some(response) = response else {
+            self.start_long_read(read);
+            return Outcome::Pending(self.request_timeout());
+        };
+        self.record_short_read(&read, &response, started, call.laps);
+        Outcome::Ready(response)
+    }
+
+    fn read_parked<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) -> Option<Result<Frame, Status>> {
+        let laps = CallTimer::default();
+        let started = laps.begin();
+        let response = match self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new()) {
+            Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
+                let reservation = self.metrics.budget().overdraw(frame.len());
+                reservation.map(|reservation| Ok(frame.with_reservation(reservation)))
+            }
+            response => response,
+        };
+        match &response {
+            Some(response) => self.record_short_read(&read, response, started, &laps),
+            None => self.start_long_read(read),
+        }
+        response
+    }
+
+    /// `None` if the read exceeds the allowance.
+    #[inline]
+    fn read_in_one_pass<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        mut allowance: Allowance,
+        buffer: &mut BytesMut,
+    ) -> Option<Result<Frame, Status>> {
+        let view = self.reader.view();
+        let header = self.header(view.revision());
+        let mut counted = Operations::default();
+        let append =
+            |out: &mut _| read.request.append(view.contents(), &header, &mut allowance, &mut counted, out);
+        let response = build(buffer, append);
+        if allowance.is_exceeded() {
+            return None;
+        }
+        counted.report(&self.metrics);
+        let response = response.map_err(|failure| self.status_of(failure));
+        Some(response.and_then(|frame| self.rights.confirm(&read.caller).map(|()| frame)))
+    }
+
+    #[cold]
+    fn read_large_value<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        buffer: &mut BytesMut,
+    ) -> Option<Result<Frame, Status>> {
+        let budget = self.metrics.budget();
+        if !read.request.is_single_key() || !budget.has_room(LOOP_VALUE_BYTES) {
+            return None;
+        }
+        let reservation = budget.charge(LOOP_VALUE_BYTES);
+        let response = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
+        Some(response.map(|frame| frame.with_reservation(reservation)))
+    }
+
+    #[inline]
+    fn record_short_read<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        response: &Result<Frame, Status>,
+        started: Instant,
+        laps: &CallTimer,
+    ) {
+        let times = ReadTimes { received_at: read.call.received_at, started, ended: laps.end() };
+        self.record_read(read.call, &read.request, response, None, times);
+    }
+
+    #[cold]
+    fn start_long_read<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) {
+        self.spawn_long_read(
+            read.call.id,
+            move |member| async move { member.long_read(Arc::new(read)).await },
+        );
+    }
+
+    async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
+        let budget = self.metrics.budget();
+        let bytes = ONE_PASS_BYTES.min(budget.limit() / 8);
+        let reservation = budget.reserve(bytes).await;
+        let started = Instant::now();
+        let response = match reservation {
+            Ok(reservation) => self
+                .read_in_one_pass(&read, Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new())
+                .map(|response| response.map(|frame| frame.with_reservation(reservation))),
+            Err(status) => Some(Err(status)),
+        };
+        if let Some(response) = response {
+            return self.respond(&read, response, None, started);
+        }
+        if let Err(failure) = self.read_in_two_passes(&read, started).await {
+            self.respond(&read, Err(self.status_of(failure)), None, started);
+        }
+    }
+
+    /// Responds, unless it returns an error.
+    async fn read_in_two_passes<Q: KeyRead>(
+        self: &Arc<Self>,
+        read: &Arc<Read<Q>>,
+        started: Instant,
+    ) -> Result<(), Failure> {
+        let (view, budget) = (self.reader.view(), self.metrics.budget());
+        self.rights.confirm(&read.caller)?;
+        let mut counted = Operations::default();
+        let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
+        counted.report(&self.metrics);
+        let mut response = LongResponse::new(view.contents(), layout?).await?;
+        let (_rows, memory) = match response.sort_bytes() {
+            0 => (None, PieceMemory::Claimed),
+            bytes => (Some(budget.reserve(bytes + SENDER_BYTES).await?), PieceMemory::Reserved),
+        };
+        let (sender, frame) = PieceSender::new(budget, memory, response.measure().await?);
+        self.respond(read, Ok(frame), Some(response.outline()), started);
+        let write =
+            async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
+        sender.run(UNREAD_RESPONSE_TIMEOUT, write).await;
+        Ok(())
+    }
+
+    /// The metrics of a read belong to its event loop.
+    fn respond<Q: KeyRead>(
+        self: &Arc<Self>,
+        read: &Arc<Read<Q>>,
+        response: Result<Frame, Status>,
+        outline: Option<Outline>,
+        started: Instant,
+    ) {
+        let read = Arc::clone(read);
+        let times = ReadTimes { received_at: read.call.received_at, started, ended: Instant::now() };
+        self.finish_long_read(read.call.id, move |member| {
+            member.record_read(read.call, &read.request, &response, outline.as_ref(), times);
+            member.completions.complete(read.call.id, response);
+        });
+    }
+}

@@ -1,0 +1,73 @@
+//! Writes that return many keys: transactions with ranges, and deletions with `prev_kv`.
+//!
+//! Apply builds such a response and must not wait. So the member estimates its size from the current state, and waits
+//! for the memory before it proposes. A write whose response can never fit is rejected while it has had no effect.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use front::grpc::{Call, CallTimer, Outcome, Reservation};
+use replication::SpaceEffect;
+
+use super::Member;
+use crate::auth::Caller;
+use crate::kv::{Failure, Layout, LongResponse, Operation, WriteReads, effective_revision};
+
+/// Apply collects the keys, and then copies them into the message.
+const COPIES: usize = 2;
+
+impl Member {
+    /// Proposes `encoded` once the budget has room for the response to `request`.
+    pub(crate) fn propose_within_budget(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        caller: Caller,
+        (operation, space_effect): (Operation, SpaceEffect),
+        request: impl WriteReads,
+        encoded: &[u8],
+    ) -> Outcome {
+        if request.reads_little() || request.has_small_response(self.reader.view().contents()) {
+            return self.propose_with_space_effect(call, &caller, operation, encoded, space_effect);
+        }
+        let Call { method, id, now, address, .. } = call;
+        let (metadata, encoded) = (call.metadata.clone(), encoded.to_vec());
+        let propose = move |member: &Member| {
+            let (metadata, laps, buffer) = (&metadata, &CallTimer::default(), &mut BytesMut::new());
+            let call =
+                Call { method, id, metadata, common_name: None, address, now, alone: false, laps, buffer };
+            member.propose_with_space_effect(call, &caller, operation, &encoded, space_effect)
+        };
+        self.spawn_long_read(id, move |member| async move {
+            let reservation = match member.reserve_for_write(request).await {
+                Ok(reservation) => reservation,
+                Err(failure) => return member.complete_long_read(id, Err(member.status_of(failure))),
+            };
+            member.finish_long_read(id, move |member| {
+                let budget = member.metrics.budget();
+                budget.hold(id, reservation);
+                if let Outcome::Ready(rejected) = propose(member) {
+                    budget.release(id);
+                    member.completions.complete(id, rejected);
+                }
+            });
+        });
+        Outcome::Pending(self.request_timeout())
+    }
+
+    async fn reserve_for_write(&self, request: impl WriteReads) -> Result<Reservation, Failure> {
+        let budget = self.metrics.budget();
+        let bytes = {
+            let view = self.reader.view();
+            let mut reads = request.expected_reads(view.contents())?;
+            // Apply reports an invalid revision, and this member may not have reached a valid one yet.
+            reads.retain(|read| effective_revision(view.contents(), read.revision).is_ok());
+            let mut response = LongResponse::new(view.contents(), Layout::of_ranges(&reads)).await?;
+            let sort_bytes = response.sort_bytes();
+            let _rows = budget.reserve(sort_bytes).await?;
+            let length = response.measure().await?;
+            drop(response);
+            sort_bytes + COPIES * length
+        };
+        Ok(budget.reserve(bytes).await?)
+    }
+}

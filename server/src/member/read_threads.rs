@@ -1,0 +1,162 @@
+//! The threads `graven-read`, which run the reads that are too long for an event loop.
+//!
+//! A read is a future that stays on one thread and yields after each slice, so the reads of a thread take turns. Only a
+//! few reads of one connection run at a time. The others wait without memory or a view, and delay no other connection.
+
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use front::grpc::{CallId, Code, Frame, Status};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::LocalSet;
+
+use super::Member;
+use crate::maintenance::priority;
+
+const MAX_READS_PER_CONNECTION: usize = 16;
+/// One sort occupies its thread, so there are at least two.
+const MIN_THREADS: usize = 2;
+const MAX_THREADS: usize = 16;
+/// Below the event loops, but high enough that lists make progress under full load.
+const NICENESS: i32 = 5;
+
+type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+
+/// The threads start on demand, and end when this is dropped.
+#[derive(Default)]
+pub(super) struct ReadThreads(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    threads: Vec<Thread>,
+    /// The calls that have no result yet. A message cancels the read.
+    calls: HashMap<CallId, oneshot::Sender<()>>,
+    connections: HashMap<u128, Weak<Semaphore>>,
+}
+
+struct Thread {
+    jobs: mpsc::UnboundedSender<Job>,
+    /// Each of the thread's reads has a clone.
+    load: Arc<()>,
+}
+
+impl Thread {
+    fn start() -> io::Result<Thread> {
+        let (jobs, mut queued) = mpsc::unbounded_channel::<Job>();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
+            priority::lower(NICENESS);
+            LocalSet::new().block_on(&runtime, async {
+                while let Some(job) = queued.recv().await {
+                    tokio::task::spawn_local(job());
+                }
+            });
+        })?;
+        Ok(Thread { jobs, load: Arc::default() })
+    }
+
+    fn reads(&self) -> usize {
+        Arc::strong_count(&self.load) - 1
+    }
+}
+
+impl State {
+    fn least_busy_thread(&mut self, max_threads: usize) -> io::Result<&Thread> {
+        if self.threads.len() < max_threads && self.threads.iter().all(|thread| thread.reads() > 0) {
+            match Thread::start() {
+                Ok(thread) => self.threads.push(thread),
+                Err(error) if self.threads.is_empty() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(self.threads.iter().min_by_key(|thread| thread.reads()).expect("a thread was started"))
+    }
+
+    fn permits_of(&mut self, id: CallId) -> Arc<Semaphore> {
+        // The upper half of an id names its loop and connection. Their numbers are reused, which bounds the map.
+        let known = self.connections.entry(id.to_bits() >> 64).or_default();
+        let permits = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(MAX_READS_PER_CONNECTION)));
+        *known = Arc::downgrade(&permits);
+        permits
+    }
+}
+
+impl Member {
+    /// Runs `read` on a read thread, unless the call ends first. `read` must call `finish_long_read` or
+    /// `complete_long_read`.
+    pub(crate) fn spawn_long_read<F: Future<Output = ()> + 'static>(
+        self: &Arc<Self>,
+        id: CallId,
+        read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
+    ) {
+        let mut state = self.read_threads();
+        let (permits, member, (cancel, canceled)) =
+            (state.permits_of(id), Arc::clone(self), oneshot::channel());
+        let thread = match state.least_busy_thread(self.inbox.loops().clamp(MIN_THREADS, MAX_THREADS)) {
+            Ok(thread) => thread,
+            Err(error) => {
+                let text = format!("etcdserver: cannot start a thread for the read: {error}");
+                return self.completions.complete(id, Err(Status::new(Code::ResourceExhausted, text)));
+            }
+        };
+        let load = Arc::clone(&thread.load);
+        let job: Job = Box::new(move || {
+            Box::pin(async move {
+                let _load = load;
+                let run = async {
+                    let _permit = permits.acquire().await;
+                    Box::pin(read(member)).await;
+                };
+                tokio::select! {
+                    biased;
+                    Ok(()) = canceled => {}
+                    () = run => {}
+                }
+            })
+        });
+        // The thread runs until its sender is dropped.
+        let _ = thread.jobs.send(job);
+        state.calls.insert(id, cancel);
+    }
+
+    /// Runs `rest` on the call's event loop, unless the call has ended. From then on the read is not canceled.
+    pub(super) fn finish_long_read(
+        self: &Arc<Self>,
+        id: CallId,
+        rest: impl FnOnce(&Arc<Member>) + Send + 'static,
+    ) {
+        self.resume_on_loop(id, move |member| {
+            let is_running = member.read_threads().calls.remove(&id).is_some();
+            if is_running {
+                rest(member);
+            }
+        });
+    }
+
+    pub(crate) fn complete_long_read(self: &Arc<Self>, id: CallId, result: Result<Frame, Status>) {
+        self.finish_long_read(id, move |member| member.completions.complete(id, result));
+    }
+
+    /// The call has ended: stops its read, and returns the memory that was held for its write.
+    pub(crate) fn cancel_long_read(&self, id: CallId) {
+        let cancel = self.read_threads().calls.remove(&id);
+        if let Some(cancel) = cancel {
+            // The read may just have finished.
+            let _ = cancel.send(());
+        }
+        self.metrics.budget().release(id);
+    }
+
+    /// Whether the call's timeout must start again: it is on a read thread, or its write was proposed only recently.
+    pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
+        let proposed_at = self.metrics.budget().held_since(id);
+        proposed_at.is_some_and(|at| at.elapsed() < self.limits.request_timeout / 2)
+            || self.read_threads().calls.contains_key(&id)
+    }
+
+    fn read_threads(&self) -> MutexGuard<'_, State> {
+        self.peering.read_threads.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
