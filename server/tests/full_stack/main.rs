@@ -17,6 +17,7 @@ mod monitoring;
 mod permissions;
 mod progress;
 mod quota;
+mod response_memory;
 mod single_client;
 mod untrusted_input;
 mod users;

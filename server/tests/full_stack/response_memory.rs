@@ -1,0 +1,299 @@
+//! The memory budget for responses, and the reads that leave the event loops.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::lease_client::LeaseClient;
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::watch_client::WatchClient;
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::*;
+use api::v3electionpb::election_client::ElectionClient;
+use api::v3electionpb::{CampaignRequest, LeaderRequest};
+use front::grpc::MemoryBudget;
+use test_support::TIMEOUT;
+use tonic::transport::Channel;
+use tonic::{Code, Streaming};
+
+use crate::member::{Running, Setup, error_of, get, metric, put, run};
+use crate::{concatenated, http_get, tokio_stream};
+
+const MIB: usize = 1 << 20;
+
+fn budget(member: &Running, limit: usize) -> Arc<MemoryBudget> {
+    let budget = Arc::clone(member.metrics.front().budget());
+    budget.set_limit(limit);
+    budget
+}
+
+async fn client(member: &Running) -> KvClient<Channel> {
+    KvClient::new(member.channel().await).max_decoding_message_size(usize::MAX)
+}
+
+fn txn(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
+    let success = requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
+    TxnRequest { success, ..TxnRequest::default() }
+}
+
+/// Puts keys of 200 bytes below `k`. Neither their revisions nor their values are in key order.
+async fn fill(kv: &mut KvClient<Channel>, keys: usize, value_bytes: usize) {
+    let order: Vec<_> = (0..keys).map(|at| at * 37 % keys).collect();
+    for batch in order.chunks((MIB / value_bytes).min(100)) {
+        let request =
+            |at: &usize| put(&format!("k{at:0199}"), &(at * 7 % 10).to_string().repeat(value_bytes));
+        kv.txn(txn(batch.iter().map(request).map(Request::RequestPut))).await.unwrap();
+    }
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT, "{what}");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn delete_all() -> DeleteRangeRequest {
+    DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: true }
+}
+
+/// Opens one stream with this many watchers of the keys below `k`, with their previous values.
+async fn watch(member: &Running, watchers: usize) -> Streaming<WatchResponse> {
+    let create =
+        WatchCreateRequest { key: "k".into(), range_end: "l".into(), prev_kv: true, ..Default::default() };
+    let requests = vec![WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }; watchers];
+    let mut client = WatchClient::new(member.channel().await).max_decoding_message_size(usize::MAX);
+    let mut responses = client.watch(tokio_stream(requests)).await.unwrap().into_inner();
+    for _ in 0..watchers {
+        assert!(responses.message().await.unwrap().unwrap().created);
+    }
+    responses
+}
+
+const JSON_RANGE: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
+
+async fn json_range(address: std::net::SocketAddr) -> serde_json::Value {
+    let call = move || test_support::http::call(address, "POST", "/v3/kv/range", &[], JSON_RANGE).unwrap();
+    serde_json::from_str(&tokio::task::spawn_blocking(call).await.unwrap().body).unwrap()
+}
+
+#[test]
+fn a_response_in_pieces_equals_one_that_is_built_at_once() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = client(&member).await;
+        fill(&mut kv, 2000, 300).await;
+        fill(&mut kv, 300, 100).await;
+        let mut requests = vec![RangeRequest { count_only: true, revision: 15, ..get("k", "l") }];
+        for (sort_target, sort_order) in [(0, 0), (0, 2), (1, 1), (2, 0), (3, 2), (4, 1)] {
+            for (limit, keys_only, revision, min_mod_revision) in [
+                (0, false, 0, 0),
+                (1500, true, 0, 0),
+                (1500, false, 20, 3),
+                (2000, true, 0, 5),
+                (1, false, 0, 22),
+            ] {
+                let range = RangeRequest { limit, keys_only, revision, min_mod_revision, ..get("k", "l") };
+                requests.push(RangeRequest { sort_target, sort_order, ..range });
+            }
+        }
+        let several = txn(requests.iter().take(8).cloned().map(Request::RequestRange));
+        let mut results = Vec::new();
+        // One pass may use an eighth of the budget.
+        for limit in [256 * MIB, 2 * MIB] {
+            let budget = budget(&member, limit);
+            let mut ranges = Vec::new();
+            for request in &requests {
+                ranges.push(kv.range(request.clone()).await.unwrap().into_inner());
+            }
+            let txn = kv.txn(several.clone()).await.unwrap().into_inner();
+            for (op, range) in txn.responses.iter().zip(&ranges) {
+                let Some(response_op::Response::ResponseRange(inner)) = &op.response else {
+                    panic!("a range")
+                };
+                assert!(RangeResponse { header: range.header, ..inner.clone() } == *range);
+            }
+            assert_eq!((txn.succeeded, txn.responses.len()), (true, 8));
+            assert!(concatenated(&mut kv, get("k", "l")).await.1 == ranges[1]);
+            let json = json_range(member.address).await;
+            assert_eq!((json["kvs"].as_array().unwrap().len(), &json["count"]), (2000, &"2000".into()));
+            results.push((ranges, json));
+            until("the memory is returned", || budget.used_bytes() == 0).await;
+        }
+        for (at, request) in requests.iter().enumerate() {
+            assert!(results[0].0[at] == results[1].0[at], "{request:?}");
+        }
+        assert!(results[0].1 == results[1].1);
+        member.stop();
+    });
+}
+
+#[test]
+fn ranges_larger_than_the_budget_are_all_served_from_their_views() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (budget, mut kv) = (budget(&member, 4 * MIB), client(&member).await);
+        fill(&mut kv, 100, 100_000).await;
+        let expected = kv.range(get("k", "l")).await.unwrap().into_inner();
+        let mut readers = tokio::task::JoinSet::new();
+        for _ in 0..10 {
+            let mut kv = client(&member).await;
+            readers.spawn(async move { kv.range(get("k", "l")).await.unwrap().into_inner() });
+        }
+        let sent = r#"grpc_server_msg_sent_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
+        until("all responses have begun", || {
+            // A connection reports its unsent bytes late, and the two counts are not read at one instant.
+            assert!(budget.used_bytes() < 8 * MIB, "{}", budget.used_bytes());
+            metric(&member, sent) == 11.0
+        })
+        .await;
+        let deleted = kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
+        let revision = deleted.into_inner().header.unwrap().revision;
+        kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+        assert!(readers.join_all().await.iter().all(|response| *response == expected));
+        member.stop();
+    });
+}
+
+#[test]
+fn large_requests_wait_for_memory_and_small_ones_do_not() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (budget, channel) = (budget(&member, 16 * MIB), member.channel().await);
+        let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
+        fill(&mut kv, 1000, 100).await;
+        let mut events = watch(&member, 1).await;
+        let taken = budget.charge(16 * MIB);
+        let mut waiting = tokio::task::JoinSet::new();
+        let sorted = RangeRequest { sort_target: 3, sort_order: 2, limit: 1, ..get("k", "l") };
+        let counted = RangeRequest { count_only: true, revision: 5, ..get("k", "l") };
+        let filtered = RangeRequest { min_mod_revision: 1000, ..get("k", "l") };
+        for request in [get("k", "l"), sorted, counted, filtered] {
+            let mut kv = kv.clone();
+            waiting.spawn(async move { assert!(kv.range(request).await.unwrap().into_inner().count > 0) });
+        }
+        let read = Request::RequestRange(get("k", "l"));
+        for request in [txn([read.clone()]), txn([Request::RequestPut(put("written", "")), read])] {
+            let mut kv = kv.clone();
+            waiting.spawn(async move { assert!(kv.txn(request).await.unwrap().into_inner().succeeded) });
+        }
+        let (mut streaming, address) = (kv.clone(), member.address);
+        waiting
+            .spawn(async move { assert!(concatenated(&mut streaming, get("k", "l")).await.1.count >= 1000) });
+        waiting.spawn(async move { assert!(json_range(address).await["kvs"].is_array()) });
+        kv.put(put("k-large", &"v".repeat(100_000))).await.unwrap();
+        until("each waits", || metric(&member, "graven_response_memory_waiting") == 9.0).await;
+
+        assert_eq!(kv.range(get("written", "")).await.unwrap().into_inner().count, 0);
+        let page = kv.range(RangeRequest { limit: 10, ..get("k0", "l") }).await.unwrap().into_inner();
+        assert_eq!((page.kvs.len(), page.count), (10, 1000));
+        lease.lease_grant(LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+        let renewals = lease.lease_keep_alive(tokio_stream(vec![LeaseKeepAliveRequest { id: 7 }])).await;
+        assert_eq!(renewals.unwrap().into_inner().message().await.unwrap().unwrap().ttl, 600);
+        assert_eq!(http_get(member.address, "/readyz").0, 200);
+        assert!(waiting.try_join_next().is_none());
+
+        drop(taken);
+        waiting.join_all().await;
+        assert_eq!(events.message().await.unwrap().unwrap().events.len(), 1);
+        assert_eq!(kv.range(get("written", "")).await.unwrap().into_inner().count, 1);
+        until("the memory is returned", || metric(&member, "graven_response_memory_used_bytes") == 0.0).await;
+        member.stop();
+    });
+}
+
+#[test]
+fn a_request_waits_beyond_the_request_timeout_until_its_client_leaves() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        fill(&mut client(&member).await, 1000, 100).await;
+        member.stop();
+        let request_timeout = Duration::from_millis(100);
+        let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
+        let budget = budget(&member, 16 * MIB);
+        let taken = budget.charge(16 * MIB);
+        let request = RangeRequest { serializable: true, ..get("k", "l") };
+        let (mut patient, mut leaving) = (client(&member).await, client(&member).await);
+        let range = tokio::spawn(async move { patient.range(request).await });
+        let delete = tokio::spawn(async move { leaving.delete_range(delete_all()).await });
+        until("both wait", || budget.waiting() == 2).await;
+        tokio::time::sleep(3 * request_timeout).await;
+        delete.abort();
+        until("the deletion is dropped", || budget.waiting() == 1).await;
+        drop(taken);
+        assert_eq!(range.await.unwrap().unwrap().into_inner().kvs.len(), 1000);
+        member.stop();
+    });
+}
+
+#[test]
+fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = client(&member).await;
+        fill(&mut kv, 3000, 300).await;
+        let mut events = watch(&member, 1).await;
+        budget(&member, MIB);
+        let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576)";
+        let expected = (Code::ResourceExhausted, text.to_owned());
+        assert_eq!(error_of(kv.range(RangeRequest { sort_order: 2, ..get("k", "l") }).await), expected);
+        assert_eq!(error_of(kv.delete_range(delete_all()).await), expected);
+        let writing = txn([Request::RequestPut(put("written", "")), Request::RequestRange(get("k", "l"))]);
+        assert_eq!(error_of(kv.txn(writing).await), expected);
+        assert_eq!(kv.range(get("\0", "\0")).await.unwrap().into_inner().kvs.len(), 3000);
+
+        // The estimate cannot see what the transaction itself writes, so apply drops the response.
+        let own = Request::RequestPut(put("own", &"v".repeat(MIB / 2)));
+        let reads = std::iter::repeat_n(Request::RequestRange(get("own", "")), 100);
+        assert_eq!(error_of(kv.txn(txn([own].into_iter().chain(reads))).await), expected);
+        assert_eq!(kv.range(get("own", "")).await.unwrap().into_inner().count, 1);
+
+        kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
+        let canceled = events.message().await.unwrap().unwrap();
+        assert_eq!((canceled.canceled, &*canceled.cancel_reason, canceled.events.len()), (true, text, 0));
+        member.stop();
+    });
+}
+
+#[test]
+fn the_watchers_of_one_stream_get_a_large_revision_in_turns() {
+    const WATCHERS: usize = 30;
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (budget, mut kv) = (budget(&member, 8 * MIB), client(&member).await);
+        fill(&mut kv, 20, 100_000).await;
+        let mut responses = watch(&member, WATCHERS).await;
+        kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
+        let mut served = Vec::new();
+        for _ in 0..WATCHERS {
+            let response = responses.message().await.unwrap().unwrap();
+            assert!(
+                response.events.len() == 20 && response.events.iter().all(|event| event.prev_kv.is_some())
+            );
+            assert!(budget.used_bytes() < 12 * MIB, "{}", budget.used_bytes());
+            served.push(response.watch_id as usize);
+        }
+        served.sort_unstable();
+        assert!(served.into_iter().eq(0..WATCHERS));
+        member.stop();
+    });
+}
+
+#[test]
+fn an_election_reads_a_value_that_comes_in_pieces() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        budget(&member, 4 * MIB);
+        let channel = member.channel().await;
+        LeaseClient::new(channel.clone()).lease_grant(LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+        let (mut election, value) = (ElectionClient::new(channel), vec![7; MIB]);
+        election
+            .campaign(CampaignRequest { name: "e".into(), lease: 7, value: value.clone().into() })
+            .await
+            .unwrap();
+        let leader = election.leader(LeaderRequest { name: "e".into() }).await.unwrap().into_inner();
+        assert!(leader.kv.unwrap().value == value);
+        member.stop();
+    });
+}
