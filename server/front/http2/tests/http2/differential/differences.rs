@@ -109,6 +109,19 @@ pub(super) const DIFFERENCES: &[(&str, Applies)] = &[
             && it.stream_had(|seen| matches!(seen, Reset(..)))
     }),
     // Other deviations of `h2`.
+    ("PUSH_PROMISE is a connection error, whatever its stream and content (8.4)", |it| {
+        it.frame().kind == kind::PUSH_PROMISE && it.ours == [GoAway(PROTOCOL_ERROR)]
+    }),
+    (
+        "h2 drops an incomplete block with an error on a reset stream, and expects no CONTINUATION (6.10)",
+        |it| {
+            let [.., start, next] = it.frames[..] else { return false };
+            (start.kind, start.has(flag::END_HEADERS)) == (kind::HEADERS, false)
+                && next.kind != kind::CONTINUATION
+                && it.ours == [GoAway(PROTOCOL_ERROR)]
+                && it.earlier.iter().any(|seen| matches!(seen, Reset(stream, _) if *stream == start.stream))
+        },
+    ),
     (DATA_AFTER_REFUSAL, |it| {
         matches!((it.frame().kind, it.ours, it.theirs), (kind::DATA, [], [Reset(_, STREAM_CLOSED)]))
             && it.stream_had(|seen| matches!(seen, Reset(_, REFUSED_STREAM)))
