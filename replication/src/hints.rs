@@ -5,6 +5,7 @@
 //! | `HeartbeatResponse`, `AppendResponse` or `VoteResponse` without `reject` | `reject_hint` | the sender's disk is full; its room, plus 1 |
 //! | `Heartbeat` | `reject_hint` | the leader's commit index, if it exceeds `commit` |
 //! | `Heartbeat` | `reject` | the leader rejects proposals that need space |
+//! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
 //! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
 
 use bytes::Bytes;
@@ -56,6 +57,15 @@ impl Message {
     /// Whether the leader rejects proposals that need space, if this kind of message carries that.
     pub(crate) fn leader_is_out_of_space(&self) -> Option<bool> {
         (self.kind == Heartbeat).then_some(self.reject)
+    }
+
+    pub(crate) fn set_reader_term(&mut self, term: u64) {
+        self.log_term = term;
+    }
+
+    /// The term in which the sender of a `ReadRequest` was when it sent it, or 0.
+    pub(crate) fn reader_term(&self) -> u64 {
+        self.log_term
     }
 
     /// The messages that tell a follower which of its proposals the leader has rejected.

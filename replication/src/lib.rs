@@ -1,20 +1,22 @@
-//! Raft behind a sans-I/O node and one driver thread.
+//! Raft behind a sans-I/O node, with the log and apply as stages of their own.
 //!
-//! A proposal is opaque bytes plus a ticket. [`Proposer`] queues it. The driver takes everything queued, makes one
-//! entry per proposal, and persists them with one write. Once they are committed, the [`ReplicatedState`] applies them
-//! and responds to the tickets. The next batch accumulates during the write; there is no batching timer. The only voter
-//! applies a large batch while it is being written, and makes it visible once it is durable.
+//! A proposal is opaque bytes plus a ticket. [`Proposer`] queues it. A step of raft takes everything queued, makes one
+//! entry per proposal and sends them to the followers. It waits for nothing: writing the log and applying committed
+//! entries are jobs, which run outside raft's lock while later steps go on.
 //!
 //! ```text
-//! Proposer, Reads, PeerInbox -> Queue -> RaftCore { Node -> Storage (wal) -> ReplicatedState } -> callers, Transport
-//!                                        \_ one thread, see Driver _/
+//!                                       .-> LogWrite, up to 8 at once -> wal
+//! Proposer, Reads, PeerInbox -> Queue -> RaftCore { Node } -> Transport
+//!                                       '-> ApplyStage, one at a time -> ReplicatedState -> callers
 //! ```
 //!
 //! | topic | where |
 //! |---|---|
-//! | proposals | `queue/`, `raft_core/propose.rs`, `proposals/` |
+//! | which thread does what | `driver/`, `queue/handoff.rs` |
+//! | proposals | `queue/`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
 //! | forwarding to the leader | `raft_core/forward.rs` |
-//! | writing and applying entries | `raft_core/persist.rs`, `storage/`, `raft_core/apply.rs` |
+//! | writing entries | `raft_core/persist.rs`, `storage/` |
+//! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
@@ -22,8 +24,10 @@
 //!
 //! Invariants, which make a crash at any point harmless:
 //!
-//! - A caller gets a success only after its entry is durable here and on a quorum, committed, applied and published. An
-//!   earlier crash leaves the caller without a response, never with a wrong one.
+//! - A caller gets a success only after its entry is durable on a quorum, committed, applied and published. An earlier
+//!   crash leaves the caller without a response, never with a wrong one.
+//! - That quorum need not include this member, because raft counts a member only for durable entries. The state is
+//!   stored only up to the durable end of the log, so after a crash the leader sends the missing entries again.
 //! - Votes, terms and acknowledgments are sent only after they are durable. A leader may send appends before its own
 //!   write completes, because they promise nothing about its disk.
 //! - The commit index is written with the next batch, so it may lag after a crash. The next leader commits the entries
@@ -45,6 +49,7 @@
 //! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
 
+mod apply_stage;
 mod config;
 mod consistency;
 #[rustfmt::skip]
@@ -86,10 +91,11 @@ pub use read_index::ReadIndexResult;
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use startup::{Log, LogOpener, decode_identity};
 pub use state_machine::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState, Snapshot,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState, Snapshot,
     Snapshots, SpaceEffect,
 };
 pub use status::{Lag, PeerProgress, Status};
 pub use stepper::Stepper;
+pub use storage::job::LogWrite;
 pub use storage::markers::Marker;
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

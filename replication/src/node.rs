@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
-use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
+use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
 use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
@@ -113,6 +113,10 @@ pub struct Node {
     leadership_reported: bool,
     /// The term in which this member led at the last output, if it led.
     last_led_term: Option<u64>,
+    /// A leader sends nothing before this output is durable.
+    barrier: u64,
+    /// The last output that is durable.
+    durable_output: u64,
     reads: ReadIndexTracker,
     outbox: Outbox,
     ticks: u64,
@@ -174,6 +178,8 @@ impl Node {
             leadership: Leadership::default(),
             leadership_reported: false,
             last_led_term: None,
+            barrier: 0,
+            durable_output: 0,
             reads,
             outbox: Outbox::default(),
             ticks: 0,
@@ -354,6 +360,24 @@ impl Node {
     /// Index of the last entry, durable or not.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()
+    }
+
+    /// Index up to which the entries in memory are durable.
+    pub(crate) fn durable_index(&self) -> u64 {
+        self.raw.raft.raft_log.persisted
+    }
+
+    /// Whether `applied` has yet to report a committed membership change. Raft does not campaign until then.
+    pub(crate) fn has_unapplied_change(&self) -> bool {
+        let (applied, store) = (self.raw.raft.raft_log.applied, self.raw.store());
+        let count = self.commit().min(store.last()).saturating_sub(applied);
+        self.commit() > store.last()
+            || store.range(applied + 1, count as usize).any(|entry| entry.entry_type != EntryType::EntryNormal)
+    }
+
+    /// Whether this leader waits for responses to the heartbeats of a ReadIndex request.
+    pub(crate) fn awaits_heartbeats(&self) -> bool {
+        self.reads.awaits_heartbeats()
     }
 
     /// The number and data bytes of the entries that no output has yet included. Called for every message and batch, so

@@ -99,8 +99,9 @@ pub struct Snapshot<S> {
 
 /// The replicated state machine: the sum of four traits, implemented for every type that has them all.
 ///
-/// The driver calls the methods in log order, and they must not block. At startup, committed entries are replayed on the
-/// thread that opens the log, without calls to `leadership_changed` or `run_maintenance`.
+/// The driver calls the methods in log order, from one thread at a time. Raft waits for them, unless the state machine
+/// implements [`Apply::detach`]. At startup, committed entries are replayed on the thread that opens the log,
+/// without calls to `leadership_changed` or `run_maintenance`.
 ///
 /// An entry holds one proposal, except in log format 1. All proposals of such an entry are applied before
 /// `publish_batch`, `run_maintenance` or a stop, so a stored state never contains part of an entry.
@@ -143,6 +144,14 @@ pub trait Apply {
         None
     }
 
+    /// Lets raft go on while entries are applied. Called once, at the start.
+    ///
+    /// With `Some`, the state machine also gets entries that are durable on a quorum but not yet on this member, so it
+    /// must obey [`Maintain::log_durable`].
+    fn detach(&self) -> Option<Box<dyn Detached<Self::Ticket>>> {
+        None
+    }
+
     /// The leader or the term has changed.
     fn leadership_changed(&mut self, leadership: Leadership);
 
@@ -174,6 +183,19 @@ pub trait Inspect {
     }
 }
 
+/// The part of a state machine that raft calls while another thread applies entries. Its methods replace those of the
+/// same names, except for `is_valid_conf_change`, and must not block. `T` is [`Apply::Ticket`].
+pub trait Detached<T>: Inspect + Send {
+    /// See [`Apply::caller_id`].
+    fn caller_id(&self, ticket: &T) -> Option<u128>;
+
+    /// A write of the entries up to `index` has started.
+    fn log_write_started(&self, _index: u64) {}
+
+    /// The entries up to `index` are durable.
+    fn log_write_finished(&self, _index: u64) {}
+}
+
 /// Takes snapshots for peers and installs the leader's.
 pub trait Snapshots {
     /// A consistent view of the state. Any thread can read it for any length of time while entries are applied.
@@ -197,6 +219,10 @@ pub trait Maintain {
     /// Runs one step of compaction or checkpointing, after each batch and each tick. Only this method may change the
     /// stored state, and it is not called until the whole log has been verified.
     fn run_maintenance(&mut self) -> Maintenance;
+
+    /// The log is durable up to `index`. Called before `run_maintenance`, and at a stop. A state with a higher applied
+    /// index must not be stored yet: after a crash it would be ahead of the log.
+    fn log_durable(&mut self, _index: u64) {}
 
     /// Backpressure: whether too many changes wait for `run_maintenance` to store them. While this is true, the driver
     /// accepts no entries from peers that need space, and a replay leaves the remaining entries to the driver.

@@ -46,6 +46,7 @@ pub(crate) struct Cells {
     pub(crate) commit: AtomicU64,
     pub(crate) applied: AtomicU64,
     pub(crate) applied_term: AtomicU64,
+    pub(crate) apply_backlog: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
     pub(crate) proposals_applied: AtomicU64,
     pub(crate) proposals_pending: AtomicU64,
@@ -79,6 +80,10 @@ impl Status {
 
     pub(crate) fn record_late_tick(&self) {
         self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_inline_iteration(&self) {
+        self.cells.inline_iterations.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn set_lag(&self, lag: Option<Lag>) {
@@ -175,6 +180,11 @@ impl Status {
         self.cells.applied_term.load(Ordering::Acquire)
     }
 
+    /// Committed entries that wait to be applied, if they are more than one batch; otherwise 0.
+    pub fn apply_backlog(&self) -> u64 {
+        self.cells.apply_backlog.load(Ordering::Relaxed)
+    }
+
     /// The number of leader changes seen (etcd: `leader_changes_seen_total`).
     pub fn leader_changes(&self) -> u64 {
         self.cells.leader_changes.load(Ordering::Relaxed)
@@ -195,13 +205,13 @@ impl Status {
         self.cells.proposals_failed.load(Ordering::Relaxed)
     }
 
-    /// Iterations that ran on a caller's thread; see
+    /// Proposals that were written and applied on their caller's thread; see
     /// [`Proposer::run_inline_or_wake`](crate::Proposer::run_inline_or_wake).
     pub fn inline_iterations(&self) -> u64 {
         self.cells.inline_iterations.load(Ordering::Relaxed)
     }
 
-    /// Heartbeats sent more than a tick late, because the disk or the machine is too slow.
+    /// Heartbeats sent more than a tick late, because the machine is too slow.
     pub fn late_heartbeats(&self) -> u64 {
         self.cells.late_heartbeats.load(Ordering::Relaxed)
     }

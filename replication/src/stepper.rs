@@ -3,22 +3,30 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::config::Config;
 use crate::error::Error;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
-use crate::queue::{Next, Worker as _};
+use crate::queue::Inputs;
+use crate::queue::handoff::Due;
 use crate::raft_core::RaftCore;
 use crate::read_index::gate::Reads;
 use crate::startup::Log;
 use crate::state_machine::ReplicatedState;
 use crate::status::Status;
+use crate::storage::job::LogWrite;
 use crate::transport::Transport;
 
-/// Runs the work of a [`Driver`](crate::Driver) one iteration at a time. Drop it after an error.
+/// The time that one step of raft takes, for the deadlines of held proposals and deferred messages.
+const STEP_TIME: Duration = Duration::from_micros(700);
+
+/// Runs the work of a [`Driver`](crate::Driver) one step at a time. Drop it after an error.
 pub struct Stepper<S: ReplicatedState> {
     pub(crate) core: RaftCore<S>,
+    taken: Inputs<S::Ticket>,
+    now: Duration,
     /// The handle for submitting proposals.
     pub proposer: Proposer<S::Ticket>,
     /// The handle for linearizable reads.
@@ -45,32 +53,86 @@ impl<S: ReplicatedState> Stepper<S> {
             peers: PeerInbox::new(queue(), Arc::downgrade(&core.received_snapshot)),
             status: core.status.clone(),
             core,
+            taken: Inputs::default(),
+            now: Duration::ZERO,
         })
     }
 
-    /// Processes the queued inputs. Returns whether another iteration may have work.
+    /// Processes the queued inputs, and runs the jobs of the log and one batch of the state machine. Returns whether
+    /// another call may have work.
     pub fn step(&mut self) -> Result<bool, Error> {
-        self.run_iteration(false)
+        self.step_raft()?;
+        self.run_jobs()
     }
 
     /// Like `step`, after advancing time by one heartbeat interval.
     pub fn tick(&mut self) -> Result<bool, Error> {
-        self.core.retry_space()?;
-        self.run_iteration(true)
+        self.tick_raft()?;
+        self.run_jobs()
     }
 
-    fn run_iteration(&mut self, ticked: bool) -> Result<bool, Error> {
-        let queue = Arc::clone(&self.core.queue);
-        let mut slot = queue.lock_worker();
-        queue.take(&mut slot);
-        // An iteration leaves only proposals in the queue.
-        let may_be_left = !slot.taken.proposals.is_empty();
-        Ok(self.core.step(&mut slot.taken, ticked)? == Next::Continue || may_be_left)
+    fn run_jobs(&mut self) -> Result<bool, Error> {
+        while let Some(mut write) = self.start_write()? {
+            write.run();
+            self.finish_write(write)?;
+            self.step_raft()?;
+        }
+        self.step_apply()?;
+        Ok(self.step_raft()? || !self.is_idle() || self.core.apply_demand().is_some())
+    }
+
+    /// Steps raft alone, with the queued inputs and the results of the other stages. Returns whether it has more to do
+    /// without them.
+    pub fn step_raft(&mut self) -> Result<bool, Error> {
+        self.step_core(false)
+    }
+
+    /// Like `step_raft`, after advancing time by one heartbeat interval.
+    pub fn tick_raft(&mut self) -> Result<bool, Error> {
+        self.core.retry_space()?;
+        self.step_core(true)
+    }
+
+    fn step_core(&mut self, ticked: bool) -> Result<bool, Error> {
+        self.now += STEP_TIME;
+        self.core.queue.take(&mut self.taken);
+        self.core.step(&mut self.taken, self.now, ticked)?;
+        Ok(self.core.request().due != Due::Never)
+    }
+
+    /// Allows this many writes in flight. The default is 1. Call it while none is.
+    pub fn set_write_depth(&mut self, depth: usize) {
+        self.core.storage.set_write_depth(wal::WriteDepth::Fixed(depth));
+    }
+
+    /// The log's next job, if it has one. Run it and pass it to `finish_write`, or drop it together with the stepper.
+    pub fn start_write(&mut self) -> Result<Option<LogWrite>, Error> {
+        self.core.take_write()
+    }
+
+    /// Takes back a job that has run, in any order. Call `step_raft` next.
+    pub fn finish_write(&mut self, write: LogWrite) -> Result<(), Error> {
+        self.core.complete_write(write)
+    }
+
+    /// Runs one batch of the state machine, or installs a snapshot. Returns whether it has more to do. Call `step_raft`
+    /// next.
+    pub fn step_apply(&mut self) -> Result<bool, Error> {
+        if self.core.can_install() {
+            self.core.install_snapshot()?;
+        }
+        self.core.apply_now()?;
+        Ok(self.core.can_install() || self.core.apply_demand().is_some())
+    }
+
+    /// Whether no stage has work, apart from maintenance and the queued inputs.
+    pub fn is_idle(&self) -> bool {
+        self.core.is_idle()
     }
 
     /// The state machine.
     pub fn state(&mut self) -> &mut S {
-        &mut self.core.state
+        self.core.state.machine()
     }
 }
 

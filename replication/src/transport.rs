@@ -107,6 +107,16 @@ impl Message {
     pub(crate) fn entry_bytes(&self) -> usize {
         self.entries.iter().map(Entry::size).sum()
     }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let fields = size_of::<Message>() + self.entries.len() * size_of::<Entry>();
+        fields + self.entry_bytes() + self.context.len()
+    }
+
+    /// Whether this message acknowledges entries.
+    pub(crate) fn is_ack(&self) -> bool {
+        self.kind == MessageKind::AppendResponse && !self.reject
+    }
 }
 
 /// The result of sending a snapshot (etcd: `SnapshotStatus`).
@@ -118,7 +128,7 @@ pub enum SnapshotDelivery {
     Failed,
 }
 
-/// Sends to the other members. Called on the driver's thread, so it must not block. `V` is `Snapshots::View`.
+/// Sends to the other members. Called by whichever thread steps raft, so it must not block. `V` is `Snapshots::View`.
 pub trait Transport<V>: Send + 'static {
     /// Sends messages in order. Drops are safe, because raft retries. A duplicated `Propose` is applied twice.
     fn send(&mut self, messages: Vec<Message>);

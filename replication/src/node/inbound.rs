@@ -1,5 +1,7 @@
 //! Steps messages and snapshots from peers into raft.
 
+use bytes::Bytes;
+
 use super::Node;
 use crate::entry::Position;
 use crate::membership::Membership;
@@ -30,6 +32,9 @@ impl Node {
             self.limit_inflight();
         }
         match kind {
+            MessageKind::ReadRequest if self.confirms_leadership(&message) => {
+                self.reads.respond(from, Bytes::copy_from_slice(&message.entries[0].data), self.commit());
+            }
             MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
             _ => {
@@ -39,6 +44,17 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    /// Whether the sender of a ReadIndex request and this leader are a quorum. Both were then in this term after the read
+    /// had begun, so no later leader was elected before it.
+    fn confirms_leadership(&self, request: &Message) -> bool {
+        let is_voter = |member| self.membership.voters.contains(&member);
+        request.reader_term() == self.term()
+            && self.quorum() == 2
+            && is_voter(request.from)
+            && is_voter(self.id)
+            && self.raw.raft.commit_to_current_term()
     }
 
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.

@@ -1,5 +1,9 @@
 //! Builds outputs from raft's `Ready`, and decides which messages must wait for the disk.
 
+use std::mem;
+
+use mutants::fault;
+
 use super::{MessageType, Node};
 use crate::entry::{Entry, Position};
 use crate::node::log::{from_raft, shared_with_raft};
@@ -67,16 +71,19 @@ impl Node {
     fn split_by_durability(&mut self, mut messages: Vec<Message>, output: &mut Output) {
         // Once its term is durable, a leader sends without waiting for its write. An earlier vote must wait.
         let leads = self.is_leader().then_some(self.term());
-        let mut send_before_write = leads.is_some() && leads == self.last_led_term;
-        self.last_led_term = leads;
+        if mem::replace(&mut self.last_led_term, leads) != leads {
+            self.barrier = output.number;
+        }
         // A member stops when it learns of its removal. Persist the commit index first: after a crash, this member
         // could otherwise still need the removed member's vote.
         if self.membership.voters.len() > 1 && output.changes_membership() {
             (output.persist.hard_state, output.persist.can_wait) = (Some(self.hard_state()), false);
-            send_before_write = false;
+            self.barrier = output.number;
         }
-        if !send_before_write {
+        if leads.is_none() || self.barrier > self.durable_output {
             let needs_durability = |message: &mut Message| {
+                fault!(Mutant::AckedBeforeDurable, if message.is_ack() { return false });
+                fault!(Mutant::VotedBeforeDurable, if message.kind == MessageKind::VoteResponse { return false });
                 !matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::Propose)
             };
             output.send_after = messages.extract_if(.., needs_durability).collect();
@@ -89,12 +96,13 @@ impl Node {
     }
 
     /// Reads again entries that an output has included. They stay in memory until they are applied.
-    pub(crate) fn read_entries(&self, first: u64, count: usize) -> Vec<Entry> {
-        self.raw.store().range(first, count).map(shared_with_raft).collect()
+    pub(crate) fn read_entries(&self, first: u64, count: usize) -> impl Iterator<Item = Entry> {
+        self.raw.store().range(first, count).map(shared_with_raft)
     }
 
     /// Reports that all outputs up to `number` are durable.
     pub fn persisted(&mut self, number: u64) {
+        self.durable_output = self.durable_output.max(number);
         self.raw.on_persist_ready(number);
     }
 

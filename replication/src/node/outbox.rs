@@ -33,7 +33,7 @@ impl Outbox {
                     last.commit = message.commit;
                     *size += bytes;
                 }
-                Some((last, _)) if is_ack(last) && is_ack(&message) => {
+                Some((last, _)) if last.is_ack() && message.is_ack() => {
                     last.index = last.index.max(message.index);
                 }
                 _ => coalesced.push((message, bytes)),
@@ -44,14 +44,10 @@ impl Outbox {
 
     fn is_duplicate_ack(&mut self, message: &Message) -> bool {
         let ack = (message.to, message.term, message.index);
-        is_ack(message) && self.last_ack.replace(ack) == Some(ack)
+        message.is_ack() && self.last_ack.replace(ack) == Some(ack)
     }
 }
 
 fn continues(last: &Message, next: &Message) -> bool {
     last.kind == MessageKind::Append && last.index + last.entries.len() as u64 == next.index
-}
-
-fn is_ack(message: &Message) -> bool {
-    message.kind == MessageKind::AppendResponse && !message.reject
 }

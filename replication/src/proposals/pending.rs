@@ -92,7 +92,6 @@ impl<T> PendingProposals<T> {
         (std::mem::take(&mut self.appended), forwarded)
     }
 
-    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.appended.is_empty() && self.forwarded.is_empty()
     }

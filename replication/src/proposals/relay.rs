@@ -33,17 +33,20 @@ impl Relay {
         !self.proposals.is_empty()
     }
 
-    /// Takes the oldest proposals up to `max_bytes` (at least one), and returns them with their size.
-    pub(crate) fn take_proposals(&mut self, max_bytes: usize) -> (Vec<Relayed>, usize) {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        while let Some(next) =
-            self.proposals.pop_front_if(|next| bytes == 0 || bytes + next.entry.size() <= max_bytes)
-        {
-            bytes += next.entry.size();
-            taken.push(next);
+    /// The number and size of the oldest proposals up to `max_bytes` (at least one).
+    pub(crate) fn next_proposals(&self, max_bytes: usize) -> (usize, usize) {
+        let (mut count, mut bytes) = (0, 0);
+        for size in self.proposals.iter().map(|next| next.entry.size()) {
+            if count > 0 && bytes + size > max_bytes {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + size);
         }
-        self.bytes -= bytes;
-        (taken, bytes)
+        (count, bytes)
+    }
+
+    pub(crate) fn take_proposal(&mut self) -> Option<Relayed> {
+        self.proposals.pop_front().inspect(|next| self.bytes -= next.entry.size())
     }
 
     pub(crate) fn next_change(&self) -> Option<&Entry> {

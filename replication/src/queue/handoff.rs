@@ -1,149 +1,193 @@
-//! The handoff from many callers to one driver. Callers add inputs; the holder of the worker lock takes them all.
+//! The handoff from many callers to the threads that step raft.
 //!
-//! The `parked` flag shares the inputs' lock, so a wake-up is never lost and never sent to a running driver. Inputs can
-//! only be taken under the worker lock, which keeps them in order. The driver holds that lock while it works, but not
-//! while it is parked.
+//! A thread is *active* from `enter` to `leave`: it will look at the inputs before it goes away. A caller that adds an
+//! input while no thread is active wakes a worker, or becomes active itself. The last thread to leave does the same for
+//! inputs that came meanwhile. One lock covers the inputs and the count, so a wake-up is never lost and never sent while
+//! a thread is active.
 //!
-//! A caller with one small input can process it inline. It adds the input without waking the driver. Later it either
-//! takes the worker lock, if the driver is still parked, or wakes the driver.
+//! Raft can ask for some inputs to be *held*: they wake no thread, because another step follows soon and takes them as
+//! one batch. If that step is not certain, the hold has a deadline, which the timer thread keeps.
 //!
-//! This file uses only the primitives in `sync`, so that `tests/replication/interleavings.rs` can compile it against a test scheduler.
+//! This file uses only the primitives in `sync`, so that `tests/replication/interleavings.rs` can compile it against a
+//! test scheduler.
 
 use std::mem;
 use std::time::Duration;
 
-use super::sync::{Mutex, MutexGuard, OnceLock, Thread, current, park_timeout};
+use super::sync::{Mutex, MutexGuard, Thread, current, park};
 
 pub(crate) trait Input: Default {
-    fn is_empty(&self) -> bool;
+    /// Which inputs are held.
+    type Hold: Copy + Default;
+
+    fn due(&self, hold: Self::Hold) -> Due;
+}
+
+/// When raft needs a step. Times count from the start of the driver. The earlier value is the smaller one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Due {
+    Now,
+    At(Duration),
+    #[default]
+    Never,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
-    Now,
-    /// No later than the caller's next `run_inline_or_wake`, which must follow soon.
+    Worker,
+    /// The caller steps raft itself, if no thread is active.
+    Caller,
+    /// The caller must call `enter_if_due` soon.
     Deferred,
 }
 
-/// `G` holds the inputs, `C` is the reason for closing, and `W` is the worker.
-pub(crate) struct Handoff<G, C, W> {
+/// What raft wants after a step.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Request<H> {
+    pub(crate) hold: H,
+    /// The next step, apart from inputs.
+    pub(crate) due: Due,
+}
+
+/// The thread to wake. It is returned so that the caller can first release raft's lock.
+#[must_use]
+pub(crate) struct Wakeup(Option<Thread>);
+
+impl Wakeup {
+    pub(crate) fn send(self) {
+        if let Some(thread) = self.0 {
+            thread.unpark();
+        }
+    }
+}
+
+/// `G` holds the inputs, and `C` is the reason for closing.
+pub(crate) struct Handoff<G: Input, C> {
     shared: Mutex<Shared<G, C>>,
-    slot: Mutex<WorkerSlot<G, W>>,
-    driver: OnceLock<Thread>,
 }
 
-pub(crate) struct WorkerSlot<G, W> {
-    pub(crate) worker: W,
-    /// The inputs being processed. Empty between iterations, but keeps its allocations.
-    pub(crate) taken: G,
-}
-
-struct Shared<G, C> {
+struct Shared<G: Input, C> {
     inputs: G,
-    parked: bool,
-    /// An input was added without waking the driver.
-    wake_deferred: bool,
+    request: Request<G::Hold>,
+    active: usize,
+    /// The last one is woken first, because its caches are warm.
+    idle: Vec<(usize, Thread)>,
+    /// The timer thread while it sleeps, and when it wakes up by itself.
+    timer: Option<(Thread, Duration)>,
     closed: Option<C>,
+    has_ended: bool,
 }
 
-impl<G: Input, C: Copy, W> Handoff<G, C, W> {
-    pub(crate) fn new(worker: W) -> Handoff<G, C, W> {
-        let shared = Shared { inputs: G::default(), parked: false, wake_deferred: false, closed: None };
-        let slot = WorkerSlot { worker, taken: G::default() };
-        Handoff { shared: Mutex::new(shared), slot: Mutex::new(slot), driver: OnceLock::new() }
+impl<G: Input, C> Shared<G, C> {
+    fn due(&self) -> Due {
+        self.inputs.due(self.request.hold).min(self.request.due)
+    }
+
+    /// Makes sure that the next step takes place in time. If no worker is idle, one is about to enter.
+    fn schedule(&mut self) -> Wakeup {
+        Wakeup(match self.due() {
+            _ if self.active > 0 => None,
+            Due::Now => self.idle.pop().map(|(_, thread)| thread).inspect(|_| self.active += 1),
+            Due::At(time) => self.timer.take_if(|(_, wakes)| time < *wakes).map(|(thread, _)| thread),
+            Due::Never => None,
+        })
+    }
+}
+
+impl<G: Input, C: Copy> Handoff<G, C> {
+    pub(crate) fn new() -> Handoff<G, C> {
+        let shared = Shared {
+            inputs: G::default(),
+            request: Request::default(),
+            active: 0,
+            idle: Vec::new(),
+            timer: None,
+            closed: None,
+            has_ended: false,
+        };
+        Handoff { shared: Mutex::new(shared) }
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared<G, C>> {
         self.shared.lock().expect("no thread panics under the input lock")
     }
 
-    /// Registers the calling thread as the driver.
-    pub(crate) fn attach(&self) {
-        let _ = self.driver.set(current());
-    }
-
-    pub(crate) fn wake(&self) {
-        if let Some(driver) = self.driver.get() {
-            driver.unpark();
-        }
-    }
-
-    /// Adds an input, unless the handoff is closed.
-    pub(crate) fn put(&self, wake: Wake, insert: impl FnOnce(&mut G)) -> Result<(), C> {
-        let unpark = {
-            let mut shared = self.shared();
-            if let Some(why) = shared.closed {
-                return Err(why);
-            }
-            insert(&mut shared.inputs);
-            match wake {
-                Wake::Deferred if shared.parked => {
-                    shared.wake_deferred = true;
-                    false
-                }
-                _ => mem::take(&mut shared.parked),
-            }
-        };
-        if unpark {
-            self.wake();
-        }
-        Ok(())
-    }
-
-    /// Handles a deferred wake-up. If the driver is parked and `can_run` accepts the queued inputs, runs `work` on this
-    /// thread and returns its result. Otherwise wakes the driver.
-    pub(crate) fn run_inline_or_wake<R>(
-        &self,
-        can_run: impl FnOnce(&G, &W) -> bool,
-        work: impl FnOnce(&mut WorkerSlot<G, W>) -> R,
-    ) -> Option<R> {
-        let slot = self.slot.try_lock();
+    /// Adds an input, unless the handoff is closed. Returns whether the caller has become active.
+    pub(crate) fn put(&self, wake: Wake, insert: impl FnOnce(&mut G)) -> Result<bool, C> {
         let mut shared = self.shared();
-        if !mem::take(&mut shared.wake_deferred) || !shared.parked {
+        if let Some(why) = shared.closed {
+            return Err(why);
+        }
+        insert(&mut shared.inputs);
+        Ok(wake != Wake::Deferred && Self::enter_or_schedule(shared, |_| wake == Wake::Caller))
+    }
+
+    /// Completes `Wake::Deferred`. The caller becomes active if no thread is, and `wants` accepts the inputs.
+    pub(crate) fn enter_if_due(&self, wants: impl FnOnce(&G) -> bool) -> bool {
+        Self::enter_or_schedule(self.shared(), wants)
+    }
+
+    fn enter_or_schedule(mut shared: MutexGuard<'_, Shared<G, C>>, wants: impl FnOnce(&G) -> bool) -> bool {
+        if shared.active == 0 && shared.due() == Due::Now && wants(&shared.inputs) {
+            shared.active = 1;
+            return true;
+        }
+        let wakeup = shared.schedule();
+        drop(shared);
+        wakeup.send();
+        false
+    }
+
+    pub(crate) fn enter(&self) {
+        self.shared().active += 1;
+    }
+
+    /// Swaps all inputs with `taken`, which is empty. Call it under raft's lock, which keeps the inputs in order.
+    pub(crate) fn take(&self, taken: &mut G) {
+        mem::swap(&mut self.shared().inputs, taken);
+    }
+
+    /// Call it under raft's lock, so that the newest request counts. Without that lock, pass `None`.
+    pub(crate) fn leave(&self, request: Option<Request<G::Hold>>) -> Wakeup {
+        let mut shared = self.shared();
+        shared.request = request.unwrap_or(shared.request);
+        shared.active -= 1;
+        shared.schedule()
+    }
+
+    /// Like `leave`, for a worker without a job, which then calls `wait`. It stays active and gets `None` if a step is due.
+    pub(crate) fn become_idle(&self, worker: usize, request: Request<G::Hold>) -> Option<Wakeup> {
+        let mut shared = self.shared();
+        shared.request = request;
+        if shared.due() == Due::Now {
             return None;
         }
-        match slot {
-            Ok(mut slot) if can_run(&shared.inputs, &slot.worker) => {
-                mem::swap(&mut shared.inputs, &mut slot.taken);
-                drop(shared);
-                Some(work(&mut slot))
-            }
-            _ => {
-                shared.parked = false;
-                drop(shared);
-                self.wake();
-                None
-            }
-        }
+        shared.active -= 1;
+        shared.idle.push((worker, current()));
+        Some(shared.schedule())
     }
 
-    /// Parks the driver until an input arrives or `time` has passed.
-    pub(crate) fn wait(&self, time: Duration) {
-        let mut shared = self.shared();
-        if shared.inputs.is_empty() && !time.is_zero() {
-            shared.parked = true;
+    /// Parks an idle worker until it is active again. Returns false if it must exit instead.
+    pub(crate) fn wait(&self, worker: usize) -> bool {
+        loop {
+            let shared = self.shared();
+            if shared.has_ended || shared.idle.iter().all(|(idle, _)| *idle != worker) {
+                return !shared.has_ended;
+            }
             drop(shared);
-            park_timeout(time);
-            self.shared().parked = false;
+            park();
         }
     }
 
-    #[cfg(test)]
-    #[allow(dead_code, reason = "for the tests of the queue; the interleaving test does not use it")]
-    pub(crate) fn is_parked(&self) -> bool {
-        self.shared().parked
-    }
-
-    pub(crate) fn lock_worker(&self) -> MutexGuard<'_, WorkerSlot<G, W>> {
-        self.slot.lock().expect("a panic under the worker lock also stops the driver")
-    }
-
-    /// Moves all inputs into the slot. `put_back` may return some of them to the queue.
-    pub(crate) fn take(&self, slot: &mut WorkerSlot<G, W>, put_back: impl FnOnce(&mut G, &mut G)) {
-        debug_assert!(slot.taken.is_empty());
+    /// Registers the timer thread, and returns until when it may park: `latest`, or an earlier deadline.
+    pub(crate) fn arm_timer(&self, latest: Duration) -> Duration {
         let mut shared = self.shared();
-        mem::swap(&mut shared.inputs, &mut slot.taken);
-        put_back(&mut slot.taken, &mut shared.inputs);
+        let wakes = match shared.due() {
+            Due::At(time) => time.min(latest),
+            Due::Now | Due::Never => latest,
+        };
+        shared.timer = Some((current(), wakes));
+        wakes
     }
 
     /// Rejects further inputs. Inputs already queued can still be taken.
@@ -151,9 +195,14 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         self.shared().closed = Some(why);
     }
 
-    pub(crate) fn clear(&self) {
+    /// Drops the inputs, and lets the workers exit.
+    pub(crate) fn end(&self) {
+        let mut shared = self.shared();
+        shared.has_ended = true;
+        let (left, idle) = (mem::take(&mut shared.inputs), mem::take(&mut shared.idle));
         // Destructors may run arbitrary code, so drop outside the lock.
-        let left = mem::take(&mut self.shared().inputs);
+        drop(shared);
         drop(left);
+        idle.into_iter().for_each(|(_, thread)| thread.unpark());
     }
 }

@@ -1,7 +1,7 @@
-//! The single queue into the driver.
+//! The single queue into raft.
 //!
-//! Proposals are copied on arrival into the buffer that the log writes from. An iteration takes a limited number of
-//! bytes; the rest stays queued, in order. `handoff.rs` decides which thread runs an iteration.
+//! Proposals are copied on arrival into the buffer that the log writes from. `handoff.rs` decides which thread takes
+//! them.
 
 pub(crate) mod handoff;
 pub(crate) mod peer_inbox;
@@ -11,21 +11,21 @@ mod sync;
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Buf;
 
 use crate::config::Limits;
 use crate::entry::ENTRY_OVERHEAD;
-use crate::error::Error;
 use crate::membership::MembershipChange;
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::queue::handoff::{Handoff, Input, Wake, WorkerSlot};
+use crate::queue::handoff::{Due, Handoff, Input, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};
 use crate::state_machine::{RejectReason, SpaceEffect};
 
-/// Inputs queued since the last iteration.
+/// Inputs queued since the last step.
 pub(crate) struct Inputs<T> {
     pub(crate) proposals: VecDeque<ProposalBatch<T>>,
     pub(crate) changes: Vec<(MembershipChange, T)>,
@@ -36,17 +36,21 @@ pub(crate) struct Inputs<T> {
     pub(crate) canceled: Vec<u128>,
     /// This member was removed from its cluster.
     pub(crate) is_removed: bool,
-    pub(crate) stop: Option<Stop>,
     /// Empty lists whose allocations are reused.
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    /// Complete everything queued, then close the log.
-    Graceful,
-    /// Stop at once, as if the process had been killed.
-    Immediate,
+/// The inputs that need no step of their own; see `raft_core/batching.rs`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    pub(crate) proposals: Due,
+    pub(crate) reads: bool,
+}
+
+impl Default for Hold {
+    fn default() -> Hold {
+        Hold { proposals: Due::Now, reads: false }
+    }
 }
 
 impl<T> Default for Inputs<T> {
@@ -59,43 +63,41 @@ impl<T> Default for Inputs<T> {
             transfer_to: None,
             canceled: Vec::new(),
             is_removed: false,
-            stop: None,
             spare_callers: Vec::new(),
         }
     }
 }
 
 impl<T> Input for Inputs<T> {
-    fn is_empty(&self) -> bool {
-        self.proposals.is_empty() && self.has_only_proposals()
+    type Hold = Hold;
+
+    fn due(&self, hold: Hold) -> Due {
+        if self.has_events() || (!hold.reads && !self.reads.is_empty()) {
+            Due::Now
+        } else if self.proposals.is_empty() {
+            Due::Never
+        } else {
+            hold.proposals
+        }
     }
 }
 
 impl<T> Inputs<T> {
-    fn has_only_proposals(&self) -> bool {
-        let has_command =
-            self.transfer_to.is_some() || self.stop.is_some() || self.is_removed || !self.canceled.is_empty();
-        !has_command && self.changes.is_empty() && self.reads.is_empty() && self.inbox.is_empty()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.due(Hold::default()) == Due::Never
+    }
+
+    /// Whether there is anything but proposals and reads.
+    fn has_events(&self) -> bool {
+        let has_command = self.transfer_to.is_some() || self.is_removed || !self.canceled.is_empty();
+        has_command || !self.changes.is_empty() || !self.inbox.is_empty()
     }
 
     /// The entry size, if the only input is one small proposal.
-    fn single_small_proposal(&self) -> Option<usize> {
+    pub(crate) fn single_small_proposal(&self) -> Option<usize> {
         let one = |batch: &ProposalBatch<T>| batch.count() == 1 && batch.bytes() < LARGE_PROPOSAL_BYTES;
-        let only = self.proposals.len() == 1 && one(&self.proposals[0]) && self.has_only_proposals();
-        only.then(|| self.proposals[0].size())
-    }
-
-    /// Returns the proposals beyond `batch_bytes` to the queue, ahead of later ones. A cancellation may refer to any
-    /// of them, so with one they all stay.
-    fn put_back(&mut self, remaining: &mut Inputs<T>, batch_bytes: usize) {
-        if self.proposals.len() > 1 && self.canceled.is_empty() {
-            let sizes = self.proposals.iter().scan(0, |sum, batch| {
-                *sum += batch.size();
-                Some(*sum)
-            });
-            let taken = sizes.take_while(|sum| *sum <= batch_bytes).count().max(1);
-            remaining.proposals.extend(self.proposals.drain(taken..));
-        }
+        let only = self.proposals.len() == 1 && one(&self.proposals[0]);
+        (only && self.reads.is_empty() && !self.has_events()).then(|| self.proposals[0].size())
     }
 
     /// Adds a proposal to the last batch if it fits, or starts a new batch.
@@ -130,51 +132,21 @@ impl From<SpaceEffect> for Admission {
     }
 }
 
-/// What the driver should do next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    Wait,
-    /// Run another iteration at once.
-    Continue,
+/// The driver, for a caller that has become active. Both methods leave the handoff again.
+pub(crate) trait InlineRunner: Send + Sync {
+    /// Steps raft once. Waits for nothing.
+    fn step(&self);
+    /// Writes and applies the only proposal if the member is idle and alone, and returns whether it did.
+    fn complete_proposal(&self) -> bool;
 }
-
-/// Processes inputs, on the driver's thread or inline on a caller's. Implemented by `RaftCore`.
-pub(crate) trait Worker<T>: Send {
-    /// Runs one iteration: processes all inputs as far as possible without a response from a peer.
-    fn step(&mut self, inputs: &mut Inputs<T>, ticked: bool) -> Result<Next, Error>;
-    /// Like `step`, without a tick. Maintenance waits for the next tick.
-    fn step_inline(&mut self, inputs: &mut Inputs<T>) -> Result<Next, Error>;
-    /// Whether `step_inline` with one entry of this size would wait only for its own write.
-    fn can_step_inline(&self, bytes: usize) -> bool;
-    /// Whether further iterations without input would do nothing but maintenance.
-    fn is_idle(&self) -> bool;
-    /// Runs after the last iteration: rejects all pending requests and seals the log.
-    fn finish(&mut self) -> Result<(), Error>;
-    /// Reports a fatal error. No response may be sent after it.
-    fn fail(&mut self, error: &Error);
-    /// Sends the state machine back to the driver and drops everything else.
-    fn return_state(self: Box<Self>);
-}
-
-/// The state behind the worker lock.
-pub(crate) struct DriverState<T> {
-    /// Present while the driver runs.
-    pub(crate) core: Option<Box<dyn Worker<T>>>,
-    /// An error from an inline iteration, for the driver to report.
-    pub(crate) failed: Option<Error>,
-}
-
-impl<T> DriverState<T> {
-    pub(crate) fn core(&mut self) -> &mut dyn Worker<T> {
-        self.core.as_deref_mut().expect("the core is present until the driver exits")
-    }
-}
-
-pub(crate) type DriverSlot<T> = WorkerSlot<Inputs<T>, DriverState<T>>;
 
 /// Shared by all callers and the driver.
 pub(crate) struct Queue<T> {
-    handoff: Handoff<Inputs<T>, RejectReason, DriverState<T>>,
+    handoff: Handoff<Inputs<T>, RejectReason>,
+    /// Not set for a `Stepper`.
+    runner: OnceLock<Weak<dyn InlineRunner>>,
+    /// Proposals are only forwarded, so a worker would have no job.
+    forwards: AtomicBool,
     limits: Limits,
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
@@ -190,7 +162,9 @@ const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 impl<T> Queue<T> {
     pub(crate) fn new(limits: Limits) -> Queue<T> {
         Queue {
-            handoff: Handoff::new(DriverState { core: None, failed: None }),
+            handoff: Handoff::new(),
+            runner: OnceLock::new(),
+            forwards: AtomicBool::new(false),
             limits,
             pending: AtomicUsize::new(0),
             pending_bytes: AtomicUsize::new(0),
@@ -200,7 +174,35 @@ impl<T> Queue<T> {
     }
 
     fn push_and_wake(&self, insert: impl FnOnce(&mut Inputs<T>)) -> Result<(), RejectReason> {
-        self.handoff.put(Wake::Now, insert)
+        self.put(Wake::Worker, insert)
+    }
+
+    fn put(&self, wake: Wake, insert: impl FnOnce(&mut Inputs<T>)) -> Result<(), RejectReason> {
+        if self.handoff.put(wake, insert)?
+            && let Some(runner) = self.runner_or_leave()
+        {
+            runner.step();
+        }
+        Ok(())
+    }
+
+    fn runner_or_leave(&self) -> Option<Arc<dyn InlineRunner>> {
+        let runner = self.runner.get().and_then(Weak::upgrade);
+        if runner.is_none() {
+            self.handoff.leave(None).send();
+        }
+        runner
+    }
+
+    pub(crate) fn set_runner(&self, runner: Weak<dyn InlineRunner>) {
+        let _ = self.runner.set(runner);
+    }
+
+    pub(crate) fn set_forwards(&self, forwards: bool) {
+        // Callers read it for every proposal, so avoid needless writes.
+        if self.forwards.load(Ordering::Relaxed) != forwards {
+            self.forwards.store(forwards, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn propose(
@@ -216,7 +218,8 @@ impl<T> Queue<T> {
         }
         let put = if bytes < LARGE_PROPOSAL_BYTES {
             let mut unsent = Some((proposal, ticket));
-            let put = self.handoff.put(wake, |inputs| {
+            let forwards = wake == Wake::Worker && self.forwards.load(Ordering::Relaxed);
+            let put = self.put(if forwards { Wake::Caller } else { wake }, |inputs| {
                 let (proposal, ticket) = unsent.take().expect("called once");
                 inputs.pack(proposal, ticket, admission, self.limits.batch_bytes);
             });
@@ -294,7 +297,7 @@ impl<T> Queue<T> {
 
     pub(crate) fn read(&self, callback: ReadCallback) {
         let mut unsent = Some(callback);
-        let put = self.push_and_wake(|inputs| inputs.reads.extend(unsent.take()));
+        let put = self.put(Wake::Caller, |inputs| inputs.reads.extend(unsent.take()));
         if let (Err(why), Some(callback)) = (put, unsent) {
             callback(Err(why));
         }
@@ -312,42 +315,24 @@ impl<T> Queue<T> {
         let _ = self.push_and_wake(|inputs| inputs.is_removed = true);
     }
 
-    pub(crate) fn stop(&self, stop: Stop) {
-        let _ = self.push_and_wake(|inputs| inputs.stop = Some(stop));
-    }
-
-    /// Runs a `Wake::Deferred` proposal on this thread and returns true, or wakes the driver.
+    /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.
     pub(crate) fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
-        let can_run = |inputs: &Inputs<T>, driver: &DriverState<T>| {
-            // After a failed inline iteration the driver may still be parked. No other iteration may run.
-            let worker = driver.core.as_ref().filter(|_| allow_inline && driver.failed.is_none());
-            let size = inputs.single_small_proposal();
-            size.zip(worker).is_some_and(|(bytes, worker)| worker.can_step_inline(bytes))
-        };
-        let ran_inline = self.handoff.run_inline_or_wake(can_run, |slot| {
-            let Some(worker) = &mut slot.worker.core else { return Next::Continue };
-            worker.step_inline(&mut slot.taken).unwrap_or_else(|error| {
-                // Accept nothing more. The driver reports the error.
-                self.handoff.close(RejectReason::Stopped);
-                slot.worker.failed = Some(error);
-                Next::Continue
-            })
-        });
-        if ran_inline == Some(Next::Continue) {
-            self.handoff.wake();
+        let forwards = self.forwards.load(Ordering::Relaxed);
+        let wants = |inputs: &Inputs<T>| forwards || (allow_inline && inputs.single_small_proposal().is_some());
+        if !self.handoff.enter_if_due(wants) {
+            return false;
         }
-        ran_inline.is_some()
-    }
-
-    /// Takes all inputs, with proposals up to `batch_bytes` (at least one batch).
-    pub(crate) fn take(&self, slot: &mut DriverSlot<T>) {
-        self.handoff.take(slot, |taken, remaining| taken.put_back(remaining, self.limits.batch_bytes));
+        let Some(runner) = self.runner_or_leave() else { return false };
+        if forwards {
+            runner.step();
+        }
+        !forwards && runner.complete_proposal()
     }
 }
 
 impl<T: Send> InboxSink for Queue<T> {
-    fn fill(&self, insert: &mut dyn FnMut(&mut Inbox)) {
-        let _ = self.push_and_wake(|inputs| insert(&mut inputs.inbox));
+    fn fill(&self, wake: Wake, insert: &mut dyn FnMut(&mut Inbox)) {
+        let _ = self.put(wake, |inputs| insert(&mut inputs.inbox));
     }
 }
 
@@ -357,126 +342,12 @@ impl<T: Send + 'static> ReadQueue for Queue<T> {
     }
 }
 
-/// Exposes parking, locking and closing.
+/// Exposes scheduling and closing.
 impl<T> Deref for Queue<T> {
-    type Target = Handoff<Inputs<T>, RejectReason, DriverState<T>>;
+    type Target = Handoff<Inputs<T>, RejectReason>;
 
     fn deref(&self) -> &Self::Target {
         &self.handoff
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::mpsc::channel;
-    use std::thread;
-    use std::time::Duration;
-
-    use super::*;
-
-    /// Its inline iterations return `next`. With `None` they fail, while another caller queues a proposal.
-    struct MockWorker {
-        queue: Arc<Queue<u64>>,
-        iterations: Arc<AtomicUsize>,
-        has_space: bool,
-        next: Option<Next>,
-    }
-
-    impl Worker<u64> for MockWorker {
-        fn step(&mut self, _: &mut Inputs<u64>, _: bool) -> Result<Next, Error> {
-            unreachable!("the driver never wakes here")
-        }
-        fn step_inline(&mut self, inputs: &mut Inputs<u64>) -> Result<Next, Error> {
-            inputs.proposals.clear();
-            self.iterations.fetch_add(1, Ordering::Relaxed);
-            if let Some(next) = self.next {
-                return Ok(next);
-            }
-            self.queue.propose(&b"late"[..], 2, SpaceEffect::Needs, Wake::Deferred).unwrap();
-            Err(Error::DriverEnded)
-        }
-        fn can_step_inline(&self, _: usize) -> bool {
-            self.has_space
-        }
-        fn is_idle(&self) -> bool {
-            true
-        }
-        fn finish(&mut self) -> Result<(), Error> {
-            Ok(())
-        }
-        fn fail(&mut self, _: &Error) {}
-        fn return_state(self: Box<Self>) {}
-    }
-
-    /// Proposes beside a parked driver that cannot be woken. Returns the number of inline iterations, and the queue.
-    fn run_beside_a_parked_driver(has_space: bool, allow_inline: bool) -> (usize, Arc<Queue<u64>>) {
-        let queue = Arc::new(Queue::new(Limits::default()));
-        let iterations = Arc::new(AtomicUsize::new(0));
-        let failing =
-            MockWorker { queue: queue.clone(), iterations: iterations.clone(), has_space, next: None };
-        queue.lock_worker().worker.core = Some(Box::new(failing));
-        let (ended, end) = channel::<()>();
-        let parked = thread::spawn({
-            let queue = Arc::clone(&queue);
-            move || {
-                queue.wait(Duration::from_secs(60));
-                drop(ended);
-            }
-        });
-        while !queue.is_parked() {
-            thread::yield_now();
-        }
-        queue.propose(&b"first"[..], 1, SpaceEffect::Needs, Wake::Deferred).unwrap();
-        let ran_inline = queue.run_inline_or_wake(allow_inline);
-        assert_eq!(ran_inline, has_space && allow_inline);
-        assert!(!queue.run_inline_or_wake(true), "nothing runs inline after a failure or a wake-up");
-        parked.thread().unpark();
-        let _ = end.recv();
-        parked.join().unwrap();
-        (iterations.load(Ordering::Relaxed), queue)
-    }
-
-    #[test]
-    fn no_iteration_runs_after_a_failed_inline_iteration() {
-        let (iterations, queue) = run_beside_a_parked_driver(true, true);
-        assert_eq!(iterations, 1);
-        assert!(queue.lock_worker().worker.failed.is_some());
-        let rejected = queue.propose(&b"later"[..], 3, SpaceEffect::Needs, Wake::Now);
-        assert!(matches!(rejected, Err(Rejected { ticket: 3, why: RejectReason::Stopped })));
-    }
-
-    /// The driver is parked, and only the check at the end of the inline iteration wakes it.
-    #[test]
-    fn an_inline_iteration_that_leaves_work_wakes_the_driver() {
-        let queue = Arc::new(Queue::new(Limits::default()));
-        let iterations = Arc::new(AtomicUsize::new(0));
-        let next = Some(Next::Continue);
-        let worker =
-            MockWorker { queue: queue.clone(), iterations: iterations.clone(), has_space: true, next };
-        queue.lock_worker().worker.core = Some(Box::new(worker));
-        let (woken, wakeups) = channel();
-        let driver = thread::spawn({
-            let queue = Arc::clone(&queue);
-            move || {
-                queue.attach();
-                queue.wait(Duration::from_secs(3600));
-                woken.send(()).unwrap();
-            }
-        });
-        while !queue.is_parked() {
-            thread::yield_now();
-        }
-        queue.propose(&b"alone"[..], 1, SpaceEffect::Needs, Wake::Deferred).unwrap();
-        assert!(queue.run_inline_or_wake(true), "it ran inline");
-        assert_eq!(iterations.load(Ordering::Relaxed), 1);
-        wakeups.recv_timeout(Duration::from_secs(60)).expect("the driver wakes up");
-        driver.join().unwrap();
-    }
-
-    #[test]
-    fn an_iteration_that_could_block_is_left_to_the_driver() {
-        assert_eq!(run_beside_a_parked_driver(false, true).0, 0);
-        assert_eq!(run_beside_a_parked_driver(true, false).0, 0);
-    }
-}

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::entry::Entry;
+use crate::queue::handoff::Wake;
 use crate::state_machine::Snapshot;
 use crate::transport::{Message, SnapshotDelivery};
 
 /// Maximum memory of the messages that wait for the driver.
-const MAX_INBOX_BYTES: usize = 64 << 20;
+pub(crate) const MAX_INBOX_BYTES: usize = 64 << 20;
 
 /// Delivers peer input to the driver. `R` is `Snapshots::Received`. Cheap to clone, thread-safe, non-blocking.
 pub struct PeerInbox<R> {
@@ -23,14 +23,15 @@ impl<R: Send + 'static> PeerInbox<R> {
 
     /// Queues messages, which are validated before raft sees them. Returns how many were dropped because the inbox is
     /// full or the driver has stopped.
+    ///
+    /// If no other thread is stepping raft, this one does, so it may call the [`Transport`](crate::Transport).
     pub fn deliver(&self, messages: Vec<Message>) -> usize {
         let mut messages = messages.into_iter();
-        self.sink.fill(&mut |inbox| {
+        self.sink.fill(Wake::Caller, &mut |inbox| {
             while inbox.bytes < MAX_INBOX_BYTES
                 && let Some(message) = messages.next()
             {
-                let fields = size_of::<Message>() + message.entries.len() * size_of::<Entry>();
-                inbox.bytes += fields + message.entry_bytes() + message.context.len();
+                inbox.bytes += message.memory_bytes();
                 inbox.messages.push(message);
             }
         });
@@ -40,7 +41,7 @@ impl<R: Send + 'static> PeerInbox<R> {
     /// Reports that messages to `member` were lost. A leader then probes it instead of streaming. A follower holds back
     /// proposals until it receives a message from a leader.
     pub fn unreachable(&self, member: u64) {
-        self.sink.fill(&mut |inbox| {
+        self.sink.fill(Wake::Worker, &mut |inbox| {
             if !inbox.unreachable.contains(&member) {
                 inbox.unreachable.push(member);
             }
@@ -49,7 +50,7 @@ impl<R: Send + 'static> PeerInbox<R> {
 
     /// Reports the result of [`send_snapshot`](crate::Transport::send_snapshot), with the same `to` and `term`.
     pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
-        self.sink.fill(&mut |inbox| inbox.deliveries.push((to, term, delivery)));
+        self.sink.fill(Wake::Worker, &mut |inbox| inbox.deliveries.push((to, term, delivery)));
     }
 
     /// Queues a snapshot from the leader of `term`. It is installed if this member needs it, and dropped otherwise.
@@ -57,7 +58,7 @@ impl<R: Send + 'static> PeerInbox<R> {
         let Some(snapshot_slot) = self.snapshot.upgrade() else { return };
         let mut received = Some(ReceivedSnapshot { from, term, snapshot });
         // A snapshot that was still waiting is dropped after the locks are released.
-        self.sink.fill(&mut |inbox| {
+        self.sink.fill(Wake::Worker, &mut |inbox| {
             received = snapshot_slot.replace(received.take());
             inbox.has_snapshot = true;
         });
@@ -79,7 +80,7 @@ impl<R> fmt::Debug for PeerInbox<R> {
 /// The driver's queue, without its ticket type.
 pub(crate) trait InboxSink: Send + Sync {
     /// Calls `insert` once, unless the driver has stopped.
-    fn fill(&self, insert: &mut dyn FnMut(&mut Inbox));
+    fn fill(&self, wake: Wake, insert: &mut dyn FnMut(&mut Inbox));
 }
 
 /// Input from peers since the last iteration.

@@ -19,7 +19,8 @@ pub struct Rejected<T> {
     pub why: RejectReason,
 }
 
-/// Submits proposals to the driver. Cheap to clone, thread-safe, and never blocks.
+/// Submits proposals to the driver. Cheap to clone, thread-safe, and never blocks. On a follower, the calling thread may
+/// forward the proposal itself.
 ///
 /// Unless storage fails, each queued ticket reaches `apply_proposal`, `apply_conf_change` or `reject` exactly once.
 pub struct Proposer<T> {
@@ -33,7 +34,7 @@ impl<T> Proposer<T> {
 
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, effect, Wake::Now)
+        self.queue.propose(proposal, ticket, effect, Wake::Worker)
     }
 
     /// Like `propose`, but never forwarded: fails with `NotLeader` unless this member still leads in `term`.
@@ -44,7 +45,7 @@ impl<T> Proposer<T> {
         effect: SpaceEffect,
         term: u64,
     ) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, Admission { effect, term: Some(term) }, Wake::Now)
+        self.queue.propose(proposal, ticket, Admission { effect, term: Some(term) }, Wake::Worker)
     }
 
     /// Like `propose`, but does not wake the driver. The caller must call `run_inline_or_wake` soon.

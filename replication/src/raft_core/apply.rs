@@ -1,15 +1,94 @@
-//! Applies committed entries to the state machine and publishes the result.
+//! Prepares the batches of the apply stage, matches their entries to callers, and handles their results.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering;
 
+use mutants::fault;
+
 use super::RaftCore;
+use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Notices};
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
-use crate::format_v1::{self, BatchV1};
+use crate::format_v1;
 use crate::membership::MembershipChange;
-use crate::state_machine::{Leadership, Progress, RejectReason, ReplicatedState};
-use bytes::Bytes;
+use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, RejectReason, ReplicatedState};
+use crate::storage::job::NewLog;
+
+/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
+const MIN_EARLY_APPLY_BYTES: usize = 4096;
+/// A batch with more committed entries is not short.
+const MAX_SHORT_ENTRIES: usize = 16;
+
+/// The work that waits for the apply stage.
+pub(super) struct ApplyQueue<T> {
+    pub(super) notices: Notices<T>,
+    committed: VecDeque<Entry>,
+    pub(super) bytes: u64,
+    /// The last entry given to the stage.
+    pub(super) started: Position,
+    /// No membership change is applied before this output, which has its commit index, is durable.
+    pub(super) change_barrier: u64,
+    /// The stage has had work that it has not published.
+    pub(super) needs_publish: bool,
+    pub(super) needs_maintenance: bool,
+    /// What the running batch publishes.
+    publishing: Option<Position>,
+    pub(super) is_running_short: bool,
+    /// Ticks since a batch last ended. Every tick asks for one.
+    pub(super) stalled_ticks: u64,
+}
+
+/// Describes the next batch, for the choice of its thread.
+#[derive(Clone, Copy)]
+pub(crate) struct ApplyDemand {
+    /// It has no entry that can take long.
+    pub(crate) is_short: bool,
+    /// A local caller may be waiting for it.
+    pub(crate) is_awaited: bool,
+}
+
+impl<T> ApplyQueue<T> {
+    pub(super) fn new(applied: Position) -> ApplyQueue<T> {
+        ApplyQueue {
+            notices: Notices::default(),
+            committed: VecDeque::new(),
+            bytes: 0,
+            started: applied,
+            change_barrier: 0,
+            needs_publish: false,
+            needs_maintenance: false,
+            publishing: None,
+            is_running_short: false,
+            stalled_ticks: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.committed.len()
+    }
+
+    pub(super) fn next_index(&self) -> u64 {
+        self.started.index + self.committed.len() as u64 + 1
+    }
+
+    /// Skips the entries that it already had before they were durable.
+    pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        let next = self.next_index();
+        for entry in entries.into_iter().filter(|entry| entry.index >= next) {
+            self.bytes += entry.data.len() as u64;
+            self.committed.push_back(entry);
+        }
+    }
+
+    fn pop_if(&mut self, accepts: impl FnOnce(&mut Entry) -> bool) -> Option<Entry> {
+        self.committed.pop_front_if(accepts).inspect(|entry| self.bytes -= entry.data.len() as u64)
+    }
+}
+
+pub(super) fn is_change(entry: &Entry) -> bool {
+    matches!(entry.kind, EntryKind::Membership | EntryKind::FormerMembership)
+}
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn on_leadership_change(&mut self, leadership: Leadership) {
@@ -22,97 +101,222 @@ impl<S: ReplicatedState> RaftCore<S> {
         if leadership.leader != 0 && !leadership.is_leader {
             self.quorum_space.forget_followers();
         }
+        self.deferred.reset(&mut self.outgoing);
         self.leadership = leadership;
-        self.state.leadership_changed(leadership);
-        self.dirty = true;
+        self.apply.notices.leaderships.push(leadership);
     }
 
-    pub(super) fn apply(&mut self, entry: Entry) -> Result<(), Error> {
+    /// Whether entries were applied early and are not durable yet. They must not be visible.
+    pub(super) fn is_ahead_of_commit(&self) -> bool {
+        self.apply.started.index > self.node.commit()
+    }
+
+    fn is_applicable(&self, entry: &Entry) -> bool {
+        !is_change(entry) || self.storage.durable_output() >= self.apply.change_barrier
+    }
+
+    /// The first index and the number of the entries that may be applied while they are being written. They must be
+    /// committed as soon as they are durable here, and large enough to make it worthwhile.
+    fn early_entries(&self) -> Option<(u64, usize)> {
+        let min_bytes = MIN_EARLY_APPLY_BYTES;
+        fault!(Mutant::AnsweredBeforeDurable, let min_bytes = 0);
+        let write = self.storage.only_write().filter(|write| write.bytes >= min_bytes)?;
+        let first = write.entries.first()?;
+        let is_next = first.index == self.apply.next_index() && first.term == self.node.term();
+        let is_allowed = self.node.is_alone() && self.node.applied_in_term() && !self.storage.is_blocked();
+        let is_invisible = || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
+        (is_next && is_allowed && is_invisible()).then_some((first.index, write.entries.len()))
+    }
+
+    /// Whether the stage has work besides maintenance.
+    pub(super) fn has_apply_work(&self) -> bool {
+        !self.apply.notices.is_empty()
+            || self.apply.committed.front().is_some_and(|entry| self.is_applicable(entry))
+            || (self.apply.needs_publish && !self.is_ahead_of_commit())
+    }
+
+    /// `None` if `take_apply` would return nothing.
+    pub(crate) fn apply_demand(&self) -> Option<ApplyDemand> {
+        if self.state.is_borrowed() || self.is_apply_reserved {
+            return None;
+        }
+        let maintains = self.apply.needs_maintenance && !self.is_stopping && !self.is_ahead_of_commit();
+        if !self.has_apply_work() && !maintains && self.early_entries().is_none() {
+            return None;
+        }
+        let committed = &self.apply.committed;
+        let inspect = self.state.inspect();
+        Some(ApplyDemand {
+            is_short: committed.len() <= MAX_SHORT_ENTRIES
+                && committed.iter().all(|entry| can_apply_early(inspect, entry)),
+            is_awaited: !self.pending.is_empty()
+                || self.reads.awaits_apply()
+                || self.apply.needs_publish
+                || !self.apply.notices.is_empty(),
+        })
+    }
+
+    /// Lends the stage with its next batch. With `only_up_to`, it has no later entry and no maintenance.
+    pub(crate) fn take_apply(&mut self, only_up_to: Option<u64>) -> Result<Option<Box<ApplyStage<S>>>, Error> {
+        let Some(demand) = self.apply_demand() else { return Ok(None) };
+        let change = self.take_change()?;
+        let mut batch = mem::take(self.state.batch());
+        batch.change = change;
+        let (mut bytes, last) = (0, only_up_to.unwrap_or(u64::MAX));
+        while bytes < self.limits.committed_bytes_per_turn.max(1)
+            && let Some(entry) = self.apply.pop_if(|entry| !is_change(entry) && entry.index <= last)
+        {
+            bytes += entry.data.len() as u64;
+            let ticket = self.take_ticket(&entry, None);
+            batch.committed.push((entry, ticket));
+        }
+        self.apply.needs_publish |= !self.apply.notices.is_empty();
+        mem::swap(&mut batch.notices, &mut self.apply.notices);
+        if !self.is_ahead_of_commit() {
+            self.plan_publish(&mut batch, only_up_to.is_none());
+        }
+        if only_up_to.is_none() && self.apply.committed.is_empty() {
+            self.plan_early(&mut batch);
+        }
+        self.apply.is_running_short = demand.is_short;
+        *self.state.batch() = batch;
+        Ok(Some(self.state.borrow()))
+    }
+
+    fn plan_publish(&mut self, batch: &mut ApplyBatch<S::Ticket>, may_maintain: bool) {
+        let publishes = mem::take(&mut self.apply.needs_publish);
+        if publishes {
+            let at = self.apply.started;
+            let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
+            self.status.cells().is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
+            (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
+        }
+        if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {
+            batch.maintain = Some(self.durable_commit());
+        }
+    }
+
+    fn plan_early(&mut self, batch: &mut ApplyBatch<S::Ticket>) {
+        let Some((first, count)) = self.early_entries() else { return };
+        let inspect = self.state.inspect();
+        let entries = self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
+        batch.early.extend(entries.map(|entry| (entry, None)));
+        for (entry, ticket) in &mut batch.early {
+            *ticket = self.take_ticket(entry, None);
+        }
+    }
+
+    /// The index up to which entries are both committed and durable here. It never decreases.
+    pub(super) fn durable_commit(&self) -> u64 {
+        self.node.durable_index().min(self.node.commit())
+    }
+
+    /// Applies the next entry to raft if it is a membership change. The state has all earlier entries.
+    fn take_change(&mut self) -> Result<Option<AppliedChange<S::Ticket>>, Error> {
+        let is_due = self.apply.committed.front().is_some_and(|entry| self.is_applicable(entry));
+        let Some(entry) = self.apply.pop_if(|entry| is_due && is_change(entry)) else { return Ok(None) };
+        let change = match entry.kind {
+            EntryKind::FormerMembership => format_v1::decode_change(&entry.data)?,
+            _ => MembershipChange::decode(&entry.data)?,
+        };
+        // From now on another member may acknowledge writes.
+        self.local_reads.permit(false);
+        if self.state.machine().is_valid_conf_change(&change) {
+            self.node.apply_membership(&change);
+        }
+        (self.members_changed, self.commit_at_change) = (true, self.node.commit());
+        let ticket = self.take_ticket(&entry, Some(change.id));
+        let (at, conf_state) = (self.apply.started, self.node.membership().encode());
+        Ok(Some(AppliedChange { at, change, conf_state, ticket }))
+    }
+
+    /// Records that the stage gets this entry, and takes the ticket of its caller. Decodes the request ID only while
+    /// forwarded proposals are pending.
+    fn take_ticket(&mut self, entry: &Entry, change_id: Option<u64>) -> Option<S::Ticket> {
         let at = Position { index: entry.index, term: entry.term };
-        assert_eq!(at.index, self.applied.index + 1, "entries are applied in order");
+        assert_eq!(at.index, self.apply.started.index + 1, "entries are applied in order");
+        (self.apply.started, self.apply.needs_publish) = (at, true);
         while let Some(batch) = self.pending.pop_overwritten(at) {
             self.reject_appended(batch, RejectReason::Overwritten);
         }
-        match entry.kind {
-            EntryKind::Proposal if entry.data.is_empty() => self.state.apply_empty(at),
-            EntryKind::Proposal => self.apply_proposal(at, entry.data)?,
-            EntryKind::Membership => self.apply_change(at, MembershipChange::decode(&entry.data)?),
-            EntryKind::FormerProposals => self.apply_batch_v1(at, entry.data)?,
-            EntryKind::FormerMembership => self.apply_change(at, format_v1::decode_change(&entry.data)?),
-        }
-        self.applied = at;
-        self.dirty = true;
+        let ticket = self.pending.take_by_position(at);
         if let Some(batch) = self.pending.pop_completed() {
-            self.queue.release(batch.count, batch.bytes);
+            self.apply.notices.release(batch.count, batch.bytes);
             if self.spare_callers.len() < 4 {
                 self.spare_callers.push(batch.callers);
             }
         }
-        Ok(())
-    }
-
-    fn apply_proposal(&mut self, at: Position, proposal: Bytes) -> Result<(), Error> {
-        if at.index > self.node.commit() {
-            self.await_log_for(&proposal)?;
-        }
-        let ticket = self.take_ticket(at, |state| state.request_id(&proposal));
-        self.state.apply_proposal(at, proposal, ticket);
-        self.proposals_applied += 1;
-        Ok(())
-    }
-
-    /// Takes the ticket of the entry's caller. Decodes the request ID only while forwarded proposals are pending.
-    fn take_ticket(&mut self, at: Position, id: impl FnOnce(&S) -> Option<u64>) -> Option<S::Ticket> {
-        let ticket = self.pending.take_by_position(at);
         if ticket.is_some() || !self.pending.has_forwarded() {
             return ticket;
         }
-        let forwarded = self.pending.take_by_id(id(&self.state)?)?;
-        self.queue.release(1, forwarded.bytes);
+        let is_request = entry.kind == EntryKind::Proposal && !entry.data.is_empty();
+        let id = if is_request { self.state.inspect().request_id(&entry.data) } else { change_id };
+        let forwarded = self.pending.take_by_id(id?)?;
+        self.apply.notices.release(1, forwarded.bytes);
         Some(forwarded.ticket)
     }
 
-    /// These entries predate this process, so no caller waits for them.
-    fn apply_batch_v1(&mut self, at: Position, data: Bytes) -> Result<(), Error> {
-        for proposal in BatchV1::decode(data)? {
-            self.state.apply_proposal(at, proposal, None);
-            self.proposals_applied += 1;
-        }
-        Ok(())
-    }
-
-    fn apply_change(&mut self, at: Position, change: MembershipChange) {
-        // From now on another member may acknowledge writes.
-        self.local_reads.permit(false);
-        if self.state.is_valid_conf_change(&change) {
-            self.node.apply_membership(&change);
-        }
-        self.members_changed = true;
-        let ticket = self.take_ticket(at, |_| Some(change.id));
-        self.state.apply_conf_change(at, change, self.node.membership().encode(), ticket);
-        self.proposals_applied += 1;
-    }
-
-    /// Makes the state visible, then responds to callers and readers.
-    pub(super) fn publish(&mut self) {
-        if mem::take(&mut self.dirty) {
-            let progress =
-                Progress { commit: self.node.commit(), applied: self.applied.index, term: self.node.term() };
-            let cells = self.status.cells();
-            cells.proposals_applied.store(self.proposals_applied, Ordering::Relaxed);
-            cells.commit.store(progress.commit, Ordering::Release);
-            cells.is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
-            self.state.publish_batch(progress);
-            // The member just removed may have served any committed entry.
-            let is_newest = self.local_reads.permitted() || progress.applied >= progress.commit;
-            self.local_reads.permit(self.node.is_alone() && self.node.applied_in_term() && is_newest);
-            cells.applied.store(self.applied.index, Ordering::Release);
-            self.published = true;
-        }
+    /// Takes back the stage after it has run. The next step completes the reads that waited for it.
+    pub(crate) fn complete_apply(&mut self, mut stage: Box<ApplyStage<S>>) -> Result<(), Error> {
+        let result = mem::replace(&mut stage.result, Ok(None));
+        self.state.put_back(stage);
+        (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
+        let maintenance = result?;
+        self.applied = self.apply.publishing.take().unwrap_or(self.applied);
         if mem::take(&mut self.members_changed) {
             self.quorum_space.retain_voters(&self.node.membership().voters);
             self.transport.members(&self.node.membership().members());
         }
-        self.reads.published(self.applied.index);
+        maintenance.map_or(Ok(()), |maintenance| self.handle_maintenance(maintenance))
     }
+
+    fn handle_maintenance(&mut self, maintenance: Maintenance) -> Result<(), Error> {
+        self.apply.needs_maintenance |= maintenance.again_soon;
+        self.needs_trim = true;
+        // The state machine does not know yet of a restart that has ended meanwhile.
+        self.log_corrupt = maintenance.log_damaged && !self.apply.notices.log_restarted;
+        if maintenance.short_of_space {
+            self.storage.release_spares();
+        }
+        fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.applied.index + 1)?);
+        let Some(index) = maintenance.release_before else { return Ok(()) };
+        self.storage.release_before(index.min(self.applied.index + 1))?;
+        if self.log_corrupt && index > self.apply.started.index && self.storage.is_idle() && !self.node.has_ready() {
+            self.restart_log();
+        }
+        Ok(())
+    }
+
+    /// Restarts a corrupt log. Applied entries are in the stored state, and the others are rewritten from memory. If
+    /// there is no space, the next maintenance retries.
+    fn restart_log(&mut self) {
+        let (after, hard_state) = (self.applied, self.node.hard_state());
+        let rest = (self.node.last_index() - after.index) as usize;
+        let entries = || self.node.read_entries(after.index + 1, rest).collect();
+        self.storage.restart((rest > 0).then(|| NewLog { after, entries: entries(), hard_state }));
+    }
+
+    /// Tells raft and the waiting reads what is published. Raft must have no output left.
+    pub(super) fn report_applied(&mut self) {
+        self.node.applied(self.applied.index.min(self.node.durable_index()));
+        // The member just removed may have served any entry that was committed then.
+        let is_newest = self.applied.index >= self.commit_at_change;
+        let is_permitted = self.node.is_alone() && self.node.applied_in_term() && is_newest && !self.is_finished;
+        if is_permitted != self.local_reads.permitted() {
+            self.local_reads.permit(is_permitted);
+        }
+        let applied = self.applied.index;
+        fault!(Mutant::ReadBeforeApplied, let applied = self.node.commit());
+        self.reads.published(applied);
+        if mem::take(&mut self.needs_trim) {
+            self.node.trim(&self.limits);
+            if self.apply.committed.is_empty() {
+                self.apply.committed.shrink_to(4096);
+            }
+        }
+    }
+}
+
+fn can_apply_early(inspect: &dyn Inspect, entry: &Entry) -> bool {
+    entry.kind == EntryKind::Proposal && !entry.data.is_empty() && inspect.can_apply_early(&entry.data)
 }

@@ -1,6 +1,6 @@
 //! Drops proposals whose callers have left, unless raft already has them.
 //!
-//! A cancellation is queued after its proposal, and an iteration with cancellations takes all queued proposals. So the
+//! A cancellation is queued after its proposal, and a step takes all queued proposals. So the
 //! proposal is in `waiting` by then, or it is too late. Waiting batches are filtered when they are staged, and once a
 //! tick, so that many cancellations do not cost a pass each.
 

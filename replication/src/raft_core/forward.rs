@@ -3,7 +3,7 @@
 //! ```text
 //!   follower   server/src/member/propose.rs -> queue/ -> propose.rs -> here -> server/src/transport/raft_messages.rs
 //!   leader     messages.rs -> here -> persist.rs
-//!   follower   messages.rs -> persist.rs -> apply.rs -> server/src/apply/machine.rs, which responds
+//!   follower   messages.rs -> apply.rs -> apply_stage.rs -> server/src/apply/machine.rs, which responds
 //! ```
 //!
 //! On a follower, raft turns the staged proposals into one `Propose` message. The callers wait by request ID until their
@@ -17,13 +17,11 @@ use std::sync::atomic::Ordering;
 use super::RaftCore;
 use super::quorum_space::Allowed;
 use crate::entry::EntryKind;
-use crate::error::Error;
 use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
 use crate::proposals::pending::SentAt;
 use crate::proposals::relay::Relayed;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
-use crate::storage::space::Priority;
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -42,7 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let mut accepted = Ok(());
         for entry in message.entries {
-            if entry.kind == EntryKind::Membership || self.state.request_id(&entry.data).is_some() {
+            if entry.kind == EntryKind::Membership || self.state.inspect().request_id(&entry.data).is_some() {
                 self.relay.push(self.tick, message.from, entry);
             } else {
                 accepted = Err(DropReason::Unknown);
@@ -56,24 +54,29 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.relay.has_proposals()
             && self.accepts_proposals()
             && !self.log_corrupt
-            && (!self.state.is_memory_full() || self.state.memory_left_on_full_disk().is_some())
+            && (!self.state.is_memory_full || self.state.memory_left_on_full_disk.is_some())
     }
 
-    /// Must run after local proposals are staged, because those are matched to their callers by index.
-    pub(super) fn stage_relayed(&mut self) -> Result<(), Error> {
-        let (proposals, bytes) = self.relay.take_proposals(self.limits.batch_bytes);
-        let allowed = self.allowed(bytes)?;
+    /// Must run after local proposals are staged, because those are matched to their callers by index. Adds the senders
+    /// to `forwarders`.
+    pub(super) fn stage_relayed(&mut self, forwarders: &mut Vec<u64>) {
+        let (count, bytes) = self.relay.next_proposals(self.limits.batch_bytes);
+        let Some(allowed) = self.allowed(bytes) else { return };
         let mut rejected = BTreeMap::<u64, Vec<u64>>::new();
-        for Relayed { from, entry, .. } in proposals {
+        for _ in 0..count {
+            let Some(Relayed { from, entry, .. }) = self.relay.take_proposal() else { break };
+            if !forwarders.contains(&from) && self.node.membership().members().contains(&from) {
+                forwarders.push(from);
+            }
             match allowed {
                 Allowed::Everything => self.node.stage(entry.data),
-                Allowed::OnlyFreeing if self.state.space_effect(&entry.data) == SpaceEffect::Frees => {
+                Allowed::OnlyFreeing if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Frees => {
                     self.expect_space();
                     self.node.stage(entry.data)
                 }
                 _ => {
                     self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
-                    rejected.entry(from).or_default().extend(self.state.request_id(&entry.data));
+                    rejected.entry(from).or_default().extend(self.state.inspect().request_id(&entry.data));
                 }
             }
         }
@@ -82,10 +85,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             if to == self.id {
                 self.reject_forwarded(ids.into_iter());
             } else {
-                self.transport.send(Message::rejections(self.id, to, self.node.term(), &ids).collect());
+                self.outgoing.extend(Message::rejections(self.id, to, self.node.term(), &ids));
             }
         }
-        Ok(())
     }
 
     /// The leader has no space for these proposals.
@@ -97,18 +99,16 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    pub(super) fn relay_change(&mut self) -> Result<(), Error> {
-        let change = self.relay.next_change().and_then(|entry| MembershipChange::decode(&entry.data).ok());
+    pub(super) fn relay_change(&mut self) {
+        let Some(entry) = self.relay.next_change() else { return };
+        let (change, bytes) = (MembershipChange::decode(&entry.data).ok(), entry.size());
         if change.is_some_and(|change| self.transfer_before_removal(&change)) {
-            return Ok(());
+            return;
         }
-        let Some(entry) = self.relay.take_change() else { return Ok(()) };
-        if self.log_corrupt
-            || (self.node.is_leader() && !self.fits_in_log(entry.size(), Priority::Freeing)?)
-            || self.node.propose_encoded_change(entry.data).is_err()
-        {
+        let Some(fits) = self.change_fits(bytes) else { return };
+        let Some(entry) = self.relay.take_change() else { return };
+        if !fits || self.node.propose_encoded_change(entry.data).is_err() {
             self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(())
     }
 }

@@ -1,9 +1,10 @@
 //! Detects that this member cannot keep up with its leader, and rejects its callers so that they use another member.
 //!
-//! A member lags once it has taken two election timeouts to apply an entry that it knows to be committed, whatever the
-//! reason. If it has no space for such an entry, it lags at once.
+//! A member lags once it has taken two election timeouts to apply an entry that it knows to be committed, not counting
+//! the time of one long batch. If it has no space for such an entry, it lags at once.
 
 use super::RaftCore;
+use super::leader_transfer::STALL_ELECTIONS;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Lag;
 use crate::storage::space::UNLIMITED;
@@ -30,6 +31,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.node.is_leader() {
             lag.leader_commit = applied;
         }
+        // All members apply a long transaction at the same time, so another member would not serve the callers sooner.
+        if (2..=STALL_ELECTIONS * self.election_ticks).contains(&self.apply.stalled_ticks) {
+            lag.target_tick += 1;
+        }
         let waited = self.tick - lag.target_tick;
         if applied >= lag.target.min(lag.leader_commit) {
             // A member that catches up serves again only when it is close to the leader.
@@ -38,7 +43,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if waited >= MAX_LAG_ELECTIONS * self.election_ticks {
             lag.is_lagging = true;
         }
-        let is_blocked = self.blocked_output.is_some() && !self.node.is_sole_voter();
+        let is_blocked = self.storage.is_blocked() && !self.node.is_sole_voter();
         lag.blocked_ticks = if is_blocked { lag.blocked_ticks + 1 } else { 0 };
         lag.is_lagging |= lag.blocked_ticks >= MAX_BLOCKED_TICKS;
         self.publish_lag();

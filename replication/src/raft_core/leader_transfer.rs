@@ -11,6 +11,9 @@ const RETRY_ELECTIONS: u64 = 2;
 /// Election timeouts between two attempts to have the uncommitted entries replaced.
 const STEP_DOWN_ELECTIONS: u64 = 5;
 
+/// Election timeouts after which one batch of the apply stage, or one job of the log, counts as hung.
+pub(super) const STALL_ELECTIONS: u64 = 10;
+
 /// Limits the rate of automatic transfers. Times are in ticks.
 #[derive(Default)]
 pub(super) struct TransferTimers {
@@ -26,8 +29,8 @@ pub(super) struct TransferTimers {
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Does nothing if this member has lost the leadership since the request, as it can while its disk hangs. Raft would
-    /// forward the request to the new leader.
+    /// Does nothing if this member has lost the leadership since the request. Raft would forward the request to the new
+    /// leader.
     pub(super) fn transfer_leader(&mut self, to: u64) {
         if self.node.is_leader() {
             self.node.transfer_leader(to);
@@ -69,9 +72,26 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.start_transfer(best.id, "the disk is full");
     }
 
+    /// A leader whose log or apply stage hangs still sends heartbeats, so no follower would replace it. Runs every tick.
+    pub(super) fn transfer_if_stalled(&mut self) {
+        let reason = if self.storage.stalled_ticks() > self.election_ticks {
+            "the disk does not respond"
+        } else if self.apply.stalled_ticks > STALL_ELECTIONS * self.election_ticks {
+            "committed entries are not applied"
+        } else {
+            return;
+        };
+        // It would not help if the other disks hang too.
+        let written = (self.node.durable_index() + 1).min(self.node.last_index());
+        let keeps_up = |to: &u64| self.node.peers().any(|peer| peer.id == *to && peer.matched >= written);
+        if let Some(to) = self.node.successor().filter(keeps_up).filter(|_| self.may_transfer()) {
+            self.start_transfer(to, reason);
+        }
+    }
+
     /// Transfers if this leader has accepted no entries for an election timeout. Runs every tick.
     pub(super) fn transfer_if_unwritable(&mut self) {
-        if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full()) {
+        if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full) {
             self.transfers.last_writable = self.tick;
         } else if self.tick
             >= self.transfers.next_optional.max(self.transfers.last_writable + self.election_ticks)

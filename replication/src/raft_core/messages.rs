@@ -1,12 +1,14 @@
 //! Steps peer messages into the node, within the limits of log space and memory.
 
+use std::mem;
 use std::sync::atomic::Ordering;
 
 use super::RaftCore;
+use super::leader_transfer::STALL_ELECTIONS;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
 use crate::node::validate::DropReason;
-use crate::queue::peer_inbox::Inbox;
+use crate::queue::peer_inbox::{Inbox, MAX_INBOX_BYTES};
 use crate::state_machine::{ReplicatedState, SpaceEffect};
 use crate::storage::markers::Marker;
 use crate::storage::space::{self, Priority, UNLIMITED};
@@ -15,16 +17,27 @@ use crate::transport::{Message, MessageKind};
 /// Maximum number of senders logged at warning level per minute.
 const MAX_WARNED_SENDERS: usize = 32;
 
+/// Maximum number of messages that wait for a job. Raft repeats the others.
+const MAX_HELD_MESSAGES: usize = 1024;
+
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
-        if std::mem::take(&mut inbox.has_snapshot)
-            && let Some(received) = self.received_snapshot.replace(None)
-        {
-            self.handle_snapshot(received)?;
+        if mem::take(&mut inbox.has_snapshot) {
+            self.snapshot_to_install = self.received_snapshot.replace(None).or(self.snapshot_to_install.take());
         }
         inbox.bytes = 0;
-        for message in inbox.messages.drain(..) {
-            self.step_message(message)?;
+        let mut held_bytes = 0;
+        for mut message in mem::take(&mut self.held_messages).into_iter().chain(inbox.messages.drain(..)) {
+            if self.is_log_hung() {
+                self.record_dropped(message.from, DropReason::OutOfPlace);
+            } else if self.admit_message(&mut message).is_some() {
+                self.step_message(message)?;
+            } else if self.held_messages.len() < MAX_HELD_MESSAGES && held_bytes < MAX_INBOX_BYTES {
+                held_bytes += message.memory_bytes();
+                self.held_messages.push_back(message);
+            } else {
+                self.record_dropped(message.from, DropReason::NoMemory);
+            }
         }
         for member in inbox.unreachable.drain(..) {
             self.node.unreachable(member);
@@ -35,18 +48,43 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    fn step_message(&mut self, mut message: Message) -> Result<(), Error> {
-        let from = message.from;
+    /// Such a member stops responding, so that no quorum counts on it and raft's record of its outputs stops growing.
+    fn is_log_hung(&self) -> bool {
+        self.storage.stalled_ticks() > STALL_ELECTIONS * self.election_ticks && !self.node.is_sole_voter()
+    }
+
+    /// `None` if the message has to wait for a job. Appends and `TimeoutNow` stay in order; other messages overtake them.
+    fn admit_message(&mut self, message: &mut Message) -> Option<()> {
+        let is_behind_others = !self.held_messages.is_empty() || self.snapshot_to_install.is_some();
         match message.kind {
-            _ if self.blocked_output.is_some() => {}
-            MessageKind::Append if !message.entries.is_empty() => self.truncate_to_fit(&mut message)?,
-            // A candidate's log must be durable and its membership applied.
-            MessageKind::TimeoutNow => self.handle_ready()?,
-            _ => {}
+            // No message may truncate entries that were applied early.
+            _ if self.is_ahead_of_commit() => None,
+            MessageKind::Append | MessageKind::TimeoutNow if is_behind_others => None,
+            MessageKind::Append if !message.entries.is_empty() => self.truncate_to_fit(message),
+            MessageKind::TimeoutNow => (!self.must_wait_to_campaign()).then_some(()),
+            _ => Some(()),
         }
+    }
+
+    /// A candidate's log must be durable and its membership applied.
+    fn must_wait_to_campaign(&self) -> bool {
+        let is_writing = self.node.durable_index() < self.node.last_index();
+        !self.storage.is_blocked() && (is_writing || self.node.has_unapplied_change())
+    }
+
+    pub(super) fn can_release_held_message(&self) -> bool {
+        self.held_messages.front().is_some_and(|message| match message.kind {
+            _ if self.is_ahead_of_commit() || self.snapshot_to_install.is_some() => false,
+            MessageKind::TimeoutNow => !self.must_wait_to_campaign(),
+            _ => !self.awaits_log,
+        })
+    }
+
+    fn step_message(&mut self, message: Message) -> Result<(), Error> {
+        let from = message.from;
         let stepped = match message.kind {
-            // No response could be sent.
-            _ if self.blocked_output.is_some() => Err(DropReason::NoSpace),
+            // No acknowledgment or vote could be sent.
+            _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
             MessageKind::Propose => self.accept_proposals(message),
             _ if message.is_rejection() => {
                 self.node.validate(&message).map(|()| self.reject_forwarded(message.rejected_ids()))
@@ -62,9 +100,16 @@ impl<S: ReplicatedState> RaftCore<S> {
         let (from, term) = (message.from, message.term);
         let (room, commit) = (message.room(), message.leader_commit());
         let is_out_of_space = message.leader_is_out_of_space();
+        let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
+        let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
+        let is_awaited = self.node.awaits_heartbeats();
         self.node.step(message)?;
         if term != self.node.term() {
             return Ok(());
+        }
+        self.awaits_append &= !has_entries;
+        if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
+            self.deferred.on_response(from, self.node.quorum());
         }
         if let Some(room) = room {
             self.record_room(from, room);
@@ -79,31 +124,30 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Truncates an append to the entries that fit now, possibly none. The message still carries the leader and the
-    /// commit index, and the leader resends the rest.
-    fn truncate_to_fit(&mut self, message: &mut Message) -> Result<(), Error> {
+    /// commit index, and the leader resends the rest. `None` if the message has to wait for a job.
+    fn truncate_to_fit(&mut self, message: &mut Message) -> Option<()> {
         let max_bytes = self.storage.append_bytes();
         let mut bytes = message.entry_bytes();
         while space::cost(bytes) > max_bytes && message.entries.len() > 1 {
             bytes -= message.entries.pop().map_or(0, |entry| entry.size());
         }
-        let unwritten_cost = space::unwritten_cost(&self.node);
-        if unwritten_cost + space::cost(bytes) > max_bytes
-            || unwritten_cost > self.limits.committed_bytes_per_turn
-        {
-            self.handle_ready()?;
+        let unwritten = self.storage.unwritten_bytes() + space::unwritten_cost(&self.node);
+        if unwritten.max(self.apply.bytes) > self.max_backlog_bytes() && !self.storage.is_blocked() {
+            self.awaits_log = true;
+            return None;
         }
-        let is_memory_full = self.state.is_memory_full();
+        let is_memory_full = self.state.is_memory_full;
         if !self.log_corrupt && !is_memory_full && self.fits_in_log(bytes, Priority::Replicated)? {
-            return Ok(());
+            return Some(());
         }
         let why = match (self.log_corrupt, is_memory_full) {
             (true, _) => DropReason::LogDamaged,
             (false, true) => DropReason::NoMemory,
             (false, false) => DropReason::NoSpace,
         };
-        let accepts_none = self.log_corrupt || self.state.is_memory_exhausted();
+        let accepts_none = self.log_corrupt || self.state.is_memory_exhausted;
         let count = if accepts_none { 0 } else { self.count_fitting(&message.entries, is_memory_full)? };
-        let Some(dropped) = message.entries.get(count).map(|entry| entry.index) else { return Ok(()) };
+        let Some(dropped) = message.entries.get(count).map(|entry| entry.index) else { return Some(()) };
         message.entries.truncate(count);
         self.record_dropped(message.from, why);
         let leadership = self.node.leadership();
@@ -113,26 +157,26 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             self.on_committed_entry_dropped(message.commit);
         }
-        Ok(())
+        Some(())
     }
 
     /// The number of leading entries that fit, each with the part of the reserve that it may use.
-    fn count_fitting(&mut self, entries: &[Entry], is_memory_full: bool) -> Result<usize, Error> {
+    fn count_fitting(&mut self, entries: &[Entry], is_memory_full: bool) -> Option<usize> {
         let mut bytes = 0;
         for (count, entry) in entries.iter().enumerate() {
             let priority = match entry.kind {
                 EntryKind::Proposal if entry.data.is_empty() => Priority::NewTerm,
-                EntryKind::Proposal if self.state.space_effect(&entry.data) == SpaceEffect::Needs => {
+                EntryKind::Proposal if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Needs => {
                     Priority::Replicated
                 }
                 _ => Priority::Freeing,
             };
             bytes += entry.size();
             if (is_memory_full && priority == Priority::Replicated) || !self.fits_in_log(bytes, priority)? {
-                return Ok(count);
+                return Some(count);
             }
         }
-        Ok(entries.len())
+        Some(entries.len())
     }
 
     /// The leader has this member's acknowledgment for entries that are missing here.

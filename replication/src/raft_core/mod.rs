@@ -1,11 +1,14 @@
 //! The deterministic core of a member, without a clock or a thread.
 //!
-//! One iteration steps peer messages (`messages`, `snapshots`), proposes (`propose`, `forward`), starts a ReadIndex
-//! request, handles the node's outputs (`persist`, `apply`), and runs maintenance. `reject` fails requests that cannot
-//! complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
+//! One step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
+//! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
+//! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
+//! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
 
 mod apply;
+mod batching;
 mod cancel;
+mod deferred;
 mod forward;
 mod lag;
 mod leader_transfer;
@@ -15,38 +18,40 @@ mod propose;
 mod quorum_space;
 mod reject;
 mod snapshots;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mutants::fault;
-
+use self::apply::ApplyQueue;
+use self::deferred::DeferredMessages;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
 use self::quorum_space::QuorumSpace;
+use self::state::State;
 use crate::config::{Config, Limits};
 use crate::entry::Position;
 use crate::error::Error;
 use crate::membership::MembershipChange;
-use crate::node::ready::Output;
 use crate::node::{Node, NodeConfig};
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::PendingProposals;
 use crate::proposals::relay::Relay;
-use crate::queue::peer_inbox::SnapshotSlot;
-use crate::queue::{Inputs, Next, Queue, Worker};
+use crate::queue::handoff::Due;
+use crate::queue::peer_inbox::{ReceivedSnapshot, SnapshotSlot};
+use crate::queue::{Inputs, Queue};
 use crate::read_index::gate::LocalReads;
 use crate::read_index::pending::PendingReads;
 use crate::startup::Log;
-use crate::state_machine::{Leadership, Progress, RejectReason, ReplicatedState};
+use crate::state_machine::{Leadership, RejectReason, ReplicatedState};
 use crate::status::Status;
 use crate::storage::Storage;
 use crate::storage::markers::{Marker, Markers};
-use crate::storage::space::{self, SpaceBudget};
-use crate::transport::Transport;
+use crate::storage::space::SpaceBudget;
+use crate::transport::{Message, Transport};
 
 /// The callers of proposals that are staged in the node.
 struct Staged<T> {
@@ -64,16 +69,24 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     lag: LagTracker,
     transfers: TransferTimers,
     node: Node,
-    storage: Storage,
+    pub(crate) storage: Storage,
     markers: Markers,
-    pub(crate) state: S,
+    pub(crate) state: State<S>,
+    apply: ApplyQueue<S::Ticket>,
     transport: Box<dyn Transport<S::View>>,
     pub(crate) queue: Arc<Queue<S::Ticket>>,
     pub(crate) local_reads: Arc<LocalReads>,
     pub(crate) received_snapshot: Arc<SnapshotSlot<S::Received>>,
     pub(crate) status: Status,
-    /// Returns the state machine to the driver, which holds this core only as a `dyn Worker`.
-    pub(crate) state_sender: Option<mpsc::Sender<S>>,
+    /// A received snapshot that waits until the log and the apply stage are idle.
+    snapshot_to_install: Option<ReceivedSnapshot<S::Received>>,
+    /// Received messages that wait for a job; see `messages.rs`.
+    held_messages: VecDeque<Message>,
+    /// Messages that wait until the output with this number is durable.
+    after_write: VecDeque<(u64, Message)>,
+    deferred: DeferredMessages,
+    /// Sent together at the end of the step.
+    outgoing: Vec<Message>,
     pending: PendingProposals<S::Ticket>,
     /// Proposals that wait for a leader or for earlier ones, with their arrival tick.
     waiting: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
@@ -94,11 +107,21 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     had_followers: bool,
     /// Senders logged at warning level in the last minute, with the tick.
     warned: BTreeMap<u64, u64>,
-    /// Empty between iterations.
+    /// Empty between steps.
     staged: Vec<Staged<S::Ticket>>,
     spare_callers: Vec<VecDeque<Caller<S::Ticket>>>,
     leadership: Leadership,
+    /// The last entry that is published.
     applied: Position,
+    /// The commit index when the last membership change was applied.
+    commit_at_change: u64,
+    now: Duration,
+    /// When proposals were last appended or forwarded.
+    last_proposed: Duration,
+    /// Proposals were forwarded, and no entries have come from the leader since.
+    awaits_append: bool,
+    /// In this step, an admission to the log has to wait for the log's next job.
+    awaits_log: bool,
     tick: u64,
     /// Ticks until a proposal without a leader, or a forwarded one, is rejected.
     request_timeout: u64,
@@ -106,16 +129,16 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     minute_ticks: u64,
     /// The last tick at which a leader was known.
     last_leader_tick: u64,
-    /// The state machine has changes or rejections that need `publish_batch`.
-    dirty: bool,
-    /// `publish_batch` was called in this iteration.
-    published: bool,
-    /// An output whose write found no space. Every iteration retries it before it takes another output.
-    blocked_output: Option<Output>,
-    maintenance_pending: bool,
+    /// There are few cores, so the only voter writes and applies on one thread.
+    pub(crate) shares_thread: bool,
+    /// A caller that writes its own entry will also apply it.
+    pub(crate) is_apply_reserved: bool,
+    /// No further input comes, and no maintenance runs.
+    pub(crate) is_stopping: bool,
+    is_finished: bool,
+    needs_trim: bool,
     /// No entries are accepted until the log has restarted.
     log_corrupt: bool,
-    proposals_applied: u64,
     /// Proposals rejected by the core.
     failed: u64,
 }
@@ -151,6 +174,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if config.advance_election {
             node.advance_election();
         }
+        let (queue, status) = (Arc::new(Queue::new(limits.clone())), Status::default());
         let mut core = RaftCore {
             id: identity.member_id,
             space: SpaceBudget::new(config.wal.segment_bytes, election_ticks),
@@ -160,13 +184,18 @@ impl<S: ReplicatedState> RaftCore<S> {
             node,
             storage,
             markers,
-            state,
+            state: State::new(state, Arc::clone(&queue), status.clone()),
+            apply: ApplyQueue::new(applied),
             transport,
-            queue: Arc::new(Queue::new(limits.clone())),
+            queue,
             local_reads: Arc::default(),
             received_snapshot: Arc::new(SnapshotSlot(Mutex::new(None))),
-            status: Status::default(),
-            state_sender: None,
+            status,
+            snapshot_to_install: None,
+            held_messages: VecDeque::new(),
+            after_write: VecDeque::new(),
+            deferred: DeferredMessages::default(),
+            outgoing: Vec::new(),
             pending: PendingProposals::default(),
             waiting: VecDeque::new(),
             without_room: Vec::new(),
@@ -178,6 +207,11 @@ impl<S: ReplicatedState> RaftCore<S> {
             spare_callers: Vec::new(),
             leadership: Leadership::default(),
             applied,
+            commit_at_change: 0,
+            now: Duration::ZERO,
+            last_proposed: Duration::ZERO,
+            awaits_append: false,
+            awaits_log: false,
             relay: Relay::default(),
             snapshots: Vec::new(),
             members_changed: false,
@@ -188,12 +222,12 @@ impl<S: ReplicatedState> RaftCore<S> {
             election_ticks,
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
-            published: false,
-            dirty: false,
-            blocked_output: None,
-            maintenance_pending: false,
+            shares_thread: false,
+            is_apply_reserved: false,
+            is_stopping: false,
+            is_finished: false,
+            needs_trim: false,
             log_corrupt: false,
-            proposals_applied: replayed,
             failed: 0,
             limits,
         };
@@ -204,13 +238,47 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.cluster_id.store(identity.cluster_id, Ordering::Relaxed);
         let is_learner = core.node.membership().learners.contains(&identity.member_id);
         cells.is_learner.store(is_learner, Ordering::Release);
+        cells.proposals_applied.store(replayed, Ordering::Relaxed);
+        core.publish_position();
         core.update_status();
-        *core.status.wal_cell() = Some(core.storage.stats());
+        core.publish_log_stats();
         Ok(core)
     }
 
-    fn handle_inputs(&mut self, inputs: &mut Inputs<S::Ticket>) -> Result<(), Error> {
+    /// Handles all inputs and the results of completed jobs. `now` is the time since the start.
+    pub(crate) fn step(&mut self, inputs: &mut Inputs<S::Ticket>, now: Duration, ticked: bool) -> Result<(), Error> {
+        self.now = now;
+        if ticked {
+            self.on_tick();
+        }
+        if ticked || !inputs.is_empty() {
+            self.storage.retry();
+        }
+        self.awaits_log = false;
         self.receive(&mut inputs.inbox)?;
+        self.accept_requests(inputs);
+        self.node.campaign_if_alone();
+        self.propose(inputs);
+        self.handle_ready();
+        if self.reads.needs_request() && self.node.leadership().leader != 0 {
+            self.node.read_index(self.reads.start_request());
+            self.handle_ready();
+        }
+        self.flush_messages();
+        self.update_status();
+        self.report_applied();
+        self.send_snapshots();
+        self.storage.forget_reservations();
+        if self.applied.index <= self.node.durable_index() && self.node.recovered_at(self.applied) {
+            self.markers.clear(|marker| marker == Marker::Recovering)?;
+            self.status.cells().is_recovering.store(false, Ordering::Release);
+            tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
+        }
+        self.status.cells().reads_pending.store(self.reads.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn accept_requests(&mut self, inputs: &mut Inputs<S::Ticket>) {
         if let Some(to) = inputs.transfer_to.take() {
             self.transfer_leader(to);
         }
@@ -218,104 +286,99 @@ impl<S: ReplicatedState> RaftCore<S> {
         inputs.spare_callers.append(&mut self.spare_callers);
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
-        self.node.campaign_if_alone();
         self.is_removed |= mem::take(&mut inputs.is_removed);
         if let Some(why) = self.unavailable() {
             self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
             self.reject_callers(why);
         }
-        self.propose(inputs)?;
-        if self.reads.needs_request() && self.node.leadership().leader != 0 {
-            self.node.read_index(self.reads.start_request());
-        }
-        self.handle_ready()?;
-        if !self.is_ahead_of_log() {
-            self.publish();
-            self.send_snapshots();
-        }
-        if self.node.recovered_at(self.applied) {
-            self.markers.clear(|marker| marker == Marker::Recovering)?;
-            tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
-        }
-        Ok(())
     }
 
-    fn end_iteration(&mut self) -> Next {
-        self.update_status();
-        self.published = false;
-        let more = (self.maintenance_pending && !self.is_ahead_of_log()) || !self.is_idle();
-        if more { Next::Continue } else { Next::Wait }
-    }
-
-    /// Whether entries were applied early and their write then found no space. They must not be visible yet.
-    fn is_ahead_of_log(&self) -> bool {
-        self.blocked_output.is_some() && self.applied.index > self.storage.last_index()
-    }
-
-    /// Whether work that was blocked in this iteration can start now.
-    fn can_make_progress(&self) -> bool {
-        (!self.waiting.is_empty() && self.accepts_proposals())
-            || (self.reads.needs_request() && self.leadership.leader != 0)
-            || self.can_relay()
-            || self.can_propose_conf_change()
-            || self.node.could_campaign_alone()
-    }
-
-    fn on_tick(&mut self) -> Result<(), Error> {
+    fn on_tick(&mut self) {
         self.tick += 1;
         self.node.tick();
-        self.storage.tick()?;
+        self.storage.tick();
         self.space.tick();
+        self.deferred.tick();
+        self.apply.stalled_ticks += 1;
+        (self.apply.needs_maintenance, self.needs_trim) = (true, true);
         self.update_space_state();
         self.measure_lag();
-        *self.status.wal_cell() = Some(self.storage.stats());
+        self.publish_log_stats();
         self.retry_without_room();
         self.purge_canceled();
         self.expire();
         self.warned.retain(|_, since| self.tick - *since < self.minute_ticks);
+        self.transfer_if_stalled();
         self.transfer_if_unwritable();
         self.step_down_if_commit_is_blocked();
+    }
+
+    fn publish_log_stats(&self) {
+        if let Some(stats) = self.storage.stats() {
+            *self.status.wal_cell() = Some(stats);
+        }
+    }
+
+    /// For the start. Later, the apply stage does this.
+    fn publish_position(&self) {
+        self.status.cells().applied_term.store(self.applied.term, Ordering::Release);
+        self.status.cells().applied.store(self.applied.index, Ordering::Release);
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.node.is_alone()
+    }
+
+    /// Whether a caller that writes and applies one entry of this size would wait only for its own write.
+    pub(crate) fn can_complete_inline(&self, bytes: usize) -> bool {
+        self.node.is_alone()
+            && self.waiting.is_empty()
+            && self.changes.is_empty()
+            && self.relay.bytes() == 0
+            && self.storage.is_idle()
+            && !self.state.is_borrowed()
+            && !self.is_apply_reserved
+            && self.apply.len() == 0
+            && self.space.has_space(&self.storage, bytes)
+    }
+
+    /// Whether only an input, a deadline or maintenance can bring more work.
+    pub(crate) fn is_idle(&self) -> bool {
+        let is_log_idle = !self.storage.has_job() && !self.storage.has_jobs_in_flight();
+        let is_apply_idle = !self.state.is_borrowed() && !self.is_apply_reserved && !self.has_apply_work();
+        is_log_idle && is_apply_idle && !self.can_install() && self.request().due != Due::Now
+    }
+
+    /// Runs when an idle member stops: rejects all pending requests and seals the log.
+    pub(crate) fn finish(&mut self) -> Result<(), Error> {
+        self.is_finished = true;
+        self.local_reads.permit(false);
+        self.reject_callers(RejectReason::Stopped);
+        self.deferred.reset(&mut self.outgoing);
+        self.flush_messages();
+        if self.is_ahead_of_commit() {
+            self.storage.flush()?;
+            self.report_durable();
+            self.handle_ready();
+        }
+        self.apply_now()?;
+        let durable = self.durable_commit();
+        self.state.machine().log_durable(durable);
+        self.update_status();
+        self.status.cells().reads_pending.store(0, Ordering::Relaxed);
+        if self.storage.is_idle() {
+            self.storage.seal();
+            self.storage.flush()?;
+        }
+        self.publish_log_stats();
         Ok(())
     }
 
-    fn maintain(&mut self) -> Result<(), Error> {
-        let maintenance = self.state.run_maintenance();
-        self.maintenance_pending = maintenance.again_soon;
-        self.log_corrupt = maintenance.log_damaged;
-        if maintenance.short_of_space {
-            self.storage.release_spares();
-        }
-        fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.applied.index + 1)?);
-        if let Some(index) = maintenance.release_before {
-            self.storage.release_before(index.min(self.applied.index + 1))?;
-            if self.log_corrupt && index > self.applied.index {
-                self.restart_log()?;
-            }
-        }
-        self.node.trim(&self.limits);
-        Ok(())
-    }
-
-    /// Restarts a corrupt log. Applied entries are in the stored state, and the others are rewritten from memory. If
-    /// there is no space, the next iteration retries.
-    fn restart_log(&mut self) -> Result<(), Error> {
-        let rest = self.storage.last_index() - self.applied.index;
-        let restarted = if rest == 0 {
-            self.storage.release_all()?
-        } else if self.blocked_output.is_some() || self.node.has_ready() {
-            false
-        } else {
-            let entries = self.node.read_entries(self.applied.index + 1, rest as usize);
-            match self.storage.begin_anew(self.applied, entries, self.node.hard_state()) {
-                Err(Error::Wal(wal::Error::NoSegment { .. } | wal::Error::TooLarge { .. })) => false,
-                written => written.map(|()| true)?,
-            }
-        };
-        if restarted {
-            self.log_corrupt = false;
-            self.state.log_restarted();
-        }
-        Ok(())
+    /// Runs the next batch of the apply stage on this thread.
+    pub(crate) fn apply_now(&mut self) -> Result<(), Error> {
+        let Some(mut stage) = self.take_apply(None)? else { return Ok(()) };
+        stage.run(&mut || {});
+        self.complete_apply(stage)
     }
 
     fn update_status(&mut self) {
@@ -331,79 +394,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.term.store(self.node.term(), Ordering::Release);
         cells.leader.store(self.leadership.leader, Ordering::Release);
         cells.commit.store(self.node.commit(), Ordering::Release);
-        if !self.is_ahead_of_log() {
-            cells.applied.store(self.applied.index, Ordering::Release);
-            cells.applied_term.store(self.applied.term, Ordering::Release);
-        }
-        cells.proposals_applied.store(self.proposals_applied, Ordering::Relaxed);
+        let is_backlog = self.apply.bytes > self.limits.committed_bytes_per_turn;
+        cells.apply_backlog.store(if is_backlog { self.apply.len() as u64 } else { 0 }, Ordering::Relaxed);
         cells.proposals_pending.store(self.queue.pending() as u64, Ordering::Relaxed);
         cells.proposals_failed.store(self.failed + self.queue.rejected_count(), Ordering::Relaxed);
-        cells.reads_pending.store(self.reads.len() as u64, Ordering::Relaxed);
-    }
-}
-
-impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
-    fn step(&mut self, inputs: &mut Inputs<S::Ticket>, ticked: bool) -> Result<Next, Error> {
-        if ticked {
-            self.on_tick()?;
-        }
-        self.handle_inputs(inputs)?;
-        // Maintenance publishes and stores applied entries, so it must wait until they are durable.
-        if (ticked || self.published || self.maintenance_pending) && !self.is_ahead_of_log() {
-            self.maintain()?;
-        }
-        Ok(self.end_iteration())
-    }
-
-    fn step_inline(&mut self, inputs: &mut Inputs<S::Ticket>) -> Result<Next, Error> {
-        self.handle_inputs(inputs)?;
-        self.status.cells().inline_iterations.fetch_add(1, Ordering::Relaxed);
-        Ok(self.end_iteration())
-    }
-
-    fn can_step_inline(&self, bytes: usize) -> bool {
-        // Messages to peers are sent only from the driver's thread. Any waiting proposal would also be written.
-        self.node.is_alone()
-            && self.waiting.is_empty()
-            && self.changes.is_empty()
-            && self.relay.bytes() == 0
-            && self.blocked_output.is_none()
-            && self.space.has_space(&self.storage, space::unwritten_cost(&self.node), bytes)
-    }
-
-    fn is_idle(&self) -> bool {
-        self.blocked_output.is_some() || (!self.node.has_ready() && !self.can_make_progress())
-    }
-
-    fn finish(&mut self) -> Result<(), Error> {
-        self.local_reads.permit(false);
-        self.reject_callers(RejectReason::Stopped);
-        if self.is_ahead_of_log()
-            && let Some(output) = self.blocked_output.take()
-        {
-            self.storage.persist(output.persist)?;
-        }
-        if self.dirty {
-            let progress =
-                Progress { commit: self.node.commit(), applied: self.applied.index, term: self.node.term() };
-            self.state.publish_batch(progress);
-            self.dirty = false;
-        }
-        self.update_status();
-        self.storage.seal()?;
-        *self.status.wal_cell() = Some(self.storage.stats());
-        Ok(())
-    }
-
-    fn return_state(self: Box<Self>) {
-        if let Some(sender) = self.state_sender {
-            sender.send(self.state).expect("the driver holds the receiver");
-        }
-    }
-
-    fn fail(&mut self, error: &Error) {
-        self.local_reads.permit(false);
-        tracing::error!(%error, "storage failed; this member stops");
-        self.state.storage_failed(error);
+        self.queue.set_forwards(!self.node.is_leader());
     }
 }

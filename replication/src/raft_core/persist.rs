@@ -1,136 +1,120 @@
-//! Handles the node's outputs in order: sends messages, writes entries, applies the committed ones.
+//! Handles the node's outputs: sends what needs no disk at once, queues the writes, and sends the rest after them.
 
 use std::mem;
 
-use bytes::Bytes;
-use mutants::fault;
-
 use super::RaftCore;
-use crate::entry::{Entry, EntryKind};
+use super::apply::is_change;
 use crate::error::Error;
-use crate::node::ready::{Output, Persist};
+use crate::node::ready::Output;
 use crate::state_machine::ReplicatedState;
-use crate::storage::is_no_space_error;
+use crate::storage::job::LogWrite;
+use crate::transport::{Message, MessageKind};
 
-/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
-const MIN_EARLY_APPLY_BYTES: usize = 4096;
+/// More messages than this do not wait for a stalled disk. Raft repeats them.
+const MAX_WAITING_MESSAGES: usize = 4096;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Handles outputs until there are none, or until this iteration has applied its limit of bytes.
-    pub(super) fn handle_ready(&mut self) -> Result<(), Error> {
-        let mut applied_bytes = 0;
-        while let Some(output) = self.blocked_output.take().or_else(|| self.node.ready()) {
-            applied_bytes += self.handle_output(output)?;
-            if self.blocked_output.is_some() {
-                break;
-            }
-            self.node.campaign_if_alone();
-            if applied_bytes >= self.limits.committed_bytes_per_turn {
-                break;
-            }
+    /// Handles outputs until there are none.
+    pub(super) fn handle_ready(&mut self) {
+        while let Some(output) = self.node.ready() {
+            self.handle_output(output);
         }
-        Ok(())
+        self.queue_committed_elsewhere();
     }
 
-    /// Returns the bytes of the entries applied.
-    pub(super) fn handle_output(&mut self, mut output: Output) -> Result<u64, Error> {
-        if let Some(leadership) = output.leadership.take() {
+    pub(super) fn handle_output(&mut self, mut output: Output) {
+        if let Some(leadership) = output.leadership {
             self.on_leadership_change(leadership);
         }
-        if !output.send.is_empty() {
-            self.send(mem::take(&mut output.send));
+        let confirms = |message: &Message| message.kind == MessageKind::ReadResponse;
+        if self.node.is_leader() && !self.node.awaits_heartbeats() && (!output.reads.is_empty() || output.send.iter().any(confirms)) {
+            self.deferred.on_confirmed(self.now);
         }
+        self.send(mem::take(&mut output.send));
         self.snapshots.append(&mut output.snapshots);
         for result in output.reads.drain(..) {
             self.reads.complete(result);
         }
-        let bytes = output.committed.iter().map(|entry| entry.data.len() as u64).sum();
-        let entries = mem::take(&mut output.persist.entries);
-        let (first, count) = (entries.first().map_or(0, |entry| entry.index), entries.len());
-        let applies_early = self.should_apply_early(&entries);
-        if count > 0 {
-            self.state.log_write_started();
+        if output.changes_membership() {
+            self.apply.change_barrier = output.number;
         }
-        let persist = Persist { entries, ..output.persist };
-        let persisted = if applies_early {
-            self.apply_early(persist)
-        } else if count > 0 && !self.node.is_sole_voter() && !output.changes_membership() {
-            self.apply_committed_during_write(persist, &output.committed)
-        } else {
-            self.storage.persist(persist)
-        };
-        if is_no_space_error(&persisted) {
-            if count > 0 {
-                output.persist.entries = self.node.read_entries(first, count);
-            }
-            self.blocked_output = Some(output);
-            return Ok(0);
-        }
-        persisted?;
-        self.node.persisted(output.number);
-        self.state.log_write_finished();
-        if !output.send_after.is_empty() {
-            self.send(output.send_after);
-        }
-        let last = output.committed.last().map(|entry| entry.index);
-        for entry in output.committed {
-            // Earlier entries were applied during a write.
-            if entry.index > self.applied.index {
-                self.apply(entry)?;
-            }
-        }
-        if let Some(last) = last {
-            self.node.applied(last);
-        }
-        Ok(bytes)
+        self.apply.extend(output.committed);
+        self.storage.push(output.number, output.persist);
+        let space = MAX_WAITING_MESSAGES.saturating_sub(self.after_write.len());
+        self.after_write.extend(output.send_after.into_iter().take(space).map(|message| (output.number, message)));
+        self.report_durable();
     }
 
-    /// Committed entries are already durable, so their callers need not wait for this write. A follower stops applying
-    /// when the write ends, because the leader waits for its acknowledgment.
-    fn apply_committed_during_write(&mut self, persist: Persist, committed: &[Entry]) -> Result<(), Error> {
-        if committed.is_empty() {
-            self.publish();
-            return self.storage.persist(persist);
+    /// Committed entries are durable on a quorum, so their callers and readers need not wait for this member's disk. A
+    /// membership change does, because raft must find it in the log after a crash.
+    fn queue_committed_elsewhere(&mut self) {
+        let next = self.apply.next_index();
+        let count = (self.node.commit() + 1).saturating_sub(next) as usize;
+        // A state that is ahead of the log cannot be stored, which a full disk and the end of a recovery need.
+        let must_be_stored = self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
+        if count > 0 && self.state.is_detached() && !must_be_stored {
+            self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !is_change(entry)));
         }
-        self.storage.begin(persist)?;
-        for entry in committed {
-            if !self.storage.is_writing()? && !self.leadership.is_leader {
-                return self.storage.finish();
-            }
-            if entry.index > self.applied.index {
-                self.apply(entry.clone())?;
-            }
+    }
+
+    /// The log's next job, if it has one.
+    pub(crate) fn take_write(&mut self) -> Result<Option<LogWrite>, Error> {
+        let write = self.storage.take_job()?;
+        if let Some(index) = write.as_ref().and_then(|write| write.last_index) {
+            self.state.log_write_started(index);
         }
-        self.publish();
-        self.storage.finish()
+        Ok(write)
     }
 
-    /// Whether to apply these entries while they are being written. They must be committed as soon as they are durable
-    /// here, and large enough to make it worthwhile.
-    fn should_apply_early(&self, entries: &[Entry]) -> bool {
-        let min_bytes = MIN_EARLY_APPLY_BYTES;
-        fault!(Mutant::AnsweredBeforeDurable, let min_bytes = 0);
-        let bytes = || entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-        self.node.is_sole_voter()
-            && bytes() >= min_bytes
-            && self.node.applied_in_term()
-            && entries.first().is_some_and(|first| first.index == self.applied.index + 1)
-            && entries.iter().all(|entry| entry.kind == EntryKind::Proposal && !entry.data.is_empty())
-    }
-
-    /// Applies entries while they are being written. After a no-space error, some may already be applied.
-    fn apply_early(&mut self, persist: Persist) -> Result<(), Error> {
-        self.storage.begin(persist)?.into_iter().try_for_each(|entry| self.apply(entry))?;
-        fault!(Mutant::AnsweredBeforeDurable, self.publish());
-        self.storage.finish()
-    }
-
-    /// A proposal with immediately visible effects must be durable before it is applied.
-    pub(super) fn await_log_for(&mut self, proposal: &Bytes) -> Result<(), Error> {
-        if self.storage.is_writing()? && !self.state.can_apply_early(proposal) {
-            self.storage.finish()?;
-            self.state.log_write_finished();
+    /// Takes back a job that has run. The next step sends the messages that waited for it.
+    pub(crate) fn complete_write(&mut self, write: LogWrite) -> Result<(), Error> {
+        let had_entries = write.last_index.is_some();
+        self.storage.complete(write)?;
+        if self.storage.take_restarted() {
+            (self.log_corrupt, self.apply.notices.log_restarted) = (false, true);
+        }
+        self.report_durable();
+        if had_entries && !self.storage.is_blocked() {
+            self.state.log_write_finished(self.node.durable_index());
         }
         Ok(())
+    }
+
+    pub(super) fn report_durable(&mut self) {
+        let durable = self.storage.durable_output();
+        self.node.persisted(durable);
+        let mut messages = Vec::new();
+        while let Some((_, message)) = self.after_write.pop_front_if(|(output, _)| *output <= durable) {
+            // The later acknowledgment includes the earlier one.
+            messages.pop_if(|last: &mut Message| {
+                last.is_ack() && message.is_ack() && (last.to, last.term) == (message.to, message.term) && last.index <= message.index
+            });
+            messages.push(message);
+        }
+        self.send(messages);
+    }
+
+    /// Queues messages for `flush_messages`.
+    pub(super) fn send(&mut self, messages: Vec<Message>) {
+        if !self.leadership.is_leader {
+            return self.outgoing.extend(messages);
+        }
+        for message in messages {
+            self.deferred.route(message, self.now, self.node.quorum(), &mut self.outgoing);
+        }
+    }
+
+    /// Adds the hints about space and lag, and passes the messages of this step to the transport.
+    pub(super) fn flush_messages(&mut self) {
+        self.deferred.flush(self.now, &mut self.outgoing);
+        if self.outgoing.is_empty() {
+            return;
+        }
+        let (room, commit) = (self.own_room(), self.node.commit());
+        for message in &mut self.outgoing {
+            message.set_room(room);
+            message.set_leader_state(commit, self.quorum_space.is_exhausted);
+        }
+        self.transport.send(mem::take(&mut self.outgoing));
     }
 }

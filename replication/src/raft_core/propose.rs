@@ -7,10 +7,10 @@ use mutants::fault;
 use super::quorum_space::Allowed;
 use super::{RaftCore, Staged};
 use crate::entry::ENTRY_OVERHEAD;
-use crate::error::Error;
 use crate::node::Placement;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::queue::Inputs;
+use crate::queue::handoff::Due;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
 use crate::storage::space::Priority;
 
@@ -22,34 +22,38 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !(self.quorum_space.has_full_followers() && self.node.awaits_first_acks())
     }
 
-    /// Stages everything that may be appended in this iteration, and proposes it in one call.
-    pub(super) fn propose(&mut self, inputs: &mut Inputs<S::Ticket>) -> Result<(), Error> {
-        let Inputs { proposals: new, canceled, .. } = inputs;
-        if !canceled.is_empty() {
-            let tick = self.tick;
-            self.waiting.extend(new.drain(..).map(|batch| (tick, batch)));
-            self.cancel(canceled.drain(..));
+    /// Stages everything that may be appended in this step, and proposes it in one call.
+    pub(super) fn propose(&mut self, inputs: &mut Inputs<S::Ticket>) {
+        let tick = self.tick;
+        self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
+        if !inputs.canceled.is_empty() {
+            self.cancel(inputs.canceled.drain(..));
         }
         self.transfer_if_disk_is_full(|core| {
-            let waiting = core.waiting.iter().map(|(_, batch)| batch);
-            waiting.chain(&*new).map(ProposalBatch::size).sum::<usize>() + core.relay.bytes()
+            core.waiting.iter().map(|(_, batch)| batch.size()).sum::<usize>() + core.relay.bytes()
         });
-        if self.accepts_proposals() {
-            self.stage_waiting()?;
-        }
-        for batch in new.drain(..) {
-            let waits = !self.accepts_proposals() || !self.waiting.is_empty();
-            if waits && batch.term().is_none() {
-                self.waiting.push_back((self.tick, batch));
-            } else {
-                self.stage(batch)?;
+        let mut forwarders = Vec::new();
+        if !self.accepts_proposals() {
+            self.reject_term_bound();
+        } else if self.proposals_due() == Due::Now {
+            self.stage_waiting();
+            if self.can_relay() {
+                self.stage_relayed(&mut forwarders);
             }
         }
-        if self.can_relay() {
-            self.stage_relayed()?;
-        }
         self.propose_staged();
-        self.propose_change()
+        if self.node.is_leader() {
+            forwarders.into_iter().for_each(|member| self.deferred.await_commit(member, self.node.last_index()));
+        }
+        self.propose_change();
+    }
+
+    /// A proposal for one term does not wait for another leader.
+    fn reject_term_bound(&mut self) {
+        while let Some(at) = self.waiting.iter().position(|(_, batch)| batch.term().is_some()) {
+            let (_, batch) = self.waiting.remove(at).expect("it was found there");
+            self.reject_batch(batch, RejectReason::NotLeader);
+        }
     }
 
     pub(super) fn can_propose_conf_change(&self) -> bool {
@@ -57,40 +61,48 @@ impl<S: ReplicatedState> RaftCore<S> {
         waits && self.accepts_proposals() && self.node.may_change_membership()
     }
 
-    /// Stages one iteration's worth of the waiting proposals.
-    fn stage_waiting(&mut self) -> Result<(), Error> {
+    /// Stages one step's worth of the waiting proposals.
+    fn stage_waiting(&mut self) {
         let mut bytes = 0;
-        while let Some((_, batch)) = self.waiting.pop_front_if(|(_, batch)| {
+        while let Some((tick, batch)) = self.waiting.pop_front_if(|(_, batch)| {
             let first = bytes == 0;
             bytes += batch.size();
             first || bytes <= self.limits.batch_bytes
         }) {
-            self.stage(batch)?;
+            let Some(batch) = self.validate(batch) else { continue };
+            let Some(allowed) = self.allowed(batch.size()) else {
+                return self.waiting.push_front((tick, batch));
+            };
+            let Some(batch) = self.admit(batch, allowed) else { continue };
+            let (bytes, inspect) = (batch.bytes(), self.state.inspect());
+            // The state machine may have stopped knowing a proposal since it was validated.
+            let id = |proposal| inspect.request_id(proposal).unwrap_or_default();
+            let ids = if self.node.is_leader() { Vec::new() } else { batch.proposals().map(id).collect() };
+            let callers = batch.unpack(|proposal| self.node.stage(proposal));
+            self.staged.push(Staged { callers, bytes, ids });
         }
-        Ok(())
     }
 
-    fn stage(&mut self, batch: ProposalBatch<S::Ticket>) -> Result<(), Error> {
-        let Some(batch) = self.reject_canceled(batch) else { return Ok(()) };
-        let Some(batch) = self.reject_unknown(batch) else { return Ok(()) };
+    /// Rejects the proposals that must not enter the log, and returns the rest.
+    fn validate(&mut self, batch: ProposalBatch<S::Ticket>) -> Option<ProposalBatch<S::Ticket>> {
+        let batch = self.reject_canceled(batch)?;
+        let batch = self.reject_unknown(batch)?;
         let required_term = batch.term();
         fault!(Mutant::FormerLeaderRevokes, let required_term = None);
-        if required_term.is_some_and(|term| !self.node.is_leader() || self.node.term() != term) {
-            self.reject_batch(batch, RejectReason::NotLeader);
-            return Ok(());
-        }
-        let Some(batch) = self.admit(batch)? else { return Ok(()) };
-        let bytes = batch.bytes();
-        let id = |proposal| self.state.request_id(proposal).expect("unknown proposals were rejected");
-        let ids = if self.node.is_leader() { Vec::new() } else { batch.proposals().map(id).collect() };
-        let callers = batch.unpack(|proposal| self.node.stage(proposal));
-        self.staged.push(Staged { callers, bytes, ids });
-        Ok(())
+        let why = if required_term.is_some_and(|term| !self.node.is_leader() || self.node.term() != term) {
+            RejectReason::NotLeader
+        } else if self.log_corrupt {
+            RejectReason::LogDamaged
+        } else {
+            return Some(batch);
+        };
+        self.reject_batch(batch, why);
+        None
     }
 
     /// Rejects the proposals that the state machine cannot apply, and returns the rest.
     fn reject_unknown(&mut self, batch: ProposalBatch<S::Ticket>) -> Option<ProposalBatch<S::Ticket>> {
-        let state = &self.state;
+        let state = self.state.inspect();
         let is_known = |proposal: &[u8]| !proposal.is_empty() && state.request_id(proposal).is_some();
         if batch.proposals().all(is_known) {
             return Some(batch);
@@ -101,16 +113,11 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Rejects the proposals that the log cannot accept now, and returns the rest.
-    fn admit(&mut self, batch: ProposalBatch<S::Ticket>) -> Result<Option<ProposalBatch<S::Ticket>>, Error> {
-        if self.log_corrupt {
-            self.reject_batch(batch, RejectReason::LogDamaged);
-            return Ok(None);
-        }
-        let allowed = self.allowed(batch.size())?;
+    fn admit(&mut self, batch: ProposalBatch<S::Ticket>, allowed: Allowed) -> Option<ProposalBatch<S::Ticket>> {
         if batch.frees_space() {
             self.expect_space();
         }
-        Ok(match allowed {
+        match allowed {
             Allowed::Everything => Some(batch),
             _ if self.may_wait_for_space(&batch) => {
                 self.without_room.push(batch);
@@ -125,7 +132,7 @@ impl<S: ReplicatedState> RaftCore<S> {
                 self.reject_batch(batch, RejectReason::NoSpace);
                 None
             }
-        })
+        }
     }
 
     fn propose_staged(&mut self) {
@@ -133,6 +140,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             return;
         }
         let mut placed = self.node.propose();
+        (self.last_proposed, self.awaits_append) = (self.now, placed == Ok(Placement::Forwarded));
         let mut staged = mem::take(&mut self.staged);
         for Staged { callers, bytes, ids } in staged.drain(..) {
             match &mut placed {
@@ -152,29 +160,31 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.staged = staged;
     }
 
-    fn propose_change(&mut self) -> Result<(), Error> {
+    fn propose_change(&mut self) {
         if !self.can_propose_conf_change() {
-            return Ok(());
+            return;
         }
         let Some((tick, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };
-        if self.transfer_before_removal(&change) {
-            self.changes.push_front((tick, change, ticket));
-            return Ok(());
-        }
         let bytes = change.context.len();
-        if self.log_corrupt {
-            self.reject_one(ticket, bytes, RejectReason::LogDamaged);
-            return Ok(());
-        }
-        if self.node.is_leader() && !self.fits_in_log(bytes + ENTRY_OVERHEAD, Priority::Freeing)? {
-            self.reject_one(ticket, bytes, RejectReason::NoSpace);
-            return Ok(());
+        let fits = if self.transfer_before_removal(&change) { None } else { self.change_fits(bytes + ENTRY_OVERHEAD) };
+        match fits {
+            None => return self.changes.push_front((tick, change, ticket)),
+            _ if self.log_corrupt => return self.reject_one(ticket, bytes, RejectReason::LogDamaged),
+            Some(false) => return self.reject_one(ticket, bytes, RejectReason::NoSpace),
+            Some(true) => {}
         }
         match self.node.propose_membership(&change) {
             Ok(Placement::Here(at)) => self.pending.appended(at, [Caller::new(ticket, bytes)].into(), bytes),
             Ok(Placement::Forwarded) => self.forwarded(change.id, bytes, ticket),
             Err(why) => self.reject_one(ticket, bytes, why),
         }
-        Ok(())
+    }
+
+    /// `None`: ask again after the log's next job.
+    pub(super) fn change_fits(&mut self, bytes: usize) -> Option<bool> {
+        if self.log_corrupt || !self.node.is_leader() {
+            return Some(!self.log_corrupt);
+        }
+        self.fits_in_log(bytes, Priority::Freeing)
     }
 }

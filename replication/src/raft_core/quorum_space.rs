@@ -19,7 +19,6 @@ use crate::proposals::batch::ProposalBatch;
 use crate::state_machine::ReplicatedState;
 use crate::status::PeerProgress;
 use crate::storage::space::{self, Priority, UNLIMITED};
-use crate::transport::Message;
 
 /// Election timeouts for which proposals wait for the space that an earlier one may free.
 const RECLAIM_ELECTIONS: u64 = 2;
@@ -39,7 +38,7 @@ pub(super) struct QuorumSpace {
     /// The cost of the last batch that was rejected. 0 while no disk is full.
     rejected_cost: u64,
     /// The leader rejects proposals that need space.
-    is_exhausted: bool,
+    pub(super) is_exhausted: bool,
     /// Proposals that need space wait for it until this tick.
     reclaim_until: u64,
     /// This member's log has only its reserve left.
@@ -64,11 +63,12 @@ impl QuorumSpace {
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn own_room(&self) -> u64 {
-        if self.blocked_output.is_some() {
+        if self.storage.is_blocked() {
             return 0;
         }
         let in_log = self.space.room(&self.storage, &self.node);
-        self.state.memory_left_on_full_disk().map_or(in_log, |in_memory| in_memory.min(in_log))
+        let in_memory = self.state.memory_left_on_full_disk.map(|left| left.saturating_sub(self.apply.bytes));
+        in_memory.map_or(in_log, |in_memory| in_memory.min(in_log))
     }
 
     /// The room that a follower has left after the entries that it has not acknowledged yet.
@@ -94,26 +94,30 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    pub(super) fn fits_in_log(&mut self, bytes: usize, priority: Priority) -> Result<bool, Error> {
-        self.space.fits(&mut self.storage, space::unwritten_cost(&self.node), bytes, priority)
+    /// `None`: ask again after the log's next job.
+    pub(super) fn fits_in_log(&mut self, bytes: usize, priority: Priority) -> Option<bool> {
+        let fits = self.space.fits(&mut self.storage, &self.node, bytes, priority);
+        self.awaits_log |= fits.is_none();
+        fits
     }
 
-    /// Decides on a batch of proposals. A follower only forwards them, so it needs no space.
-    pub(super) fn allowed(&mut self, bytes: usize) -> Result<Allowed, Error> {
+    /// Decides on a batch of proposals, unless it has to wait for the log. A follower only forwards them, so it needs no
+    /// space.
+    pub(super) fn allowed(&mut self, bytes: usize) -> Option<Allowed> {
         if !self.node.is_leader() {
-            return Ok(Allowed::Everything);
+            return Some(Allowed::Everything);
         }
         // The only voter has no use for a margin in memory: its callers apply backpressure at the limit.
         let has_peers = !self.node.is_sole_voter();
         let has_room = !has_peers || self.leader_room() >= space::cost(bytes);
         if has_room && self.fits_in_log(bytes, Priority::Ordinary)? {
-            return Ok(Allowed::Everything);
+            return Some(Allowed::Everything);
         }
         self.quorum_space.rejected_cost = space::cost(bytes);
         self.update_space_state();
-        let has_memory = !has_peers || !self.state.is_memory_exhausted();
+        let has_memory = !has_peers || !self.state.is_memory_exhausted;
         let can_free = has_memory && self.fits_in_log(bytes, Priority::Freeing)?;
-        Ok(if can_free { Allowed::OnlyFreeing } else { Allowed::Nothing })
+        Some(if can_free { Allowed::OnlyFreeing } else { Allowed::Nothing })
     }
 
     /// Records a proposal that frees space. It does not extend a wait, or proposals could wait forever.
@@ -133,16 +137,6 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn retry_without_room(&mut self) {
         let tick = self.tick;
         self.waiting.extend(self.without_room.drain(..).map(|batch| (tick, batch)));
-    }
-
-    /// Adds the hints about space and lag, and passes the messages to the transport.
-    pub(super) fn send(&mut self, mut messages: Vec<Message>) {
-        let (room, commit) = (self.own_room(), self.node.commit());
-        for message in &mut messages {
-            message.set_room(room);
-            message.set_leader_state(commit, self.quorum_space.is_exhausted);
-        }
-        self.transport.send(messages);
     }
 
     pub(super) fn record_room(&mut self, member: u64, room: u64) {
@@ -168,8 +162,8 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Retries preallocation, for a log without a background thread.
     pub(crate) fn retry_space(&mut self) -> Result<(), Error> {
-        if self.storage.is_out_of_space() {
-            self.storage.await_space()?;
+        if self.storage.is_out_of_space() && !self.storage.has_jobs_in_flight() {
+            self.storage.wait_for_segment()?;
         }
         Ok(())
     }

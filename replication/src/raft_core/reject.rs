@@ -24,7 +24,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {
             self.reject_one(lost.ticket, lost.bytes, RejectReason::LeaderChanged);
         }
-        while let Some((_, batch)) = self.waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before) {
+        while !self.accepts_proposals()
+            && let Some((_, batch)) = self.waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before)
+        {
             self.reject_batch(batch, RejectReason::NoLeader);
         }
         while !self.accepts_proposals()
@@ -59,7 +61,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Rejects a batch's remaining callers, and releases the reservation of the whole batch.
     pub(super) fn reject_appended(&mut self, batch: AppendedBatch<S::Ticket>, why: RejectReason) {
-        self.queue.release(batch.count - batch.callers.len(), 0);
+        self.apply.notices.release(batch.count - batch.callers.len(), 0);
         self.reject_all(batch.callers.into_iter().map(|caller| caller.ticket), batch.bytes, why);
     }
 
@@ -75,10 +77,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         why: RejectReason,
     ) {
         let tickets = tickets.into_iter();
-        self.dirty = true;
-        self.queue.release(tickets.len(), bytes);
+        self.apply.notices.release(tickets.len(), bytes);
         self.failed += tickets.len() as u64;
-        tickets.for_each(|ticket| self.state.reject(ticket, why));
+        self.apply.notices.rejections.extend(tickets.map(|ticket| (ticket, why)));
     }
 
     pub(super) fn reject_one(&mut self, ticket: S::Ticket, bytes: usize, why: RejectReason) {

@@ -4,6 +4,8 @@
 //! log at that position, and remove the marker. Only then does the leader get a response. A crash before step two
 //! changes nothing. After step two, the marker tells the next start that the state may be ahead of the log, and that
 //! start completes the installation.
+//!
+//! These steps run under raft's lock. The member is silent meanwhile, but it is too far behind to be part of a quorum.
 
 use mutants::fault;
 
@@ -14,15 +16,26 @@ use crate::node::ready::{Output, Persist};
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
 use crate::state_machine::{RejectReason, ReplicatedState, Snapshot};
+use crate::storage::job::NewLog;
 use crate::storage::markers::Marker;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Installs a received snapshot if the node needs it.
-    pub(super) fn handle_snapshot(&mut self, received: ReceivedSnapshot<S::Received>) -> Result<(), Error> {
-        let ReceivedSnapshot { from, term, snapshot } = received;
-        self.handle_ready()?;
-        let has_space = self.blocked_output.is_none()
-            && self.storage.await_space()?
+    /// Whether a snapshot waits, and the log and the apply stage have finished everything before it.
+    pub(crate) fn can_install(&self) -> bool {
+        self.snapshot_to_install.is_some()
+            && !self.storage.has_job()
+            && !self.storage.has_jobs_in_flight()
+            && !self.state.is_borrowed()
+            && !self.is_apply_reserved
+            && !self.has_apply_work()
+            && !self.node.has_ready()
+    }
+
+    /// Installs the received snapshot if the node needs it.
+    pub(crate) fn install_snapshot(&mut self) -> Result<(), Error> {
+        let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else { return Ok(()) };
+        let has_space = self.storage.is_idle()
+            && self.storage.wait_for_segment()?
             && self.markers.try_set(Marker::Installing(snapshot.at))?;
         let stepped = match Membership::decode(&snapshot.conf_state) {
             _ if !has_space => Err(DropReason::NoSpace),
@@ -31,7 +44,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         };
         match stepped.map(|()| self.node.ready()) {
             Ok(Some(output)) if output.install.is_some() => return self.install(snapshot, output),
-            Ok(Some(output)) => _ = self.handle_output(output)?,
+            Ok(Some(output)) => self.handle_output(output),
             Ok(None) => {}
             Err(why) => self.record_dropped(from, why),
         }
@@ -46,27 +59,38 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         // This member cannot know whether the snapshot includes them.
         self.reject_in_flight(RejectReason::LeaderChanged);
-        self.publish();
-        self.state.install_snapshot(snapshot);
-        if self.state.last_applied() != at {
+        self.publish_now()?;
+        let state = self.state.machine();
+        state.install_snapshot(snapshot);
+        if state.last_applied() != at {
             return Err(Error::NotInstalled { index: at.index });
         }
-        self.storage.begin_anew(at, Vec::new(), self.node.hard_state())?;
+        self.storage.replace(NewLog { after: at, entries: Vec::new(), hard_state: self.node.hard_state() })?;
         self.markers.end_installing()?;
         let applied = at;
         fault!(Mutant::OldIndexAfterSnapshot, let applied = self.applied);
-        self.applied = applied;
-        (self.dirty, self.members_changed) = (true, true);
-        self.handle_output(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output })?;
+        (self.apply.started, self.apply.needs_publish, self.members_changed) = (applied, true, true);
+        self.handle_output(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output });
+        self.publish_now()?;
         self.node.applied(at.index);
         Ok(())
     }
 
-    /// All applied entries are published, so the snapshot is at least as new as raft assumes.
+    /// Runs the apply stage on this thread, without new entries or maintenance.
+    fn publish_now(&mut self) -> Result<(), Error> {
+        let Some(mut stage) = self.take_apply(Some(0))? else { return Ok(()) };
+        stage.run(&mut || {});
+        self.complete_apply(stage)
+    }
+
+    /// Raft knows only of published entries, so the snapshot is at least as new as it assumes.
     pub(super) fn send_snapshots(&mut self) {
+        if self.state.is_borrowed() {
+            return;
+        }
         for (to, term) in self.snapshots.drain(..) {
             if self.node.is_leader() && self.node.term() == term {
-                self.transport.send_snapshot(to, term, self.state.take_snapshot());
+                self.transport.send_snapshot(to, term, self.state.machine().take_snapshot());
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::state_machine::RejectReason;
 
-/// Called on the driver's thread with the applied index, or with the reason for a rejection.
+/// Called by the thread that steps raft, with the applied index, or with the reason for a rejection.
 pub(crate) type ReadCallback = Box<dyn FnOnce(Result<u64, RejectReason>) + Send>;
 
 /// Whether the published state may be read immediately.
@@ -52,11 +52,11 @@ pub struct ReadWaiter {
 }
 
 impl ReadWaiter {
-    /// Calls `callback` exactly once, normally on the driver's thread: with an index at or after the read index once it
+    /// Calls `callback` exactly once, on any thread: with an index at or after the read index once it
     /// is applied and published, or with a rejection. The callback must be short, must not block, and may run before
     /// `then` returns.
     ///
-    /// Reads of one iteration share a request. Retries never stop, so the caller needs its own deadline.
+    /// Reads that wait at the same time share a request. Retries never stop, so the caller needs its own deadline.
     pub fn then(self, callback: impl FnOnce(Result<u64, RejectReason>) + Send + 'static) {
         self.queue.enqueue(Box::new(callback));
     }

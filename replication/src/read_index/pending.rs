@@ -53,6 +53,15 @@ impl PendingReads {
         }
     }
 
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.is_in_flight
+    }
+
+    /// Whether reads wait for entries to be applied.
+    pub(crate) fn awaits_apply(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
     /// Whether reads are queued and no request is in flight.
     pub(crate) fn needs_request(&self) -> bool {
         !self.is_in_flight && !self.queued.is_empty()

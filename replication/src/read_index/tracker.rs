@@ -91,7 +91,9 @@ impl ReadIndexTracker {
     fn send_to_leader(&mut self) -> u64 {
         let (counter, context) = self.fresh_context();
         self.ticks_since_request = 0;
-        self.messages.push(read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context));
+        let mut request = read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context);
+        request.set_reader_term(self.leadership.term);
+        self.messages.push(request);
         counter
     }
 
@@ -107,6 +109,17 @@ impl ReadIndexTracker {
         if self.queued.len().max(self.in_raft.len()) < MAX_PEER_REQUESTS {
             self.queued.push(Requester::Peer { member, context: Bytes::copy_from_slice(context) });
         }
+    }
+
+    /// Responds to a peer whose request needs no round of heartbeats.
+    pub(crate) fn respond(&mut self, member: u64, context: Bytes, index: u64) {
+        let response = read_message(MessageKind::ReadResponse, self.id, member, context);
+        self.messages.push(Message { index, term: self.leadership.term, ..response });
+    }
+
+    /// Whether a round of heartbeats is in flight.
+    pub(crate) fn awaits_heartbeats(&self) -> bool {
+        !self.in_raft.is_empty()
     }
 
     pub(crate) fn has_queued(&self) -> bool {
@@ -125,11 +138,7 @@ impl ReadIndexTracker {
         for requester in requesters.into_iter().flatten() {
             match requester {
                 Requester::Local(round) => self.results.push(ReadIndexResult { round, index: Ok(index) }),
-                Requester::Peer { member, context } => self.messages.push(Message {
-                    index,
-                    term: self.leadership.term,
-                    ..read_message(MessageKind::ReadResponse, self.id, member, context)
-                }),
+                Requester::Peer { member, context } => self.respond(member, context, index),
             }
         }
     }

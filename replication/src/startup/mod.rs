@@ -266,7 +266,8 @@ impl Log {
             if let Some(changes) =
                 force_new_cluster::remove_other_members(identity.member_id, promotion, &mut restored)?
             {
-                storage.persist(changes)?;
+                storage.push(0, changes);
+                storage.flush()?;
             }
             markers.clear(|marker| marker == Marker::Recovering)?;
         }

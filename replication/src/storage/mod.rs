@@ -1,35 +1,55 @@
-//! Persists raft's entries and hard state in the write-ahead log, in a crash-safe order.
+//! The log stage: persists raft's entries and hard state in the write-ahead log, in a crash-safe order.
+//!
+//! [`Storage`] belongs to the raft core and never waits for the disk, except in `flush` and `replace`. It queues raft's
+//! outputs (`batches.rs`) and hands out jobs (`job.rs`). Ordinary writes may be in flight together and complete in any
+//! order; an output counts as durable only together with all earlier ones. Every other job borrows the whole log.
 
+pub(crate) mod batches;
+pub(crate) mod job;
 pub(crate) mod markers;
 pub(crate) mod space;
+#[cfg(test)]
+mod tests;
 
-use crate::entry::{ENTRY_OVERHEAD, Entry, Position, from_wal, to_wal};
+use std::mem;
+use std::time::Duration;
+
+use self::batches::{Batch, Batches};
+use self::job::{Job, LogWrite, NewLog, Task};
 use crate::error::Error;
 use crate::node::ready::{HardState, Persist};
-
-/// Reuses the vector's allocation.
-fn into_wal(entries: Vec<Entry>) -> Vec<wal::Entry> {
-    entries.into_iter().map(to_wal).collect()
-}
 
 pub(crate) fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
     wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }
 
-/// The write-ahead log, plus a commit index that waits for the next batch.
 pub(crate) struct Storage {
-    wal: wal::Wal,
+    /// `None` while a job has it.
+    wal: Option<Box<wal::Wal>>,
+    /// The log's headroom, and whether it was out of space, when a job took it.
+    borrowed_space: (u64, bool),
     /// Maximum bytes of entries in one append. Larger batches are split.
     append_bytes: usize,
-    unwritten: Option<HardState>,
-    /// The value of `unwritten` before the current or last append.
-    unwritten_backup: Option<HardState>,
-    /// A no-space error that `is_writing` found, for `finish` to return.
-    deferred_error: Option<Error>,
+    batches: Batches,
+    /// Runs as soon as no write is in flight.
+    task: Option<Task>,
+    /// The results of `Reserve` (by size) and of `AwaitSegment` (as size 0), until `forget_reservations`.
+    reservations: Vec<(u64, bool)>,
+    /// The log takes no further write until one in flight completes.
+    is_saturated: bool,
+    /// A write in flight found no space. The next one tries other segments.
+    must_retry: bool,
+    /// That failed too. The next batch waits for `retry`.
+    no_space: Option<wal::Error>,
+    has_restarted: bool,
+    needs_seal: bool,
     written_since_tick: bool,
     /// Consecutive ticks without a write.
     idle_ticks: u32,
-    released: u64,
+    /// Ticks for which the oldest job has been running.
+    stalled_ticks: u64,
+    /// The index before which entries may be released, and for which the log has been told.
+    release_before: (u64, u64),
 }
 
 /// After this many idle ticks, ten seconds by default, the log releases its extra spare segments.
@@ -40,186 +60,253 @@ impl Storage {
         // Another member may accept larger requests than this one.
         wal.allow_longer_segments();
         Storage {
-            wal,
+            wal: Some(Box::new(wal)),
+            borrowed_space: (0, false),
             append_bytes,
-            unwritten: None,
-            unwritten_backup: None,
-            deferred_error: None,
+            batches: Batches::default(),
+            task: None,
+            reservations: Vec::new(),
+            is_saturated: false,
+            must_retry: false,
+            no_space: None,
+            has_restarted: false,
+            needs_seal: true,
             written_since_tick: true,
             idle_ticks: 0,
-            released: 0,
+            stalled_ticks: 0,
+            release_before: (0, 0),
         }
     }
 
-    /// Durable on return, unless only the commit index changed. May be retried after a no-space error.
-    pub(crate) fn persist(&mut self, persist: Persist) -> Result<(), Error> {
-        let entries = into_wal(persist.entries);
-        let persisted = match self.write_leading_chunks(&entries, persist.hard_state, persist.can_wait) {
-            Ok(Some((from, hard_state))) => self.append(&entries[from..], hard_state),
-            written => written.map(|_| ()),
-        };
-        self.restore_unwritten(persisted)
+    fn wal(&mut self) -> &mut wal::Wal {
+        self.wal.as_mut().expect("no job has the log")
     }
 
-    /// Starts an asynchronous `persist`, which `finish` completes. Returns the entries.
-    pub(crate) fn begin(&mut self, persist: Persist) -> Result<Vec<Entry>, Error> {
-        let entries = into_wal(persist.entries);
-        let begun = match self.write_leading_chunks(&entries, persist.hard_state, persist.can_wait) {
-            Ok(Some((from, hard_state))) => {
-                self.written_since_tick = true;
-                let hard_state = hard_state.map(hard_state_to_wal);
-                let batch = wal::Batch { entries: &entries[from..], hard_state };
-                self.wal.begin(&batch).map_err(Error::from)
+    pub(crate) fn set_write_depth(&mut self, depth: wal::WriteDepth) {
+        self.wal().set_write_depth(depth);
+    }
+
+    /// Queues the data of raft's output with this number.
+    pub(crate) fn push(&mut self, output: u64, persist: Persist) {
+        self.needs_seal |= !persist.can_wait || persist.hard_state.is_some();
+        self.batches.push(output, persist, self.append_bytes);
+    }
+
+    /// This output and all earlier ones are durable.
+    pub(crate) fn durable_output(&self) -> u64 {
+        self.batches.durable_output()
+    }
+
+    /// Whether `take_job` may return one.
+    pub(crate) fn has_job(&self) -> bool {
+        let Some(wal) = &self.wal else { return false };
+        match self.batches.started {
+            0 => self.task.is_some() || (self.batches.has_queued() && (self.must_retry || !self.is_blocked())),
+            started => {
+                self.task.is_none() && self.batches.has_queued() && !self.is_saturated && started < wal.write_depth()
             }
-            written => written.map(|_| ()),
-        };
-        self.restore_unwritten(begun)?;
-        entries.into_iter().map(from_wal).collect()
+        }
     }
 
-    /// After a no-space error, keeps the waiting commit index for the next append. Takes term and vote from the log,
-    /// because earlier chunks may have written newer ones.
-    fn restore_unwritten(&mut self, result: Result<(), Error>) -> Result<(), Error> {
-        if is_no_space_error(&result) {
-            let written = self.wal.hard_state();
-            self.unwritten = self.unwritten_backup.map(|unwritten_backup| match written {
-                Some(written) => HardState {
-                    term: written.term,
-                    vote: written.vote,
-                    commit: unwritten_backup.commit.max(written.commit),
-                },
-                None => unwritten_backup,
-            });
-        }
-        result
-    }
-
-    /// Writes all chunks but the last. Returns that one's offset and hard state, or `None` if the write can wait.
-    fn write_leading_chunks(
-        &mut self,
-        entries: &[wal::Entry],
-        hard_state: Option<HardState>,
-        can_wait: bool,
-    ) -> Result<Option<(usize, Option<HardState>)>, Error> {
-        self.unwritten_backup = self.unwritten;
-        if hard_state.is_some() {
-            self.unwritten = hard_state;
-        }
-        if can_wait {
+    pub(crate) fn take_job(&mut self) -> Result<Option<LogWrite>, Error> {
+        if !self.has_job() {
             return Ok(None);
         }
-        let (mut from, mut bytes) = (0, 0);
-        for (offset, entry) in entries.iter().enumerate() {
-            let size = entry.data.len() + ENTRY_OVERHEAD;
-            if bytes + size > self.append_bytes && offset > from {
-                // Term and vote must never lag behind the entries, and the commit index must never be ahead of them.
-                let hard_state = self
-                    .unwritten
-                    .map(|whole| HardState { commit: whole.commit.min(entry.index - 1), ..whole });
-                self.append(&entries[from..offset], hard_state)?;
-                (from, bytes) = (offset, 0);
-            }
-            bytes += size;
+        if let Some(task) = self.task.take() {
+            return Ok(Some(self.lend(task, None)));
         }
-        Ok(Some((from, self.unwritten.take())))
-    }
-
-    /// Whether the write started by `begin` is still in flight. Completes it if the device has finished.
-    pub(crate) fn is_writing(&mut self) -> Result<bool, Error> {
-        let writes = self.wal.is_writing();
-        if !writes {
-            match self.finish() {
-                result if is_no_space_error(&result) => self.deferred_error = result.err(),
-                finished => finished?,
-            }
-        }
-        Ok(writes || self.deferred_error.is_some())
-    }
-
-    /// Waits for the write started by `begin`.
-    pub(crate) fn finish(&mut self) -> Result<(), Error> {
-        let finished = match self.deferred_error.take() {
-            Some(error) => Err(error),
-            None => self.wal.finish().map_err(Error::from),
-        };
-        self.restore_unwritten(finished)
-    }
-
-    fn append(&mut self, entries: &[wal::Entry], hard_state: Option<HardState>) -> Result<(), Error> {
-        let hard_state = hard_state.map(hard_state_to_wal);
+        let (Some(wal), Some(batch)) = (&mut self.wal, self.batches.next()) else { return Ok(None) };
+        let last_index = batch.last_index();
+        let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
-        Ok(self.wal.append(&wal::Batch { entries, hard_state })?)
+        if has_segment && !self.must_retry {
+            match wal.prepare(&batch.to_wal()) {
+                Ok(Some(write)) => {
+                    self.batches.start_next();
+                    return Ok(Some(LogWrite { job: Job::Write(write), last_index }));
+                }
+                Ok(None) => {}
+                Err(wal::Error::NoSegment { .. }) => self.batches.restart(),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if self.batches.started > 0 {
+            self.is_saturated = true;
+            return Ok(None);
+        }
+        self.must_retry = false;
+        let batch = self.batches.start_copy();
+        let last_index = batch.last_index();
+        Ok(Some(self.lend(Task::Append(batch), last_index)))
+    }
+
+    fn lend(&mut self, task: Task, last_index: Option<u64>) -> LogWrite {
+        let written = if let Task::Append(batch) = &task { space::cost(batch.bytes) } else { 0 };
+        self.borrowed_space = (self.headroom().saturating_sub(written), self.is_out_of_space());
+        let wal = self.wal.take().expect("no job has the log");
+        LogWrite { job: Job::Exclusive { wal, task, result: None }, last_index }
+    }
+
+    /// Takes back a job that has run. An error is fatal.
+    pub(crate) fn complete(&mut self, write: LogWrite) -> Result<(), Error> {
+        self.is_saturated = false;
+        match write.job {
+            Job::Write(write) => match self.wal().complete(write) {
+                Ok(0) => return Ok(()),
+                Ok(count) => self.batches.complete(count),
+                Err(wal::Error::NoSegment { .. }) => {
+                    self.batches.restart();
+                    self.must_retry = true;
+                }
+                Err(error) => return Err(error.into()),
+            },
+            Job::Exclusive { wal, task, result } => {
+                self.wal = Some(wal);
+                self.complete_task(task, result.expect("the job has run"))?;
+                self.release_before(self.release_before.0)?;
+            }
+        }
+        self.stalled_ticks = 0;
+        Ok(())
+    }
+
+    fn complete_task(&mut self, task: Task, result: Result<(), wal::Error>) -> Result<(), Error> {
+        let no_space = match (result, &task) {
+            (Ok(()), _) => None,
+            (Err(error @ wal::Error::NoSegment { .. }), _) => Some(error),
+            (Err(error @ wal::Error::TooLarge { .. }), Task::Reserve(_) | Task::Replace(_)) => Some(error),
+            (Err(error), _) => return Err(error.into()),
+        };
+        let succeeded = no_space.is_none();
+        match task {
+            Task::Append(_) => {
+                if succeeded { self.batches.complete(1) } else { self.batches.restart() }
+                self.no_space = no_space;
+            }
+            Task::Seal(hard_state) | Task::ReleaseAll(hard_state) if !succeeded => {
+                self.batches.is_hard_state_new |= hard_state.is_some();
+                self.needs_seal = true;
+            }
+            Task::Seal(_) => {}
+            Task::Reserve(bytes) => self.reservations.push((bytes, succeeded)),
+            Task::AwaitSegment => self.reservations.push((0, succeeded)),
+            Task::ReleaseAll(_) | Task::Replace(_) => (self.has_restarted, self.needs_seal) = (succeeded, true),
+        }
+        Ok(())
+    }
+
+    /// Runs all jobs on this thread. None may be in flight. Fails if a batch finds no space.
+    pub(crate) fn flush(&mut self) -> Result<(), Error> {
+        self.retry();
+        while let Some(mut write) = self.take_job()? {
+            write.run();
+            self.complete(write)?;
+        }
+        self.no_space.take().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Whether a write has found no space, and none has succeeded since.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.no_space.is_some()
+    }
+
+    /// Lets a blocked write try again.
+    pub(crate) fn retry(&mut self) {
+        self.must_retry |= self.is_blocked() && self.wal.is_some();
+    }
+
+    pub(crate) fn has_jobs_in_flight(&self) -> bool {
+        self.wal.is_none() || self.batches.started > 0
+    }
+
+    /// Whether everything is durable, and no job waits or runs.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.wal.is_some() && self.task.is_none() && self.batches.is_empty()
+    }
+
+    /// Whether new entries would have to wait for a write in flight.
+    pub(crate) fn is_busy(&self) -> bool {
+        let is_full = self.wal.as_ref().is_none_or(|wal| self.batches.started >= wal.write_depth());
+        !self.is_blocked() && (is_full || self.batches.has_queued())
+    }
+
+    /// The batch being written, if no other is.
+    pub(crate) fn only_write(&self) -> Option<&Batch> {
+        self.batches.only_started()
+    }
+
+    /// Bytes of the entries that are not durable.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.batches.bytes as u64
+    }
+
+    /// Log space needed for the batches whose writes have not started.
+    pub(crate) fn queued_cost(&self) -> u64 {
+        if self.batches.has_queued() { space::cost(self.batches.queued_bytes) } else { 0 }
+    }
+
+    pub(crate) fn stalled_ticks(&self) -> u64 {
+        self.stalled_ticks
+    }
+
+    pub(crate) fn write_latency(&self) -> Option<Duration> {
+        self.wal.as_ref().map(|wal| wal.write_latency())
     }
 
     /// After a tick without writes, persists the commit index and seals the log.
-    pub(crate) fn tick(&mut self) -> Result<(), Error> {
-        self.idle_ticks = if self.written_since_tick { 0 } else { self.idle_ticks.saturating_add(1) };
-        if !self.written_since_tick {
-            self.seal()?;
-        }
+    pub(crate) fn tick(&mut self) {
+        self.stalled_ticks += u64::from(self.has_jobs_in_flight());
+        let is_idle = !mem::take(&mut self.written_since_tick) && self.is_idle();
+        self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         if self.idle_ticks >= IDLE_TICKS {
             self.release_spares();
         }
-        self.written_since_tick = false;
-        Ok(())
+        if is_idle {
+            self.seal();
+        }
+    }
+
+    /// Asks an idle log to persist the commit index and to seal itself. No caller depends on its success.
+    pub(crate) fn seal(&mut self) {
+        if self.is_idle() && mem::take(&mut self.needs_seal) {
+            self.task = Some(Task::Seal(self.batches.take_hard_state()));
+        }
     }
 
     pub(crate) fn release_spares(&mut self) {
-        self.wal.trim_spares();
-    }
-
-    /// Persists the commit index and seals the log. Returns false if there is no space; no caller depends on it.
-    pub(crate) fn seal(&mut self) -> Result<bool, Error> {
-        let left = self.unwritten.take();
-        let appended = left.map_or(Ok(()), |hard_state| self.append(&[], Some(hard_state)));
-        let sealed = appended.and_then(|()| Ok(self.wal.seal()?));
-        if is_no_space_error(&sealed) {
-            self.unwritten = left;
-            return Ok(false);
-        }
-        sealed.map(|()| true)
+        self.wal.iter_mut().for_each(|wal| wal.trim_spares());
     }
 
     pub(crate) fn release_before(&mut self, index: u64) -> Result<(), Error> {
-        if index > self.released {
-            self.released = index;
-            self.wal.release_before(index)?;
+        let (wanted, released) = &mut self.release_before;
+        *wanted = index.max(*wanted);
+        if let Some(wal) = self.wal.as_mut().filter(|_| wanted > released) {
+            (*released, self.needs_seal) = (*wanted, true);
+            wal.release_before(*wanted)?;
         }
         Ok(())
     }
 
-    pub(crate) fn last_index(&self) -> u64 {
-        self.wal.last_index()
+    /// Asks an idle log to continue in a new segment, with these contents or none. See `take_restarted`.
+    pub(crate) fn restart(&mut self, contents: Option<NewLog>) {
+        self.task = Some(contents.map_or_else(|| Task::ReleaseAll(self.batches.take_hard_state()), Task::Replace));
     }
 
-    /// Releases all entries and continues in a new segment. Returns false if there is no space.
-    pub(crate) fn release_all(&mut self) -> Result<bool, Error> {
-        if !self.seal()? {
-            return Ok(false);
-        }
-        match self.wal.release_all() {
-            Ok(()) => Ok(true),
-            Err(wal::Error::NoSegment { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+    /// Whether a `restart` has succeeded since the last call.
+    pub(crate) fn take_restarted(&mut self) -> bool {
+        mem::take(&mut self.has_restarted)
     }
 
-    /// Replaces the whole log.
-    pub(crate) fn begin_anew(
-        &mut self,
-        after: Position,
-        entries: Vec<Entry>,
-        hard_state: HardState,
-    ) -> Result<(), Error> {
-        let start = wal::Start { index: after.index, term: after.term };
-        self.wal.reset(start, &into_wal(entries), hard_state_to_wal(hard_state))?;
-        (self.unwritten, self.written_since_tick) = (None, true);
-        Ok(())
+    /// Replaces an idle log, on this thread.
+    pub(crate) fn replace(&mut self, contents: NewLog) -> Result<(), Error> {
+        (self.written_since_tick, self.needs_seal) = (true, true);
+        self.batches.is_hard_state_new = false;
+        Ok(Task::Replace(contents).run(self.wal())?)
     }
 
-    /// Bytes that can certainly be appended.
+    /// Bytes that can certainly be appended after the writes in flight.
     pub(crate) fn headroom(&self) -> u64 {
-        self.wal.headroom()
+        self.wal.as_ref().map_or(self.borrowed_space.0, |wal| wal.headroom())
     }
 
     pub(crate) fn append_bytes(&self) -> u64 {
@@ -228,12 +315,12 @@ impl Storage {
 
     /// Whether preallocating the next segment failed for lack of space.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        self.wal.is_out_of_space()
+        self.wal.as_ref().map_or(self.borrowed_space.1, |wal| wal.is_out_of_space())
     }
 
     /// Why preallocation failed, with the path and the OS error.
     pub(crate) fn no_space_reason(&self) -> Option<String> {
-        match self.wal.next_segment() {
+        match self.wal.as_ref()?.next_segment() {
             wal::NextSegment::Refused { reason, .. } | wal::NextSegment::Failed { reason, .. } => {
                 Some(reason)
             }
@@ -241,110 +328,37 @@ impl Storage {
         }
     }
 
-    /// Waits for the next segment. Returns false if the disk is full, and an error for any other failure.
-    pub(crate) fn await_space(&mut self) -> Result<bool, Error> {
-        match self.wal.await_segment() {
-            Ok(()) => Ok(true),
+    /// Whether the next segment can be had. `None`: ask again after the next job.
+    pub(crate) fn await_space(&mut self) -> Option<bool> {
+        self.reserve(0)
+    }
+
+    /// Whether one segment can have this much space. `None`: ask again after the next job.
+    pub(crate) fn reserve(&mut self, bytes: u64) -> Option<bool> {
+        let known = self.reservations.iter().find(|(reserved, _)| *reserved == bytes);
+        if known.is_none() && self.task.is_none() && self.wal.is_some() {
+            self.task = Some(if bytes == 0 { Task::AwaitSegment } else { Task::Reserve(bytes) });
+        }
+        known.map(|(_, succeeded)| *succeeded)
+    }
+
+    /// Call it after each step. The answers stay while a request that needs several is in progress.
+    pub(crate) fn forget_reservations(&mut self) {
+        if self.task.is_none() && self.wal.is_some() {
+            self.reservations.clear();
+        }
+    }
+
+    /// Waits on this thread for the next segment of an idle log. Returns false if the disk is full.
+    pub(crate) fn wait_for_segment(&mut self) -> Result<bool, Error> {
+        match self.wal().await_segment() {
             Err(wal::Error::NoSegment { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
+            waited => Ok(waited.map(|()| true)?),
         }
     }
 
-    /// Makes sure that one segment has this much space. Returns false if the disk is too full.
-    pub(crate) fn reserve(&mut self, bytes: u64) -> Result<bool, Error> {
-        match self.wal.reserve(bytes) {
-            Ok(()) => Ok(true),
-            Err(wal::Error::NoSegment { .. } | wal::Error::TooLarge { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    pub(crate) fn stats(&self) -> wal::Stats {
-        self.wal.stats()
-    }
-}
-
-pub(crate) fn is_no_space_error(result: &Result<(), Error>) -> bool {
-    matches!(result, Err(Error::Wal(wal::Error::NoSegment { .. })))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use fake_disk::{Hooked, Operation};
-
-    use super::*;
-    use crate::entry::EntryKind;
-
-    fn small_segments() -> wal::Options {
-        let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);
-        wal::Options { segment_bytes: 8192, upkeep, fill, ..wal::Options::default() }
-    }
-
-    fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {
-        let index = storage.last_index() + 1;
-        let entries = vec![Entry { index, term: 1, kind: EntryKind::Proposal, data: vec![7; bytes].into() }];
-        storage.persist(Persist { entries, hard_state: None, can_wait: false })
-    }
-
-    #[test]
-    fn an_idle_log_releases_its_extra_spare_segments() {
-        let dir = tempfile::tempdir().unwrap();
-        let options = small_segments();
-        let (io, kept) = (Arc::new(wal::OsIo::new()), options.spares);
-        let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
-        let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
-        let mut storage = Storage::new(wal, 4096);
-        for _ in 0..40 {
-            put(&mut storage, 3000).unwrap();
-        }
-        storage.release_before(storage.last_index()).unwrap();
-        let spares = || {
-            let names = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name());
-            names.filter(|name| name.to_string_lossy().ends_with(".spare")).count()
-        };
-        // The first tick sees the writes, and the second seals the log.
-        (0..IDLE_TICKS).for_each(|_| storage.tick().unwrap());
-        assert!(spares() > kept, "{} spares", spares());
-        storage.tick().unwrap();
-        assert_eq!(spares(), kept);
-    }
-
-    /// Neither a failed seal nor a failed restart may stop the member. Both are retried.
-    #[test]
-    fn seal_and_restart_tolerate_a_full_disk() {
-        let (dir, full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
-        let is_full = Arc::clone(&full);
-        let disk = Arc::new(Hooked::new(move |operation| match operation {
-            Operation::Open(wal::Access::Create) if is_full.load(Ordering::Relaxed) => {
-                Err(std::io::ErrorKind::StorageFull.into())
-            }
-            _ => Ok(()),
-        }));
-        let options = small_segments();
-        let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
-        let open = || wal::Wal::open(dir.path(), disk.clone(), options.clone()).unwrap();
-        drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());
-        let mut storage = Storage::new(open().0, 4096);
-        full.store(true, Ordering::Relaxed);
-        // Fill the preallocated segment to its last byte.
-        for bytes in [3000, 1000, 300, 100, 10, 1] {
-            while put(&mut storage, bytes).is_ok() {}
-        }
-        let hard_state = HardState { term: 3, vote: 1, commit: 2 };
-        let waits = Persist { entries: Vec::new(), hard_state: Some(hard_state), can_wait: true };
-        storage.persist(waits).unwrap();
-        for _ in 0..3 {
-            storage.tick().unwrap();
-            assert!(!storage.seal().unwrap() && !storage.release_all().unwrap());
-        }
-        full.store(false, Ordering::Relaxed);
-        assert!(storage.release_all().unwrap());
-        let last = storage.last_index();
-        drop(storage);
-        let (wal, recovered) = open();
-        assert_eq!((wal.last_index(), recovered.hard_state), (last, Some(hard_state_to_wal(hard_state))));
+    /// `None` while a job has the log.
+    pub(crate) fn stats(&self) -> Option<wal::Stats> {
+        self.wal.as_ref().map(|wal| wal.stats())
     }
 }

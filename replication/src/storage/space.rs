@@ -1,6 +1,6 @@
 //! Admission control for the log while the disk is full.
 //!
-//! Raft cannot be told that one of its entries was not written, and a log error during an iteration stops the member.
+//! Raft cannot be told that one of its entries was not written, and a log error stops the member.
 //! So space is checked before a proposal becomes an entry: raft never holds more than the log can certainly write. One
 //! reserve is kept for proposals that free space (compaction, deletes). A smaller one is kept for raft itself: votes,
 //! the first entry of a term, and release records. `raft_core/quorum_space.rs` extends this to a cluster.
@@ -8,7 +8,6 @@
 //! The member waits only for lack of space. Any other device error stops it when it needs the next segment.
 
 use crate::entry::ENTRY_OVERHEAD;
-use crate::error::Error;
 use crate::node::Node;
 use crate::storage::Storage;
 
@@ -69,7 +68,7 @@ impl SpaceBudget {
         }
         // A write cannot span segments, so only one of this size is certain to fit.
         let max_bytes = if storage.is_out_of_space() { UNLIMITED } else { storage.append_bytes() };
-        storage.headroom().saturating_sub(self.reserve + unwritten_cost(node)).min(max_bytes)
+        storage.headroom().saturating_sub(self.reserve + unwritten_cost(node) + storage.queued_cost()).min(max_bytes)
     }
 
     /// Bytes that must remain after a write.
@@ -82,38 +81,39 @@ impl SpaceBudget {
         }
     }
 
-    /// Whether entries of any size can be written, given the `pending` cost of unwritten ones. Waits for a segment in
-    /// preallocation, and extends it if necessary.
-    pub(crate) fn fits(
-        &mut self,
-        storage: &mut Storage,
-        pending: u64,
-        bytes: usize,
-        priority: Priority,
-    ) -> Result<bool, Error> {
+    /// Whether entries of any size can be written after those that `node` and `storage` hold. `None`: ask again after
+    /// the log's next job, which writes earlier entries, waits for a segment in preallocation, or extends it.
+    pub(crate) fn fits(&mut self, storage: &mut Storage, node: &Node, bytes: usize, priority: Priority) -> Option<bool> {
+        let pending = unwritten_cost(node) + storage.queued_cost();
         let (needed, floor) = (pending + cost(bytes), self.floor(priority));
+        if storage.is_blocked() {
+            return Some(false);
+        }
         if needed > storage.append_bytes() {
+            if pending > 0 {
+                return None;
+            }
             let fits = storage.reserve(needed + self.reserve)?
                 || (floor < self.reserve && storage.reserve(needed + floor)?);
             if !fits {
                 self.full_ticks = self.election_ticks;
             }
-            return Ok(fits);
+            return Some(fits);
         }
         let headroom = storage.headroom();
         if headroom >= needed + self.reserve {
-            return Ok(true);
+            return Some(true);
         }
         if storage.is_out_of_space() {
-            return Ok(headroom >= needed + floor);
+            return Some(headroom >= needed + floor);
         }
         // The next segment is being preallocated, and will restore the reserve.
-        Ok(headroom >= needed + self.raft_reserve || storage.await_space()? || headroom >= needed + floor)
+        Some(headroom >= needed + self.raft_reserve || storage.await_space()? || headroom >= needed + floor)
     }
 
-    /// Whether the whole batch can be written without waiting for a segment.
-    pub(crate) fn has_space(&self, storage: &Storage, pending: u64, bytes: usize) -> bool {
-        storage.headroom() >= pending + cost(bytes) + self.reserve
+    /// Whether an idle log can write the whole batch without waiting for a segment.
+    pub(crate) fn has_space(&self, storage: &Storage, bytes: usize) -> bool {
+        storage.headroom() >= cost(bytes) + self.reserve
     }
 }
 

@@ -1,4 +1,5 @@
-//! Bugs that etcd has had. The cluster simulation (`server/src/simulation`) must find each of them in Graven.
+//! Bugs that etcd has had, and those that an asynchronous log invites. The cluster simulation (`server/src/simulation`)
+//! must find each of them in Graven.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
@@ -76,4 +77,14 @@ mutants! {
     DamageIgnored = 37,
     /// etcd#14143: the member relies on data that was not synced.
     LogNotSynced = 38,
+    /// A follower acknowledges entries before they are durable.
+    AckedBeforeDurable = 40,
+    /// A member grants its vote before the vote is durable.
+    VotedBeforeDurable = 41,
+    /// A linearizable read runs when its index is committed, before it is applied.
+    ReadBeforeApplied = 42,
+    /// The completion of a truncated write counts for the entries that replaced it.
+    TruncatedWriteBelieved = 43,
+    /// A checkpoint has entries that are not durable in the log.
+    CheckpointAheadOfLog = 44,
 }

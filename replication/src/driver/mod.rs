@@ -1,0 +1,234 @@
+//! The driver, which runs the raft core of one member on a pool of workers (`pool.rs`).
+//!
+//! Its own thread runs no job, so nothing delays it: it ticks, keeps deadlines, and stops the member.
+
+mod pool;
+mod ticker;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use self::pool::{Pool, WORKERS};
+use self::ticker::Ticker;
+use crate::config::{Config, FailStop};
+use crate::error::Error;
+use crate::queue::peer_inbox::PeerInbox;
+use crate::queue::proposer::Proposer;
+use crate::read_index::gate::Reads;
+use crate::startup::{Log, LogOpener};
+use crate::state_machine::{RejectReason, ReplicatedState};
+use crate::status::Status;
+use crate::stepper::Stepper;
+use crate::transport::Transport;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    /// Complete everything queued, then close the log.
+    Graceful,
+    /// Stop at once, as if the process had been killed.
+    Immediate,
+}
+
+/// A running member. Dropping it without `stop` acts like a kill: nothing more is written, and no response is sent.
+pub struct Driver<S: ReplicatedState> {
+    proposer: Proposer<S::Ticket>,
+    reads: Reads,
+    peers: PeerInbox<S::Received>,
+    status: Status,
+    stop: Arc<OnceLock<Stop>>,
+    thread: Option<JoinHandle<Result<S, Error>>>,
+}
+
+/// Opens or creates the log, replays committed entries up to the next membership change, and starts the driver, which
+/// applies the rest. The only voter becomes leader as soon as the rest is applied.
+///
+/// The configuration is validated first. Any problem with the log is reported before this returns.
+pub fn start<S: ReplicatedState>(
+    config: Config,
+    io: Arc<dyn wal::Io>,
+    mut state: S,
+    transport: Box<dyn Transport<S::View>>,
+) -> Result<Driver<S>, Error> {
+    let opener = LogOpener::begin(&config, io, state.last_applied())?;
+    opener.check_identity(config.identity)?;
+    let log = opener.replay(&mut state)?;
+    start_with(config, log, state, transport)
+}
+
+/// Like [`start`], with a log that is already open. The log's identity overrides `config.identity`.
+pub fn start_with<S: ReplicatedState>(
+    config: Config,
+    log: Log,
+    state: S,
+    transport: Box<dyn Transport<S::View>>,
+) -> Result<Driver<S>, Error> {
+    let Stepper { core, proposer, reads, peers, status, .. } = Stepper::new(&config, log, state, transport)?;
+    let stop = Arc::<OnceLock<Stop>>::default();
+    let (timer_stop, timer_status) = (Arc::clone(&stop), status.clone());
+    let thread = spawn("replication".to_owned(), move || {
+        let pool = Arc::new(Pool::new(core));
+        let mut timer = Timer { pool, workers: Vec::new(), stop: timer_stop, status: timer_status };
+        if let Err(error) = timer.start_workers() {
+            timer.pool.halt(&mut timer.pool.lock(), error);
+        }
+        timer.run(config.tick, &config.fail_stop)
+    })?;
+    Ok(Driver { proposer, reads, peers, status, stop, thread: Some(thread) })
+}
+
+impl<S: ReplicatedState> Driver<S> {
+    /// The handle for submitting proposals.
+    pub fn proposer(&self) -> &Proposer<S::Ticket> {
+        &self.proposer
+    }
+
+    /// The handle for linearizable reads.
+    pub fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    /// The handle for delivering messages from peers.
+    pub fn peers(&self) -> &PeerInbox<S::Received> {
+        &self.peers
+    }
+
+    /// The current status and counters.
+    pub fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// Applies or rejects everything queued, closes the log, joins the threads and returns the state machine. An error
+    /// means that storage had failed.
+    pub fn stop(mut self) -> Result<S, Error> {
+        self.join(Stop::Graceful)
+    }
+
+    fn join(&mut self, stop: Stop) -> Result<S, Error> {
+        let thread = self.thread.take().ok_or(Error::DriverEnded)?;
+        let _ = self.stop.set(stop);
+        thread.thread().unpark();
+        thread.join().map_err(|_| Error::DriverEnded)?
+    }
+}
+
+impl<S: ReplicatedState> Drop for Driver<S> {
+    fn drop(&mut self) {
+        // Drop cannot report a panic or an error.
+        let _ = self.join(Stop::Immediate);
+    }
+}
+
+impl<S: ReplicatedState> fmt::Debug for Driver<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Driver").field("status", &self.status).finish_non_exhaustive()
+    }
+}
+
+/// The driver's own thread.
+struct Timer<S: ReplicatedState> {
+    pool: Arc<Pool<S>>,
+    workers: Vec<JoinHandle<()>>,
+    stop: Arc<OnceLock<Stop>>,
+    status: Status,
+}
+
+/// Halts the member if a worker panics.
+struct HaltOnPanic<S: ReplicatedState>(Arc<Pool<S>>);
+
+impl<S: ReplicatedState> Drop for HaltOnPanic<S> {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            self.0.halt(&mut self.0.lock(), Error::DriverEnded);
+        }
+    }
+}
+
+impl<S: ReplicatedState> Timer<S> {
+    fn start_workers(&mut self) -> Result<(), Error> {
+        for worker in 0..WORKERS {
+            let guard = HaltOnPanic(Arc::clone(&self.pool));
+            self.workers.push(spawn(format!("replication-{worker}"), move || guard.0.work(worker))?);
+        }
+        let pool: Weak<Pool<S>> = Arc::downgrade(&self.pool);
+        self.pool.queue.set_runner(pool);
+        Ok(())
+    }
+
+    fn run(mut self, tick: Duration, fail_stop: &FailStop) -> Result<S, Error> {
+        let pool = Arc::clone(&self.pool);
+        let result = self.run_until_stopped(tick);
+        if let Err(error) = &result {
+            tracing::error!(%error, "storage failed; this member stops");
+            // A write may hang forever, so wait only for the state machine.
+            while !matches!(error, Error::DriverEnded) && !report_failure(&pool, error) {
+                thread::park_timeout(tick);
+            }
+            fail_stop(error);
+        }
+        self.join_workers();
+        let mut core = pool.lock().core.take().expect("only the driver removes the core");
+        result?;
+        if core.state.is_borrowed() { Err(Error::DriverEnded) } else { Ok(core.state.borrow().state) }
+    }
+
+    /// Returns with the member halted.
+    fn run_until_stopped(&self, tick: Duration) -> Result<(), Error> {
+        let pool = &*self.pool;
+        let mut clock = Ticker::new(tick);
+        loop {
+            let stop = self.stop.get().copied();
+            if stop.is_some() {
+                pool.queue.close(RejectReason::Stopped);
+            }
+            pool.queue.enter();
+            let mut slot = pool.lock();
+            slot.is_halted |= stop == Some(Stop::Immediate);
+            slot.core.iter_mut().for_each(|core| core.is_stopping = stop.is_some());
+            pool.step(&mut slot, clock.poll(Instant::now(), &self.status));
+            if slot.is_halted {
+                return slot.failure.take().map_or(Ok(()), Err);
+            }
+            if let Some(core) = slot.core.as_mut().filter(|core| core.is_stopping && core.is_idle()) {
+                let finished = core.finish();
+                slot.is_halted = true;
+                return finished;
+            }
+            pool.leave(slot, false);
+            let wakes = pool.queue.arm_timer(clock.due - pool.started);
+            thread::park_timeout(wakes.saturating_sub(pool.started.elapsed()));
+        }
+    }
+
+    fn join_workers(&mut self) {
+        self.pool.queue.close(RejectReason::Stopped);
+        let mut slot = self.pool.lock();
+        slot.is_halted = true;
+        slot.core.iter().for_each(|core| core.local_reads.permit(false));
+        drop(slot);
+        self.pool.queue.end();
+        // A worker has already reported its panic.
+        self.workers.drain(..).for_each(|worker| _ = worker.join());
+    }
+}
+
+/// Also after a panic of this thread.
+impl<S: ReplicatedState> Drop for Timer<S> {
+    fn drop(&mut self) {
+        self.join_workers();
+    }
+}
+
+/// Returns false while a worker has the state machine.
+fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
+    let mut slot = pool.lock();
+    let Some(core) = slot.core.as_mut().filter(|core| !core.state.is_borrowed()) else { return false };
+    core.state.machine().storage_failed(error);
+    true
+}
+
+fn spawn<R: Send + 'static>(name: String, run: impl FnOnce() -> R + Send + 'static) -> Result<JoinHandle<R>, Error> {
+    let thread = thread::Builder::new().name(name).spawn(run);
+    thread.map_err(|error| Error::Config(format!("cannot start a thread of the driver: {error}")))
+}

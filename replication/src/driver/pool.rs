@@ -1,0 +1,267 @@
+//! The threads that step raft and run its jobs.
+//!
+//! No thread owns raft. A worker locks it, steps it, takes a job, and runs the job after it has unlocked. Inputs that
+//! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
+//! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use crate::apply_stage::ApplyStage;
+use crate::error::Error;
+use crate::queue::handoff::{Due, Request};
+use crate::queue::{Hold, InlineRunner, Inputs, Queue};
+use crate::raft_core::RaftCore;
+use crate::state_machine::{RejectReason, ReplicatedState};
+use crate::storage::job::LogWrite;
+
+/// One for each write in flight, one for apply, and one that is always free for raft.
+pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 2;
+/// With fewer cores, a hand-over to another thread costs more than it gains.
+const SPARE_CORES: usize = 4;
+/// Work that no caller waits for may wait for a write of this duration.
+const SHORT_WRITE: Duration = Duration::from_micros(500);
+
+pub(super) struct Pool<S: ReplicatedState> {
+    slot: Mutex<Slot<S>>,
+    pub(super) queue: Arc<Queue<S::Ticket>>,
+    pub(super) started: Instant,
+    /// The driver's own thread, which is told when the member fails or stops.
+    timer: Thread,
+    is_detached: bool,
+}
+
+/// The state behind raft's lock.
+pub(super) struct Slot<S: ReplicatedState> {
+    /// Present until the driver exits.
+    pub(super) core: Option<RaftCore<S>>,
+    /// Empty between steps, but keeps its allocations.
+    taken: Inputs<S::Ticket>,
+    /// No step runs, and no job starts.
+    pub(super) is_halted: bool,
+    pub(super) failure: Option<Error>,
+    /// The apply stage has waited for one write already.
+    is_apply_postponed: bool,
+}
+
+/// The jobs of one thread. With both, the write has started and the stage runs while the disk is busy.
+struct Jobs<S: ReplicatedState> {
+    write: Option<LogWrite>,
+    apply: Option<Box<ApplyStage<S>>>,
+    /// The apply stage has work, which this thread does after the write.
+    postpones_apply: bool,
+}
+
+impl<S: ReplicatedState> Jobs<S> {
+    fn new(write: Option<LogWrite>, apply: Option<Box<ApplyStage<S>>>) -> Jobs<S> {
+        Jobs { write, apply, postpones_apply: false }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.write.is_none() && self.apply.is_none()
+    }
+
+    fn apply(&mut self) {
+        if let Some(stage) = &mut self.apply {
+            stage.run(&mut || self.write.iter_mut().for_each(LogWrite::poll));
+        }
+    }
+
+    fn run(&mut self) {
+        self.apply();
+        self.write.iter_mut().for_each(LogWrite::run);
+    }
+}
+
+impl<S: ReplicatedState> Slot<S> {
+    fn request(&self, postpones_apply: bool) -> Request<Hold> {
+        let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
+        let request = core.request();
+        let has_job = core.storage.has_job() || core.can_install() || (!postpones_apply && core.apply_demand().is_some());
+        if has_job { Request { due: Due::Now, ..request } } else { request }
+    }
+}
+
+impl<S: ReplicatedState> Pool<S> {
+    /// Call it on the driver's thread.
+    pub(super) fn new(mut core: RaftCore<S>) -> Pool<S> {
+        core.shares_thread = thread::available_parallelism().map_or(1, usize::from) < SPARE_CORES;
+        core.storage.set_write_depth(wal::WriteDepth::Adaptive);
+        let (queue, is_detached) = (Arc::clone(&core.queue), core.state.is_detached());
+        let taken = Inputs::default();
+        let slot = Slot { core: Some(core), taken, is_halted: false, failure: None, is_apply_postponed: false };
+        Pool { slot: Mutex::new(slot), queue, started: Instant::now(), timer: thread::current(), is_detached }
+    }
+
+    /// After a panic the member is halted, and the core is only dropped.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Slot<S>> {
+        self.slot.lock().unwrap_or_else(|poisoned| {
+            let mut slot = PoisonError::into_inner(poisoned);
+            self.halt(&mut slot, Error::DriverEnded);
+            slot
+        })
+    }
+
+    pub(super) fn halt(&self, slot: &mut Slot<S>, error: Error) {
+        self.queue.close(RejectReason::Stopped);
+        slot.core.iter().for_each(|core| core.local_reads.permit(false));
+        if !std::mem::replace(&mut slot.is_halted, true) {
+            slot.failure = Some(error);
+            self.timer.unpark();
+        }
+    }
+
+    /// Runs `work` unless the member is halted, and halts it on an error.
+    fn with_core<R>(
+        &self,
+        slot: &mut Slot<S>,
+        work: impl FnOnce(&mut RaftCore<S>, &mut Inputs<S::Ticket>) -> Result<R, Error>,
+    ) -> Option<R> {
+        let core = slot.core.as_mut().filter(|_| !slot.is_halted)?;
+        work(core, &mut slot.taken).map_err(|error| self.halt(slot, error)).ok()
+    }
+
+    /// Steps raft with all inputs. The thread must be active.
+    pub(super) fn step(&self, slot: &mut Slot<S>, ticked: bool) {
+        self.with_core(slot, |core, taken| {
+            self.queue.take(taken);
+            core.step(taken, self.started.elapsed(), ticked)
+        });
+    }
+
+    /// Unlocks raft, and wakes the thread that has to go on.
+    pub(super) fn leave(&self, slot: MutexGuard<'_, Slot<S>>, postpones_apply: bool) {
+        let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
+        drop(slot);
+        wakeup.send();
+    }
+
+    /// Runs the jobs outside the lock, and returns with the lock and their results.
+    fn run<'p>(&'p self, mut slot: MutexGuard<'p, Slot<S>>, mut jobs: Jobs<S>) -> MutexGuard<'p, Slot<S>> {
+        if !self.is_detached {
+            jobs.apply();
+            self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
+            if jobs.is_empty() {
+                return slot;
+            }
+        }
+        self.leave(slot, jobs.postpones_apply);
+        jobs.run();
+        self.queue.enter();
+        let mut slot = self.lock();
+        self.complete(&mut slot, jobs);
+        slot
+    }
+
+    fn complete(&self, slot: &mut Slot<S>, Jobs { write, mut apply, .. }: Jobs<S>) {
+        self.with_core(slot, |core, _| {
+            apply.take().map_or(Ok(()), |stage| core.complete_apply(stage))?;
+            write.map_or(Ok(()), |write| core.complete_write(write))
+        });
+        let Some(core) = &mut slot.core else { return };
+        // A halted member still returns its state machine.
+        apply.into_iter().for_each(|stage| core.state.put_back(stage));
+        if slot.is_halted || core.is_stopping {
+            self.timer.unpark();
+        }
+    }
+
+    /// The loop of a worker.
+    pub(super) fn work(&self, worker: usize) {
+        self.queue.enter();
+        let mut slot = self.lock();
+        loop {
+            self.step(&mut slot, false);
+            let mut is_postponed = slot.is_apply_postponed;
+            let Some(jobs) = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed)) else { return };
+            slot.is_apply_postponed = is_postponed;
+            if !jobs.is_empty() {
+                slot = self.run(slot, jobs);
+                continue;
+            }
+            if slot.core.as_ref().is_some_and(|core| core.is_stopping) {
+                self.timer.unpark();
+            }
+            let idle = self.queue.become_idle(worker, slot.request(false));
+            // Also without a pause: the timer and the end of a job need the lock.
+            drop(slot);
+            if let Some(wakeup) = idle {
+                wakeup.send();
+                if !self.queue.wait(worker) {
+                    return;
+                }
+            }
+            slot = self.lock();
+        }
+    }
+
+    /// For a caller that is active but must not wait for the lock.
+    fn try_lock(&self) -> Option<MutexGuard<'_, Slot<S>>> {
+        let slot = self.slot.try_lock().ok();
+        if slot.is_none() {
+            self.queue.leave(None).send();
+        }
+        slot
+    }
+}
+
+/// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
+/// delays nobody.
+fn take_jobs<S: ReplicatedState>(core: &mut RaftCore<S>, is_postponed: &mut bool) -> Result<Jobs<S>, Error> {
+    if core.can_install() {
+        core.install_snapshot()?;
+    }
+    let Some(mut write) = core.take_write()? else {
+        *is_postponed = false;
+        return Ok(Jobs::new(None, core.take_apply(None)?));
+    };
+    let Some(demand) = core.apply_demand().filter(|demand| demand.is_short) else {
+        return Ok(Jobs::new(Some(write), None));
+    };
+    if core.shares_thread && core.is_alone() && write.start() {
+        return Ok(Jobs::new(Some(write), core.take_apply(None)?));
+    }
+    let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);
+    *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
+    Ok(Jobs { write: Some(write), apply: None, postpones_apply: *is_postponed })
+}
+
+impl<S: ReplicatedState> InlineRunner for Pool<S> {
+    fn step(&self) {
+        if let Some(mut slot) = self.try_lock() {
+            Pool::step(self, &mut slot, false);
+            self.leave(slot, false);
+        }
+    }
+
+    fn complete_proposal(&self) -> bool {
+        let Some(mut slot) = self.try_lock() else { return false };
+        let write = self.with_core(&mut slot, |core, taken| {
+            self.queue.take(taken);
+            let is_allowed = taken.single_small_proposal().is_some_and(|bytes| core.can_complete_inline(bytes));
+            core.step(taken, self.started.elapsed(), false)?;
+            let write = if is_allowed { core.take_write()? } else { None };
+            core.is_apply_reserved |= write.is_some();
+            Ok(write)
+        });
+        let Some(write) = write.flatten() else {
+            self.leave(slot, false);
+            return false;
+        };
+        let index = write.last_index.unwrap_or_default();
+        slot = self.run(slot, Jobs::new(Some(write), None));
+        Pool::step(self, &mut slot, false);
+        let apply = self.with_core(&mut slot, |core, _| {
+            core.is_apply_reserved = false;
+            core.status.record_inline_iteration();
+            core.take_apply(Some(index))
+        });
+        if let Some(stage) = apply.flatten() {
+            slot = self.run(slot, Jobs::new(None, Some(stage)));
+            Pool::step(self, &mut slot, false);
+        }
+        self.leave(slot, false);
+        true
+    }
+}

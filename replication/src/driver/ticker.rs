@@ -1,0 +1,52 @@
+//! The clock of heartbeats and elections.
+
+use std::time::{Duration, Instant};
+
+use crate::node::logger;
+use crate::status::Status;
+
+/// Schedules ticks. Missed ones are skipped, or a stalled member would see a false election timeout.
+pub(super) struct Ticker {
+    interval: Duration,
+    pub(super) due: Instant,
+}
+
+impl Ticker {
+    pub(super) fn new(interval: Duration) -> Ticker {
+        Ticker { interval, due: Instant::now() + interval }
+    }
+
+    /// Whether a tick is due. Returns at most one tick per call.
+    pub(super) fn poll(&mut self, now: Instant, status: &Status) -> bool {
+        let Some(late) = now.checked_duration_since(self.due) else { return false };
+        if late > self.interval {
+            status.record_late_tick();
+            status.peers_cell().iter().for_each(|peer| logger::heartbeat_late(peer.id, self.interval, late));
+            self.due = now + self.interval;
+        } else {
+            self.due += self.interval;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::PeerProgress;
+
+    #[test]
+    fn late_ticks_are_counted_and_skipped() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let status = Status::default();
+        let follower =
+            |id| PeerProgress { id, matched: 0, is_learner: false, is_active: true, gets_snapshot: false };
+        status.peers_cell().extend([2, 3].map(follower));
+        let mut ticks = Ticker { interval: Duration::from_millis(100), due: at(100) };
+        let due = [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.poll(at(millis), &status));
+        assert_eq!(due, [false, true, false, true, true, false, true]);
+        assert_eq!(status.late_heartbeats(), 2);
+        assert_eq!(ticks.due, at(1200));
+    }
+}

@@ -1,0 +1,66 @@
+//! Decides when proposals wait for others. No timer makes a batch: proposals wait only while earlier ones keep the log
+//! or the leader busy, and the end of that work takes them all.
+
+use std::time::Duration;
+
+use super::RaftCore;
+use crate::queue::Hold;
+use crate::queue::handoff::{Due, Request};
+use crate::state_machine::ReplicatedState;
+
+/// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long
+/// round trip delays them.
+const MAX_HOLD: Duration = Duration::from_millis(1);
+
+impl<S: ReplicatedState> RaftCore<S> {
+    /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
+    pub(super) fn proposals_due(&self) -> Due {
+        let is_busy = if !self.node.is_leader() {
+            self.awaits_append
+        } else if self.is_backlogged() || !self.held_messages.is_empty() {
+            return Due::Never;
+        } else if self.node.is_sole_voter() {
+            let is_busy = self.storage.is_busy() || (self.shares_thread && self.apply.is_running_short);
+            return if is_busy { Due::Never } else { Due::Now };
+        } else {
+            self.storage.is_busy() && self.node.commit() < self.node.last_index()
+        };
+        let deadline = self.last_proposed + MAX_HOLD;
+        if is_busy && self.now < deadline && !self.is_stopping { Due::At(deadline) } else { Due::Now }
+    }
+
+    /// Backpressure on a leader: too much waits for its apply stage or its log.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.apply.bytes > self.limits.committed_bytes_per_turn
+            || (self.storage.unwritten_bytes() > self.max_backlog_bytes() && !self.storage.is_blocked())
+    }
+
+    /// A follower accepts no entries while more than this waits for its apply stage or its log.
+    pub(super) fn max_backlog_bytes(&self) -> u64 {
+        8 * self.limits.committed_bytes_per_turn.max(self.limits.batch_bytes as u64)
+    }
+
+    /// When the next step is due, apart from jobs, and which inputs can wait for it.
+    pub(crate) fn request(&self) -> Request<Hold> {
+        let proposals = self.proposals_due();
+        let has_proposals = (!self.waiting.is_empty() && self.accepts_proposals()) || self.can_relay();
+        let due = if self.can_make_progress() {
+            Due::Now
+        } else if has_proposals && !self.awaits_log {
+            proposals.min(self.deferred.due(self.now))
+        } else {
+            self.deferred.due(self.now)
+        };
+        Request { hold: Hold { proposals, reads: self.reads.is_in_flight() }, due }
+    }
+
+    /// Whether work other than proposals, which was blocked in this step, can start now.
+    fn can_make_progress(&self) -> bool {
+        self.node.has_ready()
+            || !self.outgoing.is_empty()
+            || (self.reads.needs_request() && self.leadership.leader != 0)
+            || (self.can_propose_conf_change() && !self.awaits_log)
+            || self.node.could_campaign_alone()
+            || self.can_release_held_message()
+    }
+}

@@ -1,0 +1,96 @@
+//! The log's work that waits for the disk. It runs outside raft's lock.
+
+use std::fmt;
+
+use super::batches::Batch;
+use super::hard_state_to_wal;
+use crate::entry::{Entry, Position, to_wal};
+use crate::node::ready::HardState;
+
+/// One job of the log, usually a durable write. See [`Stepper::start_write`](crate::Stepper::start_write).
+pub struct LogWrite {
+    pub(super) job: Job,
+    /// The index of the last entry that it writes.
+    pub(crate) last_index: Option<u64>,
+}
+
+#[expect(clippy::large_enum_variant, reason = "a box would cost every write an allocation")]
+pub(super) enum Job {
+    /// Others may be in flight beside it.
+    Write(wal::Write),
+    /// It needs the whole log.
+    Exclusive { wal: Box<wal::Wal>, task: Task, result: Option<Result<(), wal::Error>> },
+}
+
+pub(super) enum Task {
+    /// A write that may have to wait for a segment.
+    Append(Batch),
+    /// Writes the commit index, and seals the log.
+    Seal(Option<HardState>),
+    /// Makes sure that one segment has this much space.
+    Reserve(u64),
+    AwaitSegment,
+    /// Seals the log, releases all entries and continues in a new segment.
+    ReleaseAll(Option<HardState>),
+    Replace(NewLog),
+}
+
+/// The contents that replace the whole log.
+pub(crate) struct NewLog {
+    pub(crate) after: Position,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) hard_state: HardState,
+}
+
+impl LogWrite {
+    /// Does the work, and returns when the disk has finished.
+    pub fn run(&mut self) {
+        match &mut self.job {
+            Job::Write(write) => write.wait(),
+            Job::Exclusive { wal, task, result } => *result = Some(task.run(wal)),
+        }
+    }
+
+    /// Starts the write if that is possible without waiting. `run` follows on the same thread.
+    pub(crate) fn start(&mut self) -> bool {
+        match &mut self.job {
+            Job::Write(write) => write.start(),
+            Job::Exclusive { .. } => false,
+        }
+    }
+
+    /// Notes the time if a started write has ended, so that other work does not count as its latency.
+    pub(crate) fn poll(&mut self) {
+        if let Job::Write(write) = &mut self.job {
+            write.poll();
+        }
+    }
+}
+
+impl Task {
+    pub(super) fn run(&mut self, wal: &mut wal::Wal) -> Result<(), wal::Error> {
+        match self {
+            Task::Append(batch) => wal.append(&batch.to_wal()),
+            Task::Seal(hard_state) => seal(wal, *hard_state),
+            Task::Reserve(bytes) => wal.reserve(*bytes),
+            Task::AwaitSegment => wal.await_segment(),
+            Task::ReleaseAll(hard_state) => seal(wal, *hard_state).and_then(|()| wal.release_all()),
+            Task::Replace(NewLog { after, entries, hard_state }) => {
+                let entries: Vec<_> = entries.drain(..).map(to_wal).collect();
+                let start = wal::Start { index: after.index, term: after.term };
+                wal.reset(start, &entries, hard_state_to_wal(*hard_state))
+            }
+        }
+    }
+}
+
+fn seal(wal: &mut wal::Wal, hard_state: Option<HardState>) -> Result<(), wal::Error> {
+    wal.append(&wal::Batch { entries: &[], hard_state: hard_state.map(hard_state_to_wal) })?;
+    wal.seal()
+}
+
+impl fmt::Debug for LogWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogWrite").field("last_index", &self.last_index).finish_non_exhaustive()
+    }
+}

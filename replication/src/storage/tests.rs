@@ -1,0 +1,95 @@
+//! The log stage on real files.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fake_disk::{Hooked, Operation};
+
+use super::*;
+use crate::entry::EntryKind;
+
+fn small_segments() -> wal::Options {
+    let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);
+    wal::Options { segment_bytes: 8192, upkeep, fill, ..wal::Options::default() }
+}
+
+fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {
+    let index = storage.wal().last_index() + 1;
+    let entries = vec![Entry { index, term: 1, kind: EntryKind::Proposal, data: vec![7; bytes].into() }];
+    storage.push(index, Persist { entries, hard_state: None, can_wait: false });
+    let flushed = storage.flush();
+    // As if the entry had been rejected in time.
+    (storage.batches, storage.no_space) = Default::default();
+    flushed
+}
+
+fn tick(storage: &mut Storage) {
+    storage.tick();
+    storage.flush().unwrap();
+}
+
+fn restart(storage: &mut Storage) -> bool {
+    storage.restart(None);
+    storage.flush().unwrap();
+    storage.take_restarted()
+}
+
+#[test]
+fn an_idle_log_releases_its_extra_spare_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = small_segments();
+    let (io, kept) = (Arc::new(wal::OsIo::new()), options.spares);
+    let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+    let wal = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
+    let mut storage = Storage::new(wal, 4096);
+    for _ in 0..40 {
+        put(&mut storage, 3000).unwrap();
+    }
+    let last = storage.wal().last_index();
+    storage.release_before(last).unwrap();
+    let spares = || {
+        let names = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name());
+        names.filter(|name| name.to_string_lossy().ends_with(".spare")).count()
+    };
+    // The first tick sees the writes, and the second seals the log.
+    (0..IDLE_TICKS).for_each(|_| tick(&mut storage));
+    assert!(spares() > kept, "{} spares", spares());
+    tick(&mut storage);
+    assert_eq!(spares(), kept);
+}
+
+/// Neither a failed seal nor a failed restart may stop the member. Both are retried.
+#[test]
+fn seal_and_restart_tolerate_a_full_disk() {
+    let (dir, full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let is_full = Arc::clone(&full);
+    let disk = Arc::new(Hooked::new(move |operation| match operation {
+        Operation::Open(wal::Access::Create) if is_full.load(Ordering::Relaxed) => {
+            Err(std::io::ErrorKind::StorageFull.into())
+        }
+        _ => Ok(()),
+    }));
+    let options = small_segments();
+    let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
+    let open = || wal::Wal::open(dir.path(), disk.clone(), options.clone()).unwrap();
+    drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());
+    let mut storage = Storage::new(open().0, 4096);
+    full.store(true, Ordering::Relaxed);
+    // Fill the preallocated segment to its last byte.
+    for bytes in [3000, 1000, 300, 100, 10, 1] {
+        while put(&mut storage, bytes).is_ok() {}
+    }
+    let hard_state = HardState { term: 3, vote: 1, commit: 2 };
+    let waits = Persist { entries: Vec::new(), hard_state: Some(hard_state), can_wait: true };
+    storage.push(1, waits);
+    for _ in 0..3 {
+        tick(&mut storage);
+        assert!(storage.needs_seal && !restart(&mut storage));
+    }
+    full.store(false, Ordering::Relaxed);
+    assert!(restart(&mut storage));
+    let last = storage.wal().last_index();
+    drop(storage);
+    let (wal, recovered) = open();
+    assert_eq!((wal.last_index(), recovered.hard_state), (last, Some(hard_state_to_wal(hard_state))));
+}
