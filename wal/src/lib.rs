@@ -119,6 +119,7 @@
 mod batch;
 #[rustfmt::skip]
 mod deprecated;
+mod depth;
 mod error;
 mod inspect;
 mod io;
@@ -137,9 +138,11 @@ mod stats;
 mod sync;
 mod tail;
 mod terms;
+mod write;
 
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
 pub use deprecated::*;
+pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};
 pub use inspect::{
     FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
@@ -157,3 +160,4 @@ pub use recovered::{Recovered, TornTail};
 pub use recovery::read_ahead::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
+pub use write::Write;

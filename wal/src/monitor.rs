@@ -14,7 +14,7 @@ pub struct SyncMonitor(Arc<Cells>);
 struct Cells {
     /// The start of the first sync, from which the times below count.
     base: OnceLock<Instant>,
-    /// The start of the sync in flight, in nanoseconds after `base`, plus one; 0 if there is none.
+    /// The start of the oldest sync in flight, in nanoseconds after `base`, plus one; 0 if there is none.
     began: AtomicU64,
     /// The slowest sync since the last `take_slowest`, in nanoseconds.
     slowest: AtomicU64,
@@ -25,8 +25,8 @@ struct Cells {
 }
 
 impl SyncMonitor {
-    /// How long the sync in flight has been running at `now`, if there is one. A watchdog uses this to warn *during* a
-    /// stall.
+    /// How long the oldest sync in flight has been running at `now`, if there is one. A watchdog uses this to warn
+    /// *during* a stall.
     pub fn in_flight(&self, now: Instant) -> Option<Duration> {
         let began = self.0.began.load(Ordering::Acquire).checked_sub(1)?;
         let began = *self.0.base.get()? + Duration::from_nanos(began);
@@ -46,7 +46,15 @@ impl SyncMonitor {
 
     /// Records the end of a sync.
     pub fn end(&self, latency: Duration) {
-        self.0.began.store(0, Ordering::Release);
+        self.end_one(latency, None);
+    }
+
+    /// Records the end of one of several syncs. `oldest` is the start of the oldest that remains.
+    pub(crate) fn end_one(&self, latency: Duration, oldest: Option<Instant>) {
+        match oldest {
+            Some(oldest) => self.begin(oldest),
+            None => self.0.began.store(0, Ordering::Release),
+        }
         self.0.slowest.fetch_max(nanos(latency), Ordering::Relaxed);
     }
 

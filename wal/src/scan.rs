@@ -1,9 +1,9 @@
 //! Scans one segment and classifies its end.
 //!
-//! This classification is the core of recovery. An invalid frame is either a torn last write that was never
-//! acknowledged, or corruption of acknowledged data. Only one write is in flight at a time, so a later frame or segment
-//! proves that the frame was durable. If nothing follows, the sectors decide: a torn write lacks at least one, which
-//! its stamp shows (`segment/sector.rs`).
+//! This classification is the core of recovery. An invalid frame is either a torn write that was never acknowledged, or
+//! corruption of acknowledged data. A later segment proves that the frame was durable, and so does a later frame whose
+//! watermark covers it. Without such proof the sectors decide: a torn write lacks at least one, which its stamp shows
+//! (`segment/sector.rs`). The frames after a torn one were in flight with it, and are discarded.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,11 +11,12 @@ use std::sync::Arc;
 use mutants::fault;
 
 use crate::batch::{Entry, HardState};
+use crate::depth::MAX_WRITES_IN_FLIGHT;
 use crate::error::{Corruption, Error, Evidence};
 use crate::segment::frame::{self, FrameHeader, PayloadArena};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::Lanes;
-use crate::segment::sector::{LANE, Mark, SECTOR, offset_of};
+use crate::segment::sector::{BLOCK_LANES, LANE, Mark, SECTOR, offset_of};
 
 /// A frame with a valid checksum.
 pub(crate) struct Frame {
@@ -66,8 +67,8 @@ struct NoFrame {
     contradiction: bool,
 }
 
-/// Scans a segment with a valid header, and passes each frame to `on_frame` once it is verified. `file_bytes` is the
-/// file's actual length.
+/// Scans a segment with a valid header, and passes each frame to `on_frame` once it is verified. Of these, only the
+/// last may turn out to be torn. `file_bytes` is the file's actual length.
 pub(crate) fn scan(
     path: &Path,
     header: SegmentHeader,
@@ -94,6 +95,7 @@ pub(crate) fn scan(
             Evidence::Named,
         ));
     }
+    let mut may_be_torn = false;
     let stop = loop {
         if let Successor::Started(next) = successor
             && scanned.end >= next.previous_end
@@ -104,7 +106,11 @@ pub(crate) fn scan(
         }
         match scanned.frame_at(frame::start_at(scanned.end)) {
             Ok(frame) => {
-                on_frame(&frame);
+                if !may_be_torn {
+                    on_frame(&frame);
+                    may_be_torn = scanned.may_be_overlapped(frame.position, &frame.header)
+                        && scanned.lacks_stamp(&frame);
+                }
                 scanned.accept(frame);
             }
             Err(no_frame) => break no_frame,
@@ -114,10 +120,7 @@ pub(crate) fn scan(
         return Err(scanned.no_frame(&stop, Evidence::LaterSegment { id: next.id }));
     }
     scanned.tail = scanned.classify_tail(&stop, successor)?;
-    let confirmed = scanned.confirms_first_frame(successor) && scanned.frames.len() == 1;
-    if scanned.tail == Tail::Clean && !confirmed {
-        scanned.discard_unstamped_frame();
-    }
+    scanned.discard_unstamped_frames(successor);
     if scanned.check_marks(None)? == Mark::Foreign && scanned.tail == Tail::Clean {
         scanned.tail = Tail::Torn { bytes: 0 };
     }
@@ -132,7 +135,7 @@ pub(crate) fn check_never_started(
     lanes: Arc<Lanes>,
 ) -> Result<(), Error> {
     let scanned = unscanned(path, header, lanes);
-    match scanned.later_frame(LANE as u64) {
+    match scanned.later_frame(LANE as u64, scanned.sequence + 1) {
         None => Ok(()),
         Some((offset, sequence)) => Err(scanned.corruption(
             0,
@@ -211,18 +214,41 @@ impl Scanned {
         matches!(successor, Successor::Preallocated(_)) && !self.header.bare
     }
 
-    /// Discards a last frame that lacks stamps. In a fresh file, a torn write that misses only all-zero sectors still
-    /// has a valid checksum. Nothing follows it, so it was never acknowledged.
-    fn discard_unstamped_frame(&mut self) {
-        let Some(last) = self.frames.last() else { return };
-        let sectors = last.position / LANE as u64 + 1..(self.end - 1) / LANE as u64;
-        if sectors.into_iter().all(|sector| self.lanes.mark_at(sector * LANE as u64) != Mark::Foreign) {
+    /// Whether a later write may have begun before this frame was durable. The log allows that only after a frame that
+    /// ends at a block boundary and is not written with the segment's header.
+    fn may_be_overlapped(&self, position: u64, header: &FrameHeader) -> bool {
+        (position + header.frame_bytes()).is_multiple_of(BLOCK_LANES)
+            && (self.header.bare || header.sequence != self.header.sequence)
+    }
+
+    /// Whether an inner sector of a valid frame has no stamp. In a fresh file, a torn write that misses only all-zero
+    /// sectors still has a valid checksum.
+    fn lacks_stamp(&self, frame: &Frame) -> bool {
+        let end = frame.position + frame.header.frame_bytes();
+        let mut sectors = frame.position / LANE as u64 + 1..(end - 1) / LANE as u64;
+        sectors.any(|sector| self.lanes.mark(sector as usize) == Mark::Foreign)
+    }
+
+    /// Discards the frames from the first that lacks a stamp, unless something proves that it was durable.
+    fn discard_unstamped_frames(&mut self, successor: &Successor<'_>) {
+        let mut recent = self.frames.len().saturating_sub(MAX_WRITES_IN_FLIGHT)..self.frames.len();
+        let Some(at) = recent.find(|&at| self.lacks_stamp(&self.frames[at])) else { return };
+        let Frame { position, header, .. } = self.frames[at];
+        let is_last_write = at + 1 == self.frames.len() && self.tail == Tail::Clean;
+        let was_durable = match is_last_write {
+            true => at == 0 && self.confirms_first_frame(successor),
+            false => {
+                !self.may_be_overlapped(position, &header)
+                    || self.later_frame(position + header.frame_bytes(), header.sequence).is_some()
+            }
+        };
+        if was_durable {
             return;
         }
-        self.tail = Tail::Torn { bytes: last.header.frame_bytes() };
-        self.checksum = last.header.previous;
-        self.sequence -= 1;
-        self.frames.pop();
+        let bytes = if is_last_write { header.frame_bytes() } else { self.bytes_after(position) };
+        self.tail = Tail::Torn { bytes };
+        (self.sequence, self.checksum) = (header.sequence - 1, header.previous);
+        self.frames.truncate(at);
         self.end =
             self.frames.last().map_or(LANE as u64, |frame| frame.position + frame.header.frame_bytes());
         let oldest = self.frames.iter().map(|frame| frame.header.oldest);
@@ -275,7 +301,7 @@ impl Scanned {
             return Err(self.no_frame(stop, Evidence::Contradiction));
         }
         let beyond = at + stop.header.map_or(8, |header| header.frame_bytes());
-        if let Some((offset, sequence)) = self.later_frame(beyond) {
+        if let Some((offset, sequence)) = self.later_frame(beyond, self.sequence + 1) {
             return Err(self.no_frame(stop, Evidence::LaterFrame { offset, sequence }));
         }
         if let Successor::Preallocated(id) = successor
@@ -290,17 +316,19 @@ impl Scanned {
         self.classify_end(stop, at)
     }
 
-    /// A valid header with an invalid frame is torn if a sector of the frame is missing and nothing was written after
-    /// it.
+    /// A valid header with an invalid frame is torn if a sector of the frame is missing, and any later write may
+    /// have been in flight with it.
     fn classify_invalid_frame(&self, stop: &NoFrame, at: u64, header: &FrameHeader) -> Result<Tail, Error> {
         let first = (at / LANE as u64) as usize;
         let after_frame = (at + header.frame_bytes()).div_ceil(LANE as u64) as usize;
-        if let Some(sector) = self.lanes.written_from(after_frame).next() {
+        let later_write = self.lanes.written_from(after_frame).next();
+        if let Some(sector) = later_write.filter(|_| !self.may_be_overlapped(at, header)) {
             return Err(self.no_frame(stop, Evidence::LaterWrite { offset: (sector * SECTOR) as u64 }));
         }
         fault!(Mutant::TornTailRefused, return Err(self.no_frame(stop, Evidence::WholeOnDisk)));
         if (first..after_frame).any(|sector| self.lanes.mark(sector) == Mark::Foreign) {
-            return Ok(Tail::Torn { bytes: header.frame_bytes() });
+            let bytes = if later_write.is_some() { self.bytes_after(at) } else { header.frame_bytes() };
+            return Ok(Tail::Torn { bytes });
         }
         Err(self.no_frame(stop, Evidence::WholeOnDisk))
     }
@@ -331,8 +359,9 @@ impl Scanned {
         Ok(Tail::Clean)
     }
 
-    /// Finds a frame after `from` that was written after the expected one was durable. Returns its offset and sequence.
-    fn later_frame(&self, from: u64) -> Option<(u64, u64)> {
+    /// Finds a frame after `from` that was written after frame `sequence` was durable. Returns its offset and sequence.
+    fn later_frame(&self, from: u64, sequence: u64) -> Option<(u64, u64)> {
+        fault!(WalFault::IgnoresWatermark, return None);
         let first = (from / LANE as u64) as usize;
         for sector in self.lanes.written_from(first) {
             let start = (sector * LANE) as u64;
@@ -342,7 +371,7 @@ impl Scanned {
                     continue;
                 }
                 match FrameHeader::decode(&bytes, self.header.id, position) {
-                    Ok(header) if header.sequence > self.sequence + 1 => {
+                    Ok(header) if header.watermark >= sequence => {
                         return Some((offset_of(position), header.sequence));
                     }
                     _ => {}

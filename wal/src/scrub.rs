@@ -4,9 +4,11 @@
 //! next, from the oldest segment to the newest. Later frames may be in flight. Segments released during the scrub are
 //! skipped, because their files may contain anything.
 
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::depth::MAX_WRITES_IN_FLIGHT;
 use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io};
 use crate::monitor::SyncMonitor;
@@ -44,8 +46,8 @@ struct Cursor {
     /// The position after the last valid frame, and that frame's sequence, in this or an earlier segment.
     end: u64,
     sequence: u64,
-    /// `end`, `sequence` and `checksum` before the last frame, which the next segment may skip.
-    before: Option<(u64, u64, u32)>,
+    /// `end`, `sequence` and `checksum` before each of the last frames, which the next segment may skip.
+    before: VecDeque<(u64, u64, u32)>,
     checksum: u32,
     /// The next frame, if part of it was read.
     partial: Option<PartialFrame>,
@@ -184,7 +186,7 @@ impl Scrub {
             end: LANE as u64,
             sequence,
             checksum,
-            before: None,
+            before: VecDeque::new(),
             partial: None,
         }))
     }
@@ -198,12 +200,12 @@ impl Scrub {
 }
 
 impl Cursor {
-    /// Whether this unread segment's header confirms that `other` ends where its cursor stopped. One more frame may
-    /// follow that end: part of a torn write, or all of a write that failed for lack of space.
+    /// Whether this unread segment's header confirms that `other` ends where its cursor stopped. The frames that were
+    /// in flight at a crash, or when a write failed for lack of space, may follow that end.
     fn follows(&self, other: &Self) -> bool {
         let ours = (self.header.previous_end, self.sequence, self.checksum);
-        let theirs = Some((other.end, other.sequence, other.checksum));
-        self.header.metadata == other.header.metadata && [theirs, other.before].contains(&Some(ours))
+        let theirs = (other.end, other.sequence, other.checksum);
+        self.header.metadata == other.header.metadata && (ours == theirs || other.before.contains(&ours))
     }
 
     /// Verifies whole sectors that were read at the cursor's offset.
@@ -253,7 +255,8 @@ impl Cursor {
             at += partial.sum.take(&partial.header, &lane[at..]);
             let Some(checksum) = partial.sum.finish(&partial.header) else { return Outcome::Valid };
             let Ok(checksum) = checksum else { return self.invalid("frame checksum does not match") };
-            self.before = Some((self.end, self.sequence, self.checksum));
+            self.before.truncate(MAX_WRITES_IN_FLIGHT - 1);
+            self.before.push_front((self.end, self.sequence, self.checksum));
             self.end = frame::start_at(self.end) + partial.header.frame_bytes();
             self.checksum = checksum;
             self.sequence += 1;

@@ -1,81 +1,99 @@
-//! The end of the log: the open segment, and a buffer with its last, partial block.
+//! The end of the log: the open segment, and the open files and buffers that its writes borrow.
 
+use std::io;
 use std::path::PathBuf;
-
-use mutants::fault;
+use std::time::Instant;
 
 use crate::batch::{Entry, HardState};
-use crate::io::{AlignedBuffer, AsyncWrite, File};
+use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
 use crate::segment::frame::{self, FrameHeader, PayloadArena};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES};
-use crate::segment::sector::{BLOCK, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
+use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
+use crate::write::{Encoded, Finished, Write};
 
 /// The initial buffer size. A larger batch grows the buffer permanently.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Of the buffers for concurrent writes, larger ones are freed after use.
+const MAX_SPARE_BUFFER_BYTES: usize = 2 << 20;
 
 /// Where the next frame goes.
 pub(crate) struct Tail {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
-    pub(crate) file: Box<dyn File>,
-    /// Starts with the block at `base`, where the next write begins. A write in flight owns it.
-    buffer: AlignedBuffer,
-    write: Option<Write>,
-    base: u64,
-    /// Position after the last frame.
+    /// The open files of the segment that no write is using.
+    files: Vec<Box<dyn File>>,
+    pub(crate) method: EffectiveMethod,
+    /// No write of this segment has returned yet. The first one may change the method.
+    is_method_tentative: bool,
+    /// Starts with the block that contains `end`. `None` while the newest frame's write has it.
+    buffer: Option<AlignedBuffer>,
+    spare_buffers: Vec<AlignedBuffer>,
+    /// Position after the last frame, which may be in flight.
     pub(crate) end: u64,
     /// Lane bytes of the file.
     capacity: u64,
 }
 
-/// The state of a write that `begin_durable` started.
-enum Write {
-    InFlight(Box<dyn AsyncWrite>),
-    /// The file could only write synchronously.
-    Completed(std::io::Result<usize>),
-}
-
-/// A frame in the buffer, ready to be written.
-#[derive(Clone, Copy)]
-pub(crate) struct Encoded {
-    /// File offset and length of the write.
-    pub(crate) offset: u64,
-    pub(crate) bytes: usize,
-    pub(crate) checksum: u32,
-    end: u64,
-}
-
 impl Tail {
     pub(crate) fn new(id: u64, path: PathBuf, file: Box<dyn File>, file_bytes: u64) -> Self {
-        let buffer = AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize));
-        Self { id, path, file, buffer, write: None, base: 0, end: 0, capacity: lane_bytes(file_bytes) }
+        Self {
+            id,
+            path,
+            method: file.chosen(),
+            is_method_tentative: true,
+            files: vec![file],
+            buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
+            spare_buffers: Vec::new(),
+            end: 0,
+            capacity: lane_bytes(file_bytes),
+        }
     }
 
-    /// Continues after existing frames. `restore` fills the buffer with their last, partial block and returns its
-    /// offset.
-    pub(crate) fn resume(&mut self, end: u64, restore: impl FnOnce(&mut AlignedBuffer) -> u64) {
-        self.base = restore(&mut self.buffer);
+    /// Continues after existing frames. `restore` fills the buffer with their last, partial block.
+    pub(crate) fn resume(&mut self, end: u64, restore: impl FnOnce(&mut AlignedBuffer)) {
+        restore(self.buffer.as_mut().expect("no write is in flight"));
         self.end = end;
     }
 
-    /// Switches to another file, and keeps the buffer.
+    /// Switches to another file, and keeps the buffers. No write may be in flight.
     pub(crate) fn replace(&mut self, id: u64, path: PathBuf, file: Box<dyn File>, file_bytes: u64) {
-        (self.id, self.path, self.file) = (id, path, file);
-        (self.base, self.end, self.capacity) = (0, 0, lane_bytes(file_bytes));
+        (self.method, self.is_method_tentative) = (file.chosen(), true);
+        (self.id, self.path, self.files) = (id, path, vec![file]);
+        (self.end, self.capacity) = (0, lane_bytes(file_bytes));
+    }
+
+    /// Makes sure that an open file is free for one more write.
+    ///
+    /// Concurrent writes must not share one. Linux reports a writeback error once for each open file, so one write's
+    /// sync could consume the error of another's data, whose own sync would then succeed.
+    pub(crate) fn reserve_file(&mut self, io: &dyn Io, method: Method) -> io::Result<()> {
+        if self.files.is_empty() {
+            // The ring of `Method::Ring` takes one write at a time.
+            let method = if method == Method::Ring { Method::Auto } else { method };
+            self.files.push(io.open(&self.path, Access::Write, method)?);
+        }
+        Ok(())
     }
 
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
         frame::start_at(self.end) + frame_bytes <= self.capacity
     }
 
-    /// The padding for a frame that fits. Frames in the last eighth of a segment are not padded: on a full disk that
-    /// may be the only space left.
+    /// Whether the next write shares no block with earlier ones.
+    pub(crate) fn is_at_block_boundary(&self) -> bool {
+        self.end.is_multiple_of(BLOCK_LANES)
+    }
+
+    /// The padding with which a frame that fits ends at a block boundary.
     pub(crate) fn padding(&self, frame_bytes: u64) -> u32 {
-        let start = frame::start_at(self.end);
-        let padding = frame::padding(start, start + frame_bytes);
-        let end = start + frame_bytes + u64::from(padding);
-        if end <= self.capacity / 8 * 7 { padding } else { 0 }
+        let end = frame::start_at(self.end) + frame_bytes;
+        (end.next_multiple_of(BLOCK_LANES) - end) as u32
+    }
+
+    /// Whether a frame would extend into the last eighth of the segment.
+    pub(crate) fn reaches_last_eighth(&self, frame_bytes: u64) -> bool {
+        frame::start_at(self.end) + frame_bytes > self.capacity / 8 * 7
     }
 
     /// Lane bytes after the last frame.
@@ -89,98 +107,78 @@ impl Tail {
 
     /// Encodes the segment header into the buffer; it is written with the next frame.
     pub(crate) fn begin(&mut self, header: &SegmentHeader) -> Encoded {
-        debug_assert_eq!((self.base, self.end), (0, 0));
-        let mut lanes = LaneWriter::new(self.buffer.as_mut(), self.id, 0, 0);
+        debug_assert_eq!(self.end, 0);
+        let buffer = self.buffer.get_or_insert_with(|| AlignedBuffer::new(BLOCK));
+        let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, 0, 0);
         lanes.put(&header.encode());
         let bytes = lanes.finish(0);
         self.end = LANE as u64;
-        Encoded { offset: 0, bytes, checksum: header.previous_checksum, end: self.end }
+        Encoded { offset: 0, bytes, checksum: header.previous_checksum, previous_end: 0, end: self.end }
     }
 
+    /// Encodes a frame into the buffer, and moves past it.
     pub(crate) fn encode(
         &mut self,
         header: &FrameHeader,
         hard_state: Option<HardState>,
         entries: &[Entry],
     ) -> Encoded {
-        let position = frame::start_at(self.end);
-        let end = position + header.frame_bytes();
-        assert!(end <= self.capacity, "the caller checked that the frame fits");
-        let needed = (offset_of(end) - self.base) as usize + SECTOR;
-        self.buffer.grow(needed);
-        let mut lanes = LaneWriter::new(self.buffer.as_mut(), self.id, self.base, self.end);
+        let (previous_end, offset) = (self.end, block_offset(self.end));
+        let position = frame::start_at(previous_end);
+        self.end = position + header.frame_bytes();
+        assert!(self.end <= self.capacity, "the caller checked that the frame fits");
+        let buffer = self
+            .buffer
+            .get_or_insert_with(|| self.spare_buffers.pop().unwrap_or_else(|| AlignedBuffer::new(BLOCK)));
+        buffer.grow((offset_of(self.end) - offset) as usize + SECTOR);
+        let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, offset, previous_end);
         lanes.zero_until(position);
         let checksum = header.write(&mut lanes, position, hard_state, entries);
-        let bytes = lanes.finish(self.end);
-        Encoded { offset: self.base, bytes, checksum, end }
+        let bytes = lanes.finish(previous_end);
+        Encoded { offset, bytes, checksum, previous_end, end: self.end }
     }
 
-    pub(crate) fn write_durable(&mut self, frame: &Encoded) -> std::io::Result<usize> {
-        let bytes = &self.buffer.as_ref()[..frame.bytes];
-        fault!(Mutant::LogNotSynced, return self.file.write(frame.offset, bytes));
-        self.file.write_durable(frame.offset, bytes)
+    /// Lends the buffer and an open file to the write of the frame that was just encoded.
+    pub(crate) fn lend(&mut self, encoded: Encoded, clock: fn() -> Instant) -> Write {
+        let file = self.files.pop().expect("a file was reserved");
+        Write::new(file, self.buffer.take().expect("a frame was encoded"), encoded, clock)
     }
 
-    /// Starts the write, or performs it if the file has no asynchronous writes. The buffer is unavailable until
-    /// `finish`.
-    pub(crate) fn begin_durable(&mut self, frame: &Encoded) {
-        fault!(Mutant::LogNotSynced, return self.write_blocking(frame));
-        match self.file.begin_durable(frame.offset, std::mem::take(&mut self.buffer), frame.bytes) {
-            Ok(begun) => self.write = Some(Write::InFlight(begun)),
-            Err(buffer) => {
-                self.buffer = buffer;
-                self.write_blocking(frame);
+    /// Takes back a write's file and buffer, and returns its result. Keeps the newest frame's last block for the next
+    /// write.
+    pub(crate) fn take_back(&mut self, write: Finished) -> io::Result<()> {
+        let Finished { file, mut buffer, encoded, result, .. } = write;
+        if std::mem::take(&mut self.is_method_tentative) {
+            self.method = file.chosen();
+        }
+        self.files.push(file);
+        if encoded.end == self.end {
+            let last_block = (block_offset(self.end) - encoded.offset) as usize;
+            if result.is_ok() && (1..encoded.bytes).contains(&last_block) {
+                buffer.as_mut().copy_within(last_block..last_block + BLOCK, 0);
             }
+            self.buffer = Some(buffer);
+        } else if buffer.len() <= MAX_SPARE_BUFFER_BYTES {
+            self.spare_buffers.push(buffer);
         }
+        result
     }
 
-    fn write_blocking(&mut self, frame: &Encoded) {
-        self.write = Some(Write::Completed(self.write_durable(frame)));
-    }
-
-    /// Whether the started write has completed. Does not block.
-    pub(crate) fn has_ended(&mut self) -> bool {
-        match &mut self.write {
-            Some(Write::InFlight(write)) => write.has_ended(),
-            _ => true,
-        }
-    }
-
-    /// Waits for the started write, and returns the result as `write_durable` would.
-    pub(crate) fn finish(&mut self) -> std::io::Result<usize> {
-        match self.write.take().expect("a write was started") {
-            Write::InFlight(write) => {
-                let (buffer, written) = write.finish();
-                self.buffer = buffer;
-                written
-            }
-            Write::Completed(written) => written,
-        }
-    }
-
-    /// Decodes the entries of the frame in the buffer, whose write has failed.
-    pub(crate) fn read_back(&self, header: &FrameHeader) -> Vec<Entry> {
-        let first = self.base / SECTOR as u64 * LANE as u64;
-        let position = frame::start_at(self.end) - first;
+    /// Decodes the entries of a write that has failed.
+    pub(crate) fn read_back(&self, write: &Finished, header: &FrameHeader) -> Vec<Entry> {
+        let first = write.encoded.offset / SECTOR as u64 * LANE as u64;
+        let position = frame::start_at(write.encoded.previous_end) - first;
         let bytes = offset_of(position + header.frame_bytes()).next_multiple_of(SECTOR as u64);
         let lanes = Lanes::new(bytes);
-        for (at, part) in self.buffer.as_ref()[..bytes as usize].chunks(PART_BYTES).enumerate() {
+        for (at, part) in write.buffer.as_ref()[..bytes as usize].chunks(PART_BYTES).enumerate() {
             lanes.fill(at, self.id, part, ForeignSectors::Keep);
         }
         let frame = lanes.get(position, header.frame_bytes());
         header.decode_payload(&frame, &mut PayloadArena::default()).expect("this process encoded the frame").1
     }
+}
 
-    /// Moves past a durable frame, and keeps its last block for the next write.
-    pub(crate) fn advance(&mut self, frame: &Encoded) {
-        self.end = frame.end;
-        let base = offset_of(self.end) / BLOCK as u64 * BLOCK as u64;
-        let kept = (base - self.base) as usize;
-        if kept > 0 {
-            if kept < frame.bytes {
-                self.buffer.as_mut().copy_within(kept..kept + BLOCK, 0);
-            }
-            self.base = base;
-        }
-    }
+/// The file offset of the block that contains a position.
+fn block_offset(position: u64) -> u64 {
+    position / BLOCK_LANES * BLOCK as u64
 }

@@ -1,6 +1,7 @@
 //! The device below the page cache: the durable data, and the changes that a power cut may keep or lose.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use rand::RngExt;
@@ -60,13 +61,20 @@ fn sector(bytes: &[u8], start: usize) -> &[u8] {
     &bytes[start..bytes.len().min(start + SECTOR)]
 }
 
+/// An asynchronous write that has not completed.
+#[derive(Clone)]
+struct Submitted {
+    file: usize,
+    range: Range<u64>,
+    sectors: Vec<Unit>,
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Device {
     pub(crate) durable: Image,
     /// Unsynced changes of files, oldest first.
     pub(crate) pending: Vec<Unit>,
-    /// Sectors of asynchronous writes that have not completed.
-    in_flight: Vec<Unit>,
+    in_flight: Vec<Submitted>,
     /// Unsynced directory changes, oldest first.
     pub(crate) names: Vec<Op>,
 }
@@ -85,27 +93,38 @@ impl Device {
             Op::Rename { .. } | Op::Remove { .. } => self.names.push(op.clone()),
             Op::SyncDir => self.names.drain(..).for_each(|change| self.durable.apply(&change)),
             Op::LoseDir => self.names.clear(),
-            Op::Write { file, offset, ref bytes } => self.pending.extend(Unit::sectors(file, offset, bytes)),
+            Op::Write { file, offset, ref bytes } => {
+                self.end_in_flight(file, offset, bytes.len());
+                self.pending.extend(Unit::sectors(file, offset, bytes));
+            }
             Op::SetLen { file, len } => self.pending.push(Unit::Length { file, len: len as usize }),
             Op::Submit { file, offset, ref bytes } => {
-                self.in_flight.retain(|unit| unit.file() != file);
-                self.in_flight.extend(Unit::sectors(file, offset, bytes));
+                self.end_in_flight(file, offset, bytes.len());
+                let sectors = Unit::sectors(file, offset, bytes).collect();
+                self.in_flight.push(Submitted { file, range: offset..offset + bytes.len() as u64, sectors });
             }
-            Op::Abort { file } => self.in_flight.retain(|unit| unit.file() != file),
+            Op::Abort { file, offset } => self.end_in_flight(file, offset, 1),
             Op::WriteDurable { file, offset, ref bytes } => {
                 self.commit(|unit| matches!(unit, Unit::Length { .. }) && unit.file() == file);
                 let written = offset as usize..offset as usize + bytes.len();
                 self.pending.retain(|unit| unit.offset_in(file).is_none_or(|at| !written.contains(&at)));
-                self.in_flight.retain(|unit| unit.file() != file);
+                self.end_in_flight(file, offset, bytes.len());
                 self.durable.apply(op);
             }
             Op::Sync { file } => {
                 self.commit(|unit| unit.file() == file);
-                self.in_flight.retain(|unit| unit.file() != file);
+                self.in_flight.retain(|write| write.file != file);
             }
             Op::Lose { file } => self.pending.retain(|unit| unit.offset_in(file).is_none()),
             Op::List | Op::Open | Op::Read | Op::Note(_) => {}
         }
+    }
+
+    /// Forgets the asynchronous writes that touch these bytes.
+    fn end_in_flight(&mut self, file: usize, offset: u64, bytes: usize) {
+        let end = offset + bytes.max(1) as u64;
+        self.in_flight
+            .retain(|write| write.file != file || write.range.end <= offset || end <= write.range.start);
     }
 
     fn commit(&mut self, selected: impl Fn(&Unit) -> bool) {
@@ -128,7 +147,11 @@ impl Device {
             }
             changed.contains(&(*file, *offset))
         };
-        self.pending.iter().chain(&self.in_flight).filter(matters).collect()
+        self.pending
+            .iter()
+            .chain(self.in_flight.iter().flat_map(|write| &write.sectors))
+            .filter(matters)
+            .collect()
     }
 
     /// One random result of a power cut. Each file keeps all, none or about half of its unsynced changes.

@@ -296,7 +296,7 @@ impl State {
             return;
         };
         self.record(Op::Submit { file, offset, bytes: Arc::clone(&bytes) });
-        self.record(Op::Abort { file });
+        self.record(Op::Abort { file, offset });
         for (number, sector) in bytes.chunks(SECTOR).enumerate().filter(|(number, _)| selected(*number)) {
             self.apply(Op::Write { file, offset: offset + (number * SECTOR) as u64, bytes: sector.into() });
         }

@@ -54,9 +54,10 @@ pub enum Op {
         offset: u64,
         bytes: Arc<[u8]>,
     },
-    /// The asynchronous write failed.
+    /// The asynchronous write at this offset failed.
     Abort {
         file: usize,
+        offset: u64,
     },
     /// A sync failed: the file's unsynced writes stay in the page cache, marked clean, and never reach the device.
     Lose {

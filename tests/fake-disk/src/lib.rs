@@ -7,6 +7,7 @@
 //! | a full disk | [`Behavior`] |
 //! | a killed process, or one power cut | [`Disk::fork`]; [`Disk::power_cut`], [`Disk::crash`], [`Disk::durable_image`] |
 //! | a power cut at every sync | [`Disk::recording`], then [`crash_points`] on the journal |
+//! | a power cut that tears several writes of the log | [`wal::Write::start`] on each, then [`wal::Write::wait`] in any order |
 //! | corruption | [`Disk::flip_bits`], [`Disk::put_file`], [`Disk::remove_files`] |
 //! | real files that block, count or fail | [`Hooked`] for the log, [`FailingFile`] for the engine |
 //!

@@ -147,7 +147,7 @@ impl PendingWrite {
         if state.boot == self.file.file.boot {
             state.writes_in_flight -= 1;
             if written.is_err() {
-                state.record(Op::Abort { file: self.file.file.file });
+                state.record(Op::Abort { file: self.file.file.file, offset: self.offset });
             }
         }
         Some((buffer, written))

@@ -25,4 +25,16 @@ pub enum WalFault {
     OverwritesFailedFrame,
     /// Streams the last frame, which may be torn.
     StreamsLastFrame,
+    /// Reports the oldest batch in flight as durable when any write completes.
+    CompletesOutOfOrder,
+    /// Starts a write in a block that another write in flight covers.
+    SharesBlocks,
+    /// Claims in a frame that all earlier frames are durable, although some are in flight.
+    OverstatesWatermark,
+    /// Does not accept a later frame's watermark as proof that a frame was durable.
+    IgnoresWatermark,
+    /// Appends to a segment after a torn write, in front of the frames that recovery discarded.
+    ContinuesTornSegment,
+    /// Retires segments when a frame from before their release becomes durable.
+    ReleasesWithEarlierFrame,
 }

@@ -21,7 +21,7 @@ impl Wal {
     /// Makes sure that one segment has space for `bytes` more bytes, counted as in [`Wal::headroom`]. Waits for the
     /// next segment and extends it if necessary. Fails with [`Error::NoSegment`] if the disk is too full.
     pub fn reserve(&mut self, bytes: u64) -> Result<(), Error> {
-        self.check_usable()?;
+        self.check_idle()?;
         if self.tail_headroom() >= bytes {
             return Ok(());
         }

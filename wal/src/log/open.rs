@@ -5,8 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Counters, Wal, check_complete_write, fatal};
+use mutants::fault;
+
+use super::{Counters, Wal, fatal};
 use crate::batch::{Metadata, Start};
+use crate::depth::{DepthPolicy, WriteDepth};
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Maintainer, SegmentAllocator};
@@ -68,14 +71,14 @@ impl Wal {
             recycled: false,
         };
         let encoded = tail.begin(&header);
-        let written = tail.write_durable(&encoded);
-        check_complete_write(&tail, &encoded, written)?;
-        tail.advance(&encoded);
+        let write = tail.lend(encoded, options.clock).finish();
+        tail.take_back(write).map_err(|source| failed_io("write", &tail.path, source))?;
         tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
         let maintainer = Maintainer::start(allocator, options.upkeep)
             .map_err(|e| failed_io("spawn a thread for", dir, e))?;
         let spares = options.spares;
         let mut wal = Self {
+            io,
             metadata,
             next_segment_bytes: options.segment_bytes,
             max_segment_bytes: options.segment_bytes,
@@ -94,7 +97,10 @@ impl Wal {
             spares,
             maintainer,
             replaces_log: false,
-            in_flight: None,
+            in_flight: VecDeque::new(),
+            begun: None,
+            out_of_space: None,
+            depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,
             counters: Counters::default(),
         };
@@ -137,15 +143,16 @@ impl Wal {
         options: Options,
     ) -> Result<(Self, Recovered), Error> {
         let newest = state.newest;
-        let file = io
+        let mut file = io
             .open(&newest.path, Access::Write, options.method)
             .map_err(|source| failed_io("open", &newest.path, source))?;
+        let tail_closed = !is_open(&newest);
+        fault!(WalFault::ContinuesTornSegment, let tail_closed = false);
+        let from = if tail_closed { newest.header.file_bytes } else { offset_of(newest.end) };
+        let overwriting = file.keep_space(from / BLOCK as u64 * BLOCK as u64);
+        let overwriting = overwriting.map_err(|source| failed_io("take space for", &newest.path, source))?;
         let mut tail = Tail::new(newest.header.id, newest.path.clone(), file, newest.header.file_bytes);
         tail.resume(newest.end, |buffer| restore_block(&newest, buffer));
-        let tail_closed = !is_open(&newest);
-        let from = if tail_closed { newest.header.file_bytes } else { offset_of(newest.end) };
-        let overwriting = tail.file.keep_space(from / BLOCK as u64 * BLOCK as u64);
-        let overwriting = overwriting.map_err(|source| failed_io("take space for", &newest.path, source))?;
         let torn_tail = state.torn_tail;
         let (last, terms) = (state.last, state.terms);
 
@@ -175,6 +182,7 @@ impl Wal {
             None => maintainer.request(next),
         }
         let wal = Self {
+            io,
             metadata: state.metadata.clone(),
             next_segment_bytes: options.segment_bytes,
             max_segment_bytes: options.segment_bytes,
@@ -193,7 +201,10 @@ impl Wal {
             spares,
             maintainer,
             replaces_log: false,
-            in_flight: None,
+            in_flight: VecDeque::new(),
+            begun: None,
+            out_of_space: None,
+            depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,
             counters: Counters::default(),
         };

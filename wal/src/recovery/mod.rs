@@ -524,8 +524,8 @@ impl Replay {
     }
 }
 
-/// Restores the newest segment's last, partial block into a buffer. Returns the block's offset.
-pub(crate) fn restore_block(newest: &Scanned, buffer: &mut AlignedBuffer) -> u64 {
+/// Restores the newest segment's last, partial block into a buffer.
+pub(crate) fn restore_block(newest: &Scanned, buffer: &mut AlignedBuffer) {
     let base = offset_of(newest.end) / BLOCK as u64 * BLOCK as u64;
     let from = base / SECTOR as u64 * LANE as u64;
     let mut writer = LaneWriter::new(buffer.as_mut(), newest.header.id, base, from);
@@ -533,7 +533,6 @@ pub(crate) fn restore_block(newest: &Scanned, buffer: &mut AlignedBuffer) -> u64
     if newest.end > from {
         writer.finish(from);
     }
-    base
 }
 
 /// Whether appends can continue in this segment.

@@ -35,9 +35,9 @@ const SEAL: u8 = 2;
 /// | 4 | CRC-32 of the frame's location (segment, position) and the 68 bytes above |
 ///
 /// Then the payload: the hard state if there is one (term, vote, commit), then each entry as length (4), kind (1),
-/// zeros (3), term (8), data; then zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a long frame: up to the end of a
-/// block, see [`padding`]). Then 4 bytes CRC-32 of the header (its own checksum left out) and the payload. Since the header contains the
-/// previous frame's checksum, the checksums chain.
+/// zeros (3), term (8), data; then zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a padded frame: up
+/// to the end of a block, see [`PADDED_FRAME_BYTES`]). Then 4 bytes CRC-32 of the header (its own checksum left out)
+/// and the payload. Since the header contains the previous frame's checksum, the checksums chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) has_hard_state: bool,
@@ -73,15 +73,11 @@ const _: () = assert!(
         && (SEAL_BYTES as usize + HEADER + TRAILER).is_multiple_of(8)
 );
 
-/// Frames of at least this many lane bytes (four blocks) are padded to a block boundary.
-const PADDED_FRAME_BYTES: u64 = 4 * BLOCK_LANES;
-
-/// Padding for the payload of a frame from `start` to `end`. Writes are whole blocks, so the next frame rewrites a
-/// partial last block: half a block on average, in addition to the empty rest of its own last block. Padding long
-/// frames avoids that, and costs at most a tenth of the log. Short frames share blocks and are not padded.
-pub(crate) fn padding(start: u64, end: u64) -> u32 {
-    if end - start < PADDED_FRAME_BYTES { 0 } else { (end.next_multiple_of(BLOCK_LANES) - end) as u32 }
-}
+/// Frames of at least this many lane bytes (four blocks) are padded to a block boundary. Writes are whole blocks, so the
+/// next frame rewrites a partial last block: half a block on average, in addition to the empty rest of its own last
+/// block. Padding long frames avoids that, and costs at most a tenth of the log. Short frames share blocks, unless they
+/// are padded for concurrent writes.
+pub(crate) const PADDED_FRAME_BYTES: u64 = 4 * BLOCK_LANES;
 
 const _: () = assert!(BLOCK_LANES.is_multiple_of(8) && BLOCK_LANES > SEAL_BYTES as u64);
 

@@ -1,0 +1,200 @@
+//! Decides how many writes may be in flight, from their latencies. Uses no clock and no file.
+//!
+//! A second write in flight saves a batch the wait for the first. That pays only on a slow device that serves writes
+//! concurrently. So the policy measures the *baseline*, the median latency of writes that ran alone. If that is slow,
+//! it doubles the depth for as long as overlapping writes take about the baseline too. If they take longer, the device
+//! queues them: the policy halves the depth, and tries again with exponential backoff.
+
+use std::time::Duration;
+
+/// The most writes that a log has in flight.
+pub const MAX_WRITES_IN_FLIGHT: usize = 8;
+
+/// Below this baseline, the threads and the padding for concurrent writes cost more than they save.
+const MIN_BASELINE: Duration = Duration::from_micros(500);
+/// Overlapping writes may take this percentage of the baseline. With two in flight, a device that serves one at a time
+/// takes 150 to 200.
+const MAX_OVERLAPPED_PERCENT: u32 = 130;
+/// Writes between a decrease of the depth and the next increase.
+const INITIAL_BACKOFF_WRITES: u32 = 64;
+const MAX_BACKOFF_WRITES: u32 = 8192;
+/// Under steady load no write runs alone. After this many, the depth is 1 until the baseline is measured again.
+const MAX_BASELINE_AGE_WRITES: u32 = 8192;
+/// Frames are padded for this many writes after a batch last arrived during a write.
+const PADDED_WRITES: u32 = 256;
+
+/// How many writes a log may have in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteDepth {
+    /// Up to [`MAX_WRITES_IN_FLIGHT`] on a slow device that serves writes concurrently, and otherwise 1.
+    Adaptive,
+    /// This many, but at least 1 and at most [`MAX_WRITES_IN_FLIGHT`]. No decision then depends on the clock.
+    Fixed(usize),
+}
+
+/// Whether a write had the device to itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    Alone,
+    /// It began alone, and another began during it.
+    Leading,
+    /// It began during another.
+    Following,
+}
+
+pub(crate) struct DepthPolicy {
+    setting: WriteDepth,
+    depth: usize,
+    recent: Samples<7>,
+    alone: Samples<7>,
+    following: Samples<15>,
+    baseline: Duration,
+    baseline_age: u32,
+    /// The depth to return to once the baseline is measured again.
+    suspended_depth: Option<usize>,
+    /// The depth that last made writes slower.
+    rejected_depth: usize,
+    backoff: u32,
+    writes_until_increase: u32,
+    padded_writes_left: u32,
+}
+
+impl DepthPolicy {
+    pub(crate) fn new(setting: WriteDepth) -> Self {
+        Self {
+            setting,
+            depth: match setting {
+                WriteDepth::Adaptive => 1,
+                WriteDepth::Fixed(depth) => depth.clamp(1, MAX_WRITES_IN_FLIGHT),
+            },
+            recent: Samples::new(),
+            alone: Samples::new(),
+            following: Samples::new(),
+            baseline: Duration::ZERO,
+            baseline_age: 0,
+            suspended_depth: None,
+            rejected_depth: 0,
+            backoff: INITIAL_BACKOFF_WRITES,
+            writes_until_increase: 0,
+            padded_writes_left: 0,
+        }
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        self.depth
+    }
+
+    /// The median of the last few writes; zero before the first.
+    pub(crate) fn typical_latency(&self) -> Duration {
+        self.recent.median()
+    }
+
+    /// Whether the next frame should end at a block boundary, so that another write can overlap it. A caller that waits
+    /// for each write is spared the padding.
+    pub(crate) fn wants_padding(&self) -> bool {
+        self.depth > 1 && (self.setting != WriteDepth::Adaptive || self.padded_writes_left > 0)
+    }
+
+    /// Records that a batch arrived during a write.
+    pub(crate) fn record_demand(&mut self) {
+        self.padded_writes_left = PADDED_WRITES;
+    }
+
+    /// Records a successful write.
+    pub(crate) fn record(&mut self, latency: Duration, overlap: Overlap) {
+        self.recent.push(latency);
+        if self.setting != WriteDepth::Adaptive {
+            return;
+        }
+        self.padded_writes_left = self.padded_writes_left.saturating_sub(1);
+        self.writes_until_increase = self.writes_until_increase.saturating_sub(1);
+        self.baseline_age = self.baseline_age.saturating_add(1);
+        match overlap {
+            Overlap::Alone => {
+                if let Some(median) = self.alone.push_and_take_median(latency) {
+                    self.set_baseline(median);
+                }
+            }
+            Overlap::Following if self.depth > 1 => {
+                if let Some(median) = self.following.push_and_take_median(latency) {
+                    self.compare_with_baseline(median);
+                }
+            }
+            Overlap::Following | Overlap::Leading => {}
+        }
+        if self.depth > 1 && self.baseline_age > MAX_BASELINE_AGE_WRITES {
+            self.suspended_depth = Some(self.depth);
+            self.alone = Samples::new();
+            self.set_depth(1);
+        }
+    }
+
+    fn set_baseline(&mut self, baseline: Duration) {
+        (self.baseline, self.baseline_age) = (baseline, 0);
+        let suspended_depth = self.suspended_depth.take();
+        if baseline < MIN_BASELINE {
+            self.set_depth(1);
+        } else if let Some(depth) = suspended_depth {
+            self.set_depth(depth);
+        } else if self.depth == 1 && self.writes_until_increase == 0 {
+            self.set_depth(2);
+        }
+    }
+
+    fn compare_with_baseline(&mut self, overlapped: Duration) {
+        // A write that runs alone is no slower than one that overlaps, so the device has become faster.
+        self.baseline = self.baseline.min(overlapped);
+        if self.baseline < MIN_BASELINE {
+            self.set_depth(1);
+        } else if overlapped > (self.baseline / 100).saturating_mul(MAX_OVERLAPPED_PERCENT) {
+            self.rejected_depth = self.depth;
+            self.writes_until_increase = self.backoff;
+            self.backoff = (self.backoff * 2).min(MAX_BACKOFF_WRITES);
+            self.set_depth(self.depth / 2);
+        } else {
+            if self.depth >= self.rejected_depth {
+                self.backoff = INITIAL_BACKOFF_WRITES;
+            }
+            if self.writes_until_increase == 0 {
+                self.set_depth((self.depth * 2).min(MAX_WRITES_IN_FLIGHT));
+            }
+        }
+    }
+
+    fn set_depth(&mut self, depth: usize) {
+        if std::mem::replace(&mut self.depth, depth) != depth {
+            self.following = Samples::new();
+        }
+    }
+}
+
+/// The last `N` latencies. Medians ignore a single stall.
+struct Samples<const N: usize> {
+    latencies: [Duration; N],
+    len: usize,
+    next: usize,
+}
+
+impl<const N: usize> Samples<N> {
+    fn new() -> Self {
+        Self { latencies: [Duration::ZERO; N], len: 0, next: 0 }
+    }
+
+    fn push(&mut self, latency: Duration) {
+        self.latencies[self.next] = latency;
+        self.next = (self.next + 1) % N;
+        self.len = N.min(self.len + 1);
+    }
+
+    /// With the `N`th latency, returns the median and starts again.
+    fn push_and_take_median(&mut self, latency: Duration) -> Option<Duration> {
+        self.push(latency);
+        (self.len == N).then(|| std::mem::replace(self, Self::new()).median())
+    }
+
+    fn median(&self) -> Duration {
+        let mut sorted = self.latencies;
+        sorted[..self.len].sort_unstable();
+        sorted[self.len / 2]
+    }
+}
