@@ -19,7 +19,7 @@ use crate::faults::Faults;
 use crate::handles::{Handle, Handles};
 use crate::journal::{Cut, Journal};
 use crate::names::{Names, TRASH};
-use crate::nodes::{Node, Nodes, ROOT};
+use crate::nodes::{Inode, Node, Nodes, ROOT};
 use crate::throttle::{Operation, Throttle};
 
 /// `O_DSYNC`, whose bit `O_SYNC` has as well; rustix gives both the value of `O_SYNC`. The kernel sets it on each write
@@ -235,7 +235,7 @@ impl Disk {
         drops
     }
 
-    pub(crate) fn look_up(&self, parent: u64, name: &OsStr) -> io::Result<Arc<Node>> {
+    pub(crate) fn look_up(&self, parent: u64, name: &OsStr) -> io::Result<Inode> {
         self.powered(|| {
             if parent == ROOT && name == TRASH {
                 return Err(Errno::NOENT.into());
@@ -251,6 +251,7 @@ impl Disk {
     pub(crate) fn open(&self, id: u64, flags: OFlags) -> io::Result<u64> {
         self.powered(|| {
             let node = self.nodes.get(id)?;
+            self.nodes.record_open(id, flags)?;
             let file = Arc::new(node.open(access(flags))?);
             Ok(self.handles.open(Handle::File { node, file }))
         })
@@ -262,7 +263,7 @@ impl Disk {
         name: &OsStr,
         flags: OFlags,
         mode: Mode,
-    ) -> io::Result<(Arc<Node>, u64)> {
+    ) -> io::Result<(Inode, u64)> {
         self.exclusive(|| {
             let dir = self.nodes.get(parent)?;
             let make = access(flags) | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
@@ -278,14 +279,17 @@ impl Disk {
                 let moment = volatile.journal.moment();
                 volatile.names.created(moment, &dir, name, false);
             }
-            let node = self.nodes.look_up(&dir, name)?;
+            let inode = self.nodes.look_up(&dir, name)?;
+            if created {
+                self.nodes.record_open(inode.number, flags)?;
+            }
             let file = Arc::new(File::from(file));
-            let handle = self.handles.open(Handle::File { node: node.clone(), file });
-            Ok((node, handle))
+            let handle = self.handles.open(Handle::File { node: inode.node.clone(), file });
+            Ok((inode, handle))
         })
     }
 
-    pub(crate) fn make_directory(&self, parent: u64, name: &OsStr, mode: Mode) -> io::Result<Arc<Node>> {
+    pub(crate) fn make_directory(&self, parent: u64, name: &OsStr, mode: Mode) -> io::Result<Inode> {
         self.exclusive(|| {
             let dir = self.nodes.get(parent)?;
             rustix::fs::mkdirat(&dir.fd, name, mode)?;

@@ -12,6 +12,9 @@ pub struct Faults {
     pub latency: Duration,
     /// Added to each sync and each durable write, on top of `latency`.
     pub sync_latency: Duration,
+    /// Whether the device serves syncs and durable writes concurrently, as a network disk does. If not, each waits for
+    /// the earlier ones.
+    pub parallel_syncs: bool,
     /// Added to each read.
     pub read_latency: Duration,
     /// A uniformly distributed extra delay of up to this much for each operation.
@@ -63,6 +66,7 @@ pub struct Neighbor {
 pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("latency", "2ms", "added to each operation that must reach the device"),
     ("sync-latency", "1ms", "added to each sync and durable write, on top of latency"),
+    ("parallel-syncs", "no", "whether syncs are served concurrently, or one at a time"),
     ("read-latency", "200us", "added to each read"),
     ("jitter", "500us", "up to this much more, evenly distributed"),
     ("sync-rate", "100/s", "at most that many syncs and durable writes"),
@@ -83,6 +87,7 @@ impl Default for Faults {
         Faults {
             latency: Duration::ZERO,
             sync_latency: Duration::ZERO,
+            parallel_syncs: true,
             read_latency: Duration::ZERO,
             jitter: Duration::ZERO,
             sync_rate: None,
@@ -118,6 +123,7 @@ impl Faults {
         match name {
             "latency" => next.latency = time()?,
             "sync-latency" => next.sync_latency = time()?,
+            "parallel-syncs" => next.parallel_syncs = choice()?,
             "read-latency" => next.read_latency = time()?,
             "jitter" => next.jitter = time()?,
             "sync-rate" => next.sync_rate = limit()?,
@@ -181,6 +187,7 @@ impl fmt::Display for Faults {
         writeln!(f, "drop-syncs {}", self.drop_syncs)?;
         let choice = |yes| if yes { "yes" } else { "no" };
         writeln!(f, "durable-writes {}", choice(self.durable_writes))?;
+        writeln!(f, "parallel-syncs {}", choice(self.parallel_syncs))?;
         writeln!(f, "backing-sync {}", choice(self.backing_sync))?;
         writeln!(f, "seed {}", self.seed)
     }

@@ -15,7 +15,7 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, RenameFlags, Timespec, Timestamps
 use crate::control::{self, CONTROL};
 use crate::disk::{self, Disk};
 use crate::handles::Handle;
-use crate::nodes::{Node, ROOT};
+use crate::nodes::{Inode, ROOT};
 
 /// How long the kernel may cache names and attributes. All changes pass through the kernel.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
@@ -68,14 +68,14 @@ fn to_kind(kind: rustix::fs::FileType) -> FileType {
     }
 }
 
-fn attributes(node: &Node) -> io::Result<FileAttr> {
-    let stat = node.stat()?;
+fn attributes(inode: &Inode) -> io::Result<FileAttr> {
+    let stat = inode.node.stat()?;
     let time = |seconds: i64, nanos: u64| {
         UNIX_EPOCH + Duration::new(u64::try_from(seconds).unwrap_or(0), u32::try_from(nanos).unwrap_or(0))
     };
     let modified = time(stat.st_mtime, stat.st_mtime_nsec);
     Ok(FileAttr {
-        ino: INodeNo(node.id),
+        ino: INodeNo(inode.number),
         size: u64::try_from(stat.st_size).unwrap_or(0),
         blocks: u64::try_from(stat.st_blocks).unwrap_or(0),
         atime: time(stat.st_atime, stat.st_atime_nsec),
@@ -113,8 +113,8 @@ fn to_errno(error: io::Error) -> Errno {
     }
 }
 
-fn entry(reply: ReplyEntry, found: io::Result<Arc<Node>>) {
-    match found.and_then(|node| attributes(&node)) {
+fn entry(reply: ReplyEntry, found: io::Result<Inode>) {
+    match found.and_then(|inode| attributes(&inode)) {
         Ok(attr) => reply.entry(&CACHE_TTL, &attr, Generation(0)),
         Err(error) => reply.error(to_errno(error)),
     }
@@ -155,7 +155,7 @@ impl Filesystem for Mounted {
         if ino.0 == CONTROL_NODE {
             return reply.attr(&CACHE_TTL, &control_attributes());
         }
-        match self.0.node(ino.0).and_then(|node| attributes(&node)) {
+        match self.0.node(ino.0).and_then(|node| attributes(&Inode { number: ino.0, node })) {
             Ok(attr) => reply.attr(&CACHE_TTL, &attr),
             Err(error) => reply.error(to_errno(error)),
         }
@@ -242,7 +242,7 @@ impl Filesystem for Mounted {
         reply: ReplyCreate,
     ) {
         let created = self.0.create(parent.0, name, to_flags(flags), Mode::from_raw_mode(mode));
-        match created.and_then(|(node, handle)| Ok((attributes(&node)?, handle))) {
+        match created.and_then(|(inode, handle)| Ok((attributes(&inode)?, handle))) {
             Ok((attr, handle)) => {
                 reply.created(&CACHE_TTL, &attr, Generation(0), FileHandle(handle), open_flags());
             }

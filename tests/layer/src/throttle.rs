@@ -26,6 +26,8 @@ pub(crate) struct Throttle {
     syncs: Bucket,
     bytes: Bucket,
     neighbor: Queue,
+    /// When the last sync finishes.
+    last_sync_end: f64,
     rng: ChaCha8Rng,
 }
 
@@ -38,6 +40,7 @@ impl Throttle {
             syncs: Bucket::full(faults.sync_rate, faults.sync_peak, faults.burst, now),
             bytes: Bucket::full(faults.byte_rate, faults.byte_peak, faults.burst, now),
             neighbor: Queue { generated: now, free: now },
+            last_sync_end: now,
             rng: ChaCha8Rng::seed_from_u64(faults.seed),
             faults,
         }
@@ -55,6 +58,9 @@ impl Throttle {
                 at = self.behind_neighbor(at);
             }
             Operation::Sync(bytes) => {
+                if !self.faults.parallel_syncs {
+                    at = at.max(self.last_sync_end);
+                }
                 at = self.after_stall(at);
                 at = self.syncs.take(at, 1.0).max(self.bytes.take(at, bytes as f64));
                 at = self.behind_neighbor(at);
@@ -66,6 +72,9 @@ impl Throttle {
         }
         // A stall that begins before the completion delays it too.
         let done = self.after_stall(at + latency.as_secs_f64());
+        if let Operation::Sync(_) = operation {
+            self.last_sync_end = done;
+        }
         Duration::from_secs_f64(if operation == Operation::Read { at + latency.as_secs_f64() } else { done })
     }
 
@@ -183,6 +192,15 @@ mod tests {
         assert_eq!(cost(&mut throttle, Operation::Write(1 << 20)), 2000);
         assert_eq!(cost(&mut throttle, Operation::Sync(4096)), 5000);
         assert_eq!(cost(&mut throttle, Operation::Read), 1000);
+    }
+
+    #[test]
+    fn syncs_overlap_unless_the_device_serves_one_at_a_time() {
+        for (parallel, expected) in [("yes", [5, 6, 7, 25]), ("no", [5, 10, 15, 25])] {
+            let mut throttle = throttle(&[("sync-latency", "5s"), ("parallel-syncs", parallel)]);
+            let ends = [0, 1, 2, 20].map(|at| throttle.finish(Duration::from_secs(at), Operation::Sync(0)));
+            assert_eq!(ends, expected.map(Duration::from_secs), "{parallel}");
+        }
     }
 
     #[test]

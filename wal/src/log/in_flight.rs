@@ -125,11 +125,16 @@ impl Wal {
         self.depth.typical_latency()
     }
 
+    /// The log's first index once the frames in flight are durable: one may replace entries that were since released.
+    pub(super) fn lowest_replaceable_index(&self) -> u64 {
+        self.in_flight.iter().map(|frame| frame.header.before.index + 1).fold(self.first_index(), u64::min)
+    }
+
     /// Checks that the batch can follow the prepared ones.
     pub(super) fn content_of<'a>(&self, batch: &Batch<'a>) -> Result<Content<'a>, Error> {
         let mut before = self.in_flight.iter().rev().find_map(InFlight::last).unwrap_or(self.last);
         if let Some(first) = batch.entries.first() {
-            let (lowest, highest) = (self.first_index(), before.index + 1);
+            let (lowest, highest) = (self.lowest_replaceable_index(), before.index + 1);
             if first.index < lowest || first.index > highest {
                 return Err(Error::Order { found: first.index, lowest, highest });
             }

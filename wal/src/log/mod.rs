@@ -122,8 +122,7 @@ impl Wal {
             self.released.push(segment.id);
             fault!(WalFault::ReleasesEarly, self.maintainer.release(self.released.pop()));
         }
-        let needed = self.in_flight.iter().map(|frame| frame.header.before.index);
-        self.terms.forget_before(needed.fold(self.first_index().saturating_sub(1), u64::min));
+        self.terms.forget_before(self.lowest_replaceable_index() - 1);
         Ok(())
     }
 
