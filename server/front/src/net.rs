@@ -184,6 +184,18 @@ impl AsyncWrite for NetStream {
         }
     }
 
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            NetStream::Tcp(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+            NetStream::Unix(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+            NetStream::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+        }
+    }
+
     /// TLS buffers its output, so written bytes may leave only after a flush.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {

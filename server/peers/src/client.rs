@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use bytes::Bytes;
+use front::NetStream;
 use http::{HeaderMap, Method};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
@@ -89,7 +90,7 @@ pub struct Response {
     pub status: u16,
     /// The whole body.
     pub body: Bytes,
-    headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
 }
 
 impl Response {
@@ -191,6 +192,11 @@ impl Client {
     /// Opens a connection outside the pool.
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection> {
         self.0.dialer.dial(url).await
+    }
+
+    /// Opens a connection on which the caller speaks HTTP itself.
+    pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream> {
+        self.0.dialer.connect(url).await
     }
 
     async fn send_limited(self, url: Url, request: Request, timeout: Duration) -> Result<Response> {

@@ -86,11 +86,15 @@ impl Dialer {
     }
 
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection, Error> {
-        let failed = |error: io::Error| Error::Dial { address: url.address.clone(), why: error.to_string() };
-        let wire = self.wire(url).await.map_err(failed)?;
+        let wire = self.connect(url).await?;
         let (requests, connection) =
             Builder::new().title_case_headers(true).handshake(TokioIo::new(wire)).await?;
         Ok(Connection { requests, task: tokio::spawn(connection).abort_handle() })
+    }
+
+    pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream, Error> {
+        let failed = |error: io::Error| Error::Dial { address: url.address.clone(), why: error.to_string() };
+        self.wire(url).await.map_err(failed)
     }
 
     async fn wire(&self, url: &Url) -> io::Result<NetStream> {

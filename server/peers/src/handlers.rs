@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 use std::pin::Pin;
+use std::vec::Drain;
 
 use front::http::{HttpRequest, HttpResponse};
 use replication::Message;
@@ -13,7 +14,12 @@ pub trait Raft: Send + Sync {
     /// Delivers valid messages addressed to this member. Must not block. Returns how many were dropped.
     fn deliver(&self, messages: Vec<Message>) -> usize;
 
-    /// Reports that messages to `member` were lost. Must not block.
+    /// Like `deliver`, for all messages of one read from a stream. The caller reuses their vector.
+    fn deliver_all(&self, messages: Drain<'_, Message>) -> usize {
+        self.deliver(messages.collect())
+    }
+
+    /// Reports that messages to `member` were lost, possibly inside [`Peers::send`](crate::Peers::send). Must not block.
     fn unreachable(&self, member: u64);
 
     /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading

@@ -1,7 +1,7 @@
 //! etcd's peer protocol (`rafthttp`): streams, pipeline, snapshots and probes, over HTTP/1.1 on the peer URLs.
 //!
 //! ```text
-//!                    stream_writer.rs   the response to the peer's GET /raft/stream/..  ->
+//!                    stream_writer/     the response to the peer's GET /raft/stream/..  ->
 //!   Peers        ->  tasks/pipeline.rs  POST /raft, while the peer has no stream open   ->
 //!                    snapshot/          POST /raft/snapshot                             ->  peer
 //!   Raft         <-  tasks/reader.rs    the response to our GET /raft/stream/..         <-
@@ -17,7 +17,10 @@
 //! - Bad input costs a peer at most its connection (`rejection.rs`). The only exception is a "removed member" response
 //!   from the same cluster.
 //!
-//! One thread, `graven-peers`, runs all connections. This crate does not know the contents of entries or snapshots.
+//! The thread that calls [`Peers::send`] writes to the stream's socket itself. One thread, `graven-peers`, writes what is
+//! left and does all other I/O. It holds no lock while it calls [`Raft`], so raft may run and send inside those calls.
+//!
+//! This crate does not know the contents of entries or snapshots.
 
 mod admission;
 mod body;
@@ -37,6 +40,7 @@ mod rejection;
 mod server;
 mod shared;
 mod snapshot;
+mod stream_reader;
 mod stream_writer;
 mod tasks;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The transport's public handle.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
@@ -20,6 +21,7 @@ use crate::peer::PeerKind;
 use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::Shared;
+use crate::stream_writer::MAX_UNSENT_BYTES;
 use crate::{lock, snapshot, tasks};
 
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
@@ -33,6 +35,7 @@ impl Peers {
             client,
             label: hex(options.member_id),
             options,
+            max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
@@ -40,6 +43,12 @@ impl Peers {
             removed: watch::Sender::new(false),
             tasks: Mutex::new(Some(JoinSet::new())),
         }))
+    }
+
+    /// Sets how many bytes of entries may wait for each peer's socket, between 64 KiB and the default of 64 MiB. One
+    /// message may exceed that. Call this before [`Peers::serve`].
+    pub fn limit_unsent_entries(&self, bytes: usize) {
+        self.0.max_unsent_entry_bytes.store(bytes.clamp(64 << 10, MAX_UNSENT_BYTES), Ordering::Relaxed);
     }
 
     /// Adds or updates members with their peer URLs, and removes the IDs in `removed`. A member stays until it is
@@ -119,18 +128,25 @@ impl Peers {
         self.0.raft.send_replace(None);
     }
 
-    /// Sends messages without blocking. Drops are reported to [`Raft::unreachable`].
+    /// Sends messages without blocking, from any thread or runtime, also inside [`Raft::deliver`]. Drops are reported
+    /// to [`Raft::unreachable`] before this returns.
     pub fn send(&self, mut messages: Vec<Message>) {
         if messages.iter().any(|message| message.kind == MessageKind::Heartbeat) {
             lock(&self.0.membership).record_heartbeat();
         }
         while let Some(to) = messages.first().map(|message| message.to) {
-            let batch: Vec<_> = messages.extract_if(.., |message| message.to == to).collect();
             let peer = lock(&self.0.membership).any_peer(to);
-            if peer.is_some_and(|peer| !peer.send(batch)) {
-                self.0.unreachable(to);
+            match peer.map(|peer| peer.send(&mut messages)) {
+                Some(true) => {}
+                Some(false) => self.0.unreachable(to),
+                None => messages.retain(|message| message.to != to),
             }
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_both_streams_to(&self, id: u64) -> bool {
+        lock(&self.0.membership).member(id).is_some_and(|peer| peer.has_both_writers())
     }
 }
 

@@ -1,22 +1,32 @@
 //! `raftpb.Message` and `raftpb.Entry`.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use replication::{Entry, EntryKind, Message, MessageKind};
 
 use super::fields::{self, bytes_size, number_size, put_bytes, put_length, put_number};
-use super::{DecodeError, MAX_ENTRIES, check_size};
+use super::{DecodeError, MAX_ENTRIES, Output, check_size};
+
+fn leading_numbers(message: &Message) -> [u64; 6] {
+    [message.kind as u64, message.to, message.from, message.term, message.log_term, message.index]
+}
+
+pub(super) fn size(message: &Message) -> usize {
+    let trailing = [message.commit, message.reject.into(), message.reject_hint];
+    let numbers: usize = leading_numbers(message).into_iter().chain(trailing).map(number_size).sum();
+    let entries = message.entries.iter().map(entry_size).map(|size| number_size(size as u64) + size);
+    numbers + entries.sum::<usize>() + bytes_size(&message.context)
+}
 
 /// Zero fields are written too, as older etcd versions do.
-pub(crate) fn encode(message: &Message, out: &mut BytesMut) {
-    let numbers =
-        [message.kind as u64, message.to, message.from, message.term, message.log_term, message.index];
-    for (tag, number) in (1..).zip(numbers) {
-        put_number(out, tag, number);
+pub(crate) fn encode(message: &Message, out: &mut impl Output) {
+    for (tag, number) in (1..).zip(leading_numbers(message)) {
+        put_number(out.buffer(), tag, number);
     }
     for entry in &message.entries {
-        put_length(out, 7, entry_size(entry));
+        put_length(out.buffer(), 7, entry_size(entry));
         encode_entry(entry, out);
     }
+    let out = out.buffer();
     put_number(out, 8, message.commit);
     put_number(out, 10, message.reject.into());
     put_number(out, 11, message.reject_hint);
@@ -27,12 +37,16 @@ pub(super) fn entry_size(entry: &Entry) -> usize {
     number_size(0) + number_size(entry.term) + number_size(entry.index) + bytes_size(&entry.data)
 }
 
-pub(super) fn encode_entry(entry: &Entry, out: &mut BytesMut) {
+pub(super) fn encode_entry(entry: &Entry, out: &mut impl Output) {
     assert!(!entry.kind.is_format_v1(), "entries of log format 1 are never sent");
-    put_number(out, 1, (entry.kind == EntryKind::Membership).into());
-    put_number(out, 2, entry.term);
-    put_number(out, 3, entry.index);
-    put_bytes(out, 4, &entry.data);
+    let buffer = out.buffer();
+    put_number(buffer, 1, (entry.kind == EntryKind::Membership).into());
+    put_number(buffer, 2, entry.term);
+    put_number(buffer, 3, entry.index);
+    if !entry.data.is_empty() {
+        put_length(buffer, 4, entry.data.len());
+        out.put_data(&entry.data);
+    }
 }
 
 pub(crate) fn decode(mut rest: Bytes) -> Result<Message, DecodeError> {

@@ -3,16 +3,39 @@
 //! The raft-rs decoder never sees a peer's bytes: its fields from 13 on differ from etcd's, and it has no limits. This
 //! decoder allocates only for bytes that have arrived, never for a declared length or count.
 
+mod body;
 mod fields;
 pub(crate) mod message;
 mod snapshot_header;
 mod stream;
 
+use bytes::{Bytes, BytesMut};
+
+pub(crate) use body::BodyDecoder;
 pub use snapshot_header::SnapshotHeader;
 pub use stream::{Decoder, Encoder, StreamKind};
 
 /// Per message. Even empty entries, which take ten times their size in memory, cannot reach this within etcd's 1 MiB.
 const MAX_ENTRIES: usize = 1 << 18;
+
+/// The destination of an encoded message.
+pub(crate) trait Output {
+    /// The buffer at the end of the output.
+    fn buffer(&mut self) -> &mut BytesMut;
+
+    /// Appends an entry's data, which need not be copied.
+    fn put_data(&mut self, data: &Bytes);
+}
+
+impl Output for BytesMut {
+    fn buffer(&mut self) -> &mut BytesMut {
+        self
+    }
+
+    fn put_data(&mut self, data: &Bytes) {
+        self.extend_from_slice(data);
+    }
+}
 
 /// A violation of the wire protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,12 +10,18 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use replication::{Message, MessageKind, Position};
 
-use super::{DecodeError, MAX_ENTRIES, check_size, message};
+use super::{DecodeError, MAX_ENTRIES, Output, check_size, message};
 
 const LINK_HEARTBEAT: u8 = 0;
 const CONTINUED: u8 = 1;
 const FULL: u8 = 2;
 const U64_BYTES: usize = size_of::<u64>();
+
+/// Small appends share buffers of this size. Raft releases entries in order, so little of a buffer is kept in vain.
+const APPEND_BUFFER_BYTES: usize = 16 << 10;
+
+/// A buffer that has held more is not reused: a small entry in it would keep all of it in memory.
+const MAX_REUSED_BYTES: usize = 64 << 10;
 
 /// The two streams from one member to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,26 +62,27 @@ impl Encoder {
 
     /// Appends a message's frame.
     pub fn encode(&mut self, message: &Message, out: &mut BytesMut) {
+        self.encode_to(message, out);
+    }
+
+    pub(crate) fn encode_to(&mut self, message: &Message, out: &mut impl Output) {
         if self.kind == StreamKind::Appends {
             let before = self.end.replace(end_of(message));
             if message.log_term == message.term
                 && before == Some(Position { index: message.index, term: message.term })
             {
-                out.put_u8(CONTINUED);
-                out.put_u64(message.entries.len() as u64);
+                out.buffer().put_u8(CONTINUED);
+                out.buffer().put_u64(message.entries.len() as u64);
                 for entry in &message.entries {
-                    out.put_u64(message::entry_size(entry) as u64);
+                    out.buffer().put_u64(message::entry_size(entry) as u64);
                     message::encode_entry(entry, out);
                 }
-                return out.put_u64(message.commit);
+                return out.buffer().put_u64(message.commit);
             }
-            out.put_u8(FULL);
+            out.buffer().put_u8(FULL);
         }
-        out.put_u64(0);
-        let start = out.len();
+        out.buffer().put_u64(message::size(message) as u64);
         message::encode(message, out);
-        let length = (out.len() - start) as u64;
-        out[start - U64_BYTES..start].copy_from_slice(&length.to_be_bytes());
     }
 
     /// Appends a link heartbeat, which carries no message.
@@ -93,6 +100,8 @@ pub struct Decoder {
     kind: StreamKind,
     max_bytes: usize,
     buffer: BytesMut,
+    /// The buffer has held more than [`MAX_REUSED_BYTES`].
+    is_large: bool,
     /// The fields that a continued frame omits.
     continuation: Option<Message>,
     partial: Option<PartialFrame>,
@@ -109,13 +118,27 @@ struct PartialFrame {
 impl Decoder {
     /// A decoder for a new stream whose messages have at most `max_bytes`.
     pub fn new(kind: StreamKind, max_bytes: usize) -> Decoder {
-        Decoder { kind, max_bytes, buffer: BytesMut::new(), continuation: None, partial: None }
+        Decoder {
+            kind,
+            max_bytes,
+            buffer: BytesMut::new(),
+            is_large: false,
+            continuation: None,
+            partial: None,
+        }
     }
 
     /// Adds received bytes. This is the only copy: entries live long, and would otherwise pin the socket's whole
     /// buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
+        if self.is_large && self.buffer.is_empty() {
+            (self.buffer, self.is_large) = (BytesMut::new(), false);
+        }
+        if self.kind == StreamKind::Appends && self.buffer.capacity() - self.buffer.len() < bytes.len() {
+            self.buffer.reserve(bytes.len().max(APPEND_BUFFER_BYTES));
+        }
         self.buffer.extend_from_slice(bytes);
+        self.is_large |= self.buffer.len() > MAX_REUSED_BYTES;
     }
 
     /// Whether a frame has partly arrived.

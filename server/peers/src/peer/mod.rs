@@ -112,18 +112,20 @@ impl Peer {
         lock(&self.state).stopped
     }
 
-    /// Sends over a stream if one is open, else over the pipeline. Returns false if any message was dropped.
-    pub(crate) fn send(&self, mut messages: Vec<Message>) -> bool {
+    /// Takes this peer's messages out of `messages`. Sends them over a stream if one is open, else over the pipeline.
+    /// Returns false if any was dropped.
+    pub(crate) fn send(&self, messages: &mut Vec<Message>) -> bool {
         let [for_appends, for_others] = lock(&self.state).writers.clone();
         let mut dropped = 0;
         if let Some(writer) = for_appends {
-            let appends: Vec<_> =
-                messages.extract_if(.., |message| message.kind == MessageKind::Append).collect();
-            dropped += self.stream(&writer, &appends);
+            let is_append =
+                |message: &mut Message| message.to == self.id && message.kind == MessageKind::Append;
+            dropped += self.stream(&writer, messages.extract_if(.., is_append));
         }
+        let others = messages.extract_if(.., |message| message.to == self.id);
         dropped += match for_others {
-            Some(writer) => self.stream(&writer, &messages),
-            None => messages.into_iter().filter_map(|message| self.pipeline.try_send(message).err()).count(),
+            Some(writer) => self.stream(&writer, others),
+            None => others.filter_map(|message| self.pipeline.try_send(message).err()).count(),
         };
         self.sent_failures.inc_by(dropped as u64);
         if dropped > 0 {
@@ -132,8 +134,9 @@ impl Peer {
         dropped == 0
     }
 
-    fn stream(&self, writer: &StreamWriter, messages: &[Message]) -> usize {
-        if messages.is_empty() {
+    fn stream(&self, writer: &StreamWriter, messages: impl Iterator<Item = Message>) -> usize {
+        let mut messages = messages.peekable();
+        if messages.peek().is_none() {
             return 0;
         }
         let (bytes, dropped) = writer.send(messages);
@@ -160,6 +163,11 @@ impl Peer {
 
     pub(crate) fn writer(&self) -> Option<Arc<StreamWriter>> {
         lock(&self.state).writers.iter().flatten().next().cloned()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_both_writers(&self) -> bool {
+        lock(&self.state).writers.iter().all(Option::is_some)
     }
 
     pub(crate) fn urls(&self) -> Vec<Url> {

@@ -4,6 +4,7 @@ mod authorize;
 mod routes;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +21,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use self::routes::{Caller, Outcome, Stream};
+use crate::codec::StreamKind;
 use crate::handlers::{HttpHandler, Raft};
 use crate::rejection::Rejection;
 use crate::shared::Shared;
-use crate::stream_writer::StreamWriter;
+use crate::stream_writer::{MAX_UNSENT_BYTES, StreamWriter};
 
 /// The time limit for a request's headers, as on the client listeners.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +88,12 @@ impl Server {
         if let Some((wire, Stream { peer, kind, compression })) =
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
-            let writer = StreamWriter::new(wire, kind, compression, options);
+            let max_unsent_bytes = match kind {
+                StreamKind::Appends => self.shared.max_unsent_entry_bytes.load(Ordering::Relaxed),
+                // Raft does not resend forwarded proposals.
+                StreamKind::Messages => MAX_UNSENT_BYTES,
+            };
+            let writer = StreamWriter::new(wire, kind, compression, max_unsent_bytes, options);
             peer.serve(kind, writer, options.write_timeout).await;
             self.shared.unreachable(peer.id);
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod log;
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
@@ -20,6 +21,8 @@ use crate::rejection::{LogLimiter, Rejection, Topic};
 pub(crate) struct Shared {
     pub(crate) client: Client,
     pub(crate) options: Options,
+    /// The limit of each `msgapp` stream.
+    pub(crate) max_unsent_entry_bytes: AtomicUsize,
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
     pub(crate) metrics: Metrics,
@@ -47,7 +50,9 @@ impl Shared {
     }
 
     pub(crate) fn unreachable(&self, id: u64) {
-        if let Some(raft) = &*self.raft.borrow() {
+        // The borrow is a lock, and raft may send inside the call.
+        let raft = self.raft.borrow().clone();
+        if let Some(raft) = raft {
             raft.unreachable(id);
         }
     }

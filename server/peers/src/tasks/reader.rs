@@ -3,30 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Incoming;
+use replication::Message;
 use tokio::time::timeout;
 
 use crate::client::{Request, Response};
 use crate::codec::{DecodeError, Decoder, StreamKind};
-use crate::dial::Connection;
 use crate::error::Error;
 use crate::handlers::Raft;
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
 use crate::shared::{self, Shared};
+use crate::stream_reader::StreamReader;
 use crate::url::Url;
-use crate::{admission, body, headers};
+use crate::{admission, headers};
 
 /// As in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
-    let mut reader = Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false };
+    let mut reader =
+        Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false, messages: Vec::new() };
     loop {
         match peer.at_url(|url| reader.open(url)).await {
-            Ok((_connection, stream)) => reader.read_stream(stream).await,
+            Ok(stream) => reader.read_stream(stream).await,
             Err(error) => shared::log::unreachable(&shared, &peer, &error),
         }
         // Always back off a little, or two members whose streams keep failing would wake each other in a tight loop.
@@ -42,32 +43,35 @@ struct Reader<'a> {
     kind: StreamKind,
     /// The last stream was malformed. The peer counts as active again only after a valid frame.
     was_malformed: bool,
+    /// Empty between reads.
+    messages: Vec<Message>,
 }
 
 impl Reader<'_> {
-    async fn open(&self, url: Url) -> Result<(Connection, Incoming), Error> {
+    async fn open(&self, url: Url) -> Result<StreamReader, Error> {
         let Reader { shared, peer, .. } = self;
         let options = &shared.options;
         let request = Request::get(format!("/raft/stream/{}/{}", self.kind.name(), shared.label))
             .header(headers::TO, &peer.label)
             .header(headers::ACCEPT_COMPRESSION, headers::ZSTD);
-        let request = request.with_identity(options).to(&url)?;
-        let mut connection = shared.client.dial(&url).await?;
-        let response = timeout(options.read_timeout, connection.requests.send_request(request)).await??;
-        if response.status() != 200 {
-            let response = Response::read(response, options.read_timeout).await?;
+        let wire = shared.client.connect(&url).await?;
+        let mut stream =
+            StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
+        if stream.status != 200 {
+            let body = stream.read_to_end().await?;
+            let response = Response { status: stream.status, body, headers: stream.headers };
             shared::log::stream_refused(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
-        if let Err(rejection) = admission::check_cluster(response.headers(), options) {
-            shared.record_rejected_request(peer.id, &rejection, Some(response.headers()));
+        if let Err(rejection) = admission::check_cluster(&stream.headers, options) {
+            shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
         }
-        peer.set_version(headers::text(response.headers(), headers::VERSION));
-        Ok((connection, response.into_body()))
+        peer.set_version(headers::text(&stream.headers, headers::VERSION));
+        Ok(stream)
     }
 
-    async fn read_stream(&mut self, mut stream: Incoming) {
+    async fn read_stream(&mut self, mut stream: StreamReader) {
         let options = &self.shared.options;
         let mut decoder = Decoder::new(self.kind, options.max_message_bytes());
         let mut active = false;
@@ -77,8 +81,8 @@ impl Reader<'_> {
                 active = true;
                 self.peer.activate();
             }
-            match body::next(&mut stream, options.read_timeout).await {
-                Ok(Some(bytes)) => match self.deliver(&mut decoder, &bytes) {
+            match stream.next().await {
+                Ok(Some(bytes)) => match self.deliver(&mut decoder, bytes) {
                     Ok(()) => self.was_malformed &= decoder.is_within_frame(),
                     Err(malformed) => break malformed.into(),
                 },
@@ -98,10 +102,17 @@ impl Reader<'_> {
     }
 
     /// Delivers, in one batch, all messages that these bytes complete.
-    fn deliver(&self, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), DecodeError> {
+    fn deliver(&mut self, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), DecodeError> {
         self.peer.received_bytes.inc_by(bytes.len() as u64);
         decoder.feed(bytes);
-        let mut messages = Vec::new();
+        let decoded = self.decode(decoder);
+        if !self.messages.is_empty() && self.raft.deliver_all(self.messages.drain(..)) > 0 {
+            self.shared.record_rejection(self.peer.id, &Rejection::Busy);
+        }
+        decoded
+    }
+
+    fn decode(&mut self, decoder: &mut Decoder) -> Result<(), DecodeError> {
         while let Some(decoded) = decoder.decode().transpose() {
             let admitted = match decoded {
                 Ok(message) => admission::check_message(self.shared, self.peer, message),
@@ -109,12 +120,9 @@ impl Reader<'_> {
                 Err(malformed) => return Err(malformed),
             };
             match admitted {
-                Ok(message) => messages.push(message),
+                Ok(message) => self.messages.push(message),
                 Err(rejection) => self.shared.record_rejection(self.peer.id, &rejection),
             }
-        }
-        if !messages.is_empty() && self.raft.deliver(messages) > 0 {
-            self.shared.record_rejection(self.peer.id, &Rejection::Busy);
         }
         Ok(())
     }

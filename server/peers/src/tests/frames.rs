@@ -35,6 +35,19 @@ fn messages_round_trip_with_any_chunk_size() {
 }
 
 #[test]
+fn the_buffer_of_a_large_message_is_not_reused() {
+    for kind in StreamKind::ALL {
+        let mut decoder = Decoder::new(kind, 1 << 20);
+        let large = framed(kind, &[append(1, 1, 100_000)]);
+        // The buffer grows by doubling, so it has room left.
+        large.chunks(40_000).for_each(|part| decoder.feed(part));
+        let data = decoder.decode().unwrap().unwrap().entries.remove(0).data;
+        decoder.feed(&framed(kind, &[append(2, 1, 1)]));
+        assert!(data.is_unique(), "{kind:?}");
+    }
+}
+
+#[test]
 fn consecutive_appends_use_etcds_short_frame() {
     let whole = b"\x08\x03\x10\x02\x18\x01\x20\x05\x28\x05\x30\x07\x40\x07\x50\x00\x58\x00";
     let entry = b"\x08\x00\x10\x05\x18\x08\x22\x01v";

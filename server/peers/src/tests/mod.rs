@@ -4,12 +4,13 @@ mod frames;
 mod mutual_tls;
 mod rejections;
 mod snapshots;
+mod streams;
 mod traffic;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -27,6 +28,9 @@ const CLUSTER: u64 = 0xc1;
 
 type Stored = (SnapshotHeader, Option<Vec<u8>>);
 
+/// Called with each batch of messages, on the thread that delivers it.
+type OnDelivery = Arc<OnceLock<Box<dyn Fn(&[Message]) + Send + Sync>>>;
+
 struct Member {
     peers: Peers,
     url: String,
@@ -34,12 +38,16 @@ struct Member {
     messages: Receiver<Message>,
     unreachable: Receiver<u64>,
     snapshots: Receiver<Stored>,
+    on_delivery: OnDelivery,
 }
 
-struct Recorder(Sender<Message>, Sender<u64>, Sender<Stored>);
+struct Recorder(Sender<Message>, Sender<u64>, Sender<Stored>, OnDelivery);
 
 impl Raft for Recorder {
     fn deliver(&self, messages: Vec<Message>) -> usize {
+        if let Some(on_delivery) = self.3.get() {
+            on_delivery(&messages);
+        }
         messages.into_iter().filter_map(|message| self.0.send(message).err()).count()
     }
 
@@ -82,9 +90,10 @@ impl Member {
         let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
-        let recorder = Arc::new(Recorder(deliver, report, store));
+        let on_delivery = OnDelivery::default();
+        let recorder = Arc::new(Recorder(deliver, report, store, Arc::clone(&on_delivery)));
         peers.serve(vec![Listener { socket, serves: Protocols::HTTP, security }], recorder.clone(), recorder);
-        Member { peers, url, metrics, messages, unreachable, snapshots }
+        Member { peers, url, metrics, messages, unreachable, snapshots, on_delivery }
     }
 
     fn add_peer(&self, id: u64, url: &str) {

@@ -10,10 +10,10 @@ use super::*;
 
 const REVOKED: u64 = 77;
 
-struct Files(tempfile::TempDir);
+pub(super) struct Files(tempfile::TempDir);
 
 impl Files {
-    fn new() -> Files {
+    pub(super) fn new() -> Files {
         let (files, ours, others) = (Files(tempfile::tempdir().unwrap()), TestCa::new(), TestCa::new());
         fs::write(files.path("ours"), ours.pem()).unwrap();
         fs::write(files.path("others"), others.pem()).unwrap();
@@ -40,7 +40,7 @@ impl Files {
         DialOptions { identity, authorities: Some(self.path("ours")), ..dial_options() }
     }
 
-    fn member(&self, options: Options) -> Member {
+    pub(super) fn member(&self, options: Options) -> Member {
         let callers = Some(ClientAuth {
             authorities: Some(self.path("ours")),
             revoked: Some(self.path("list")),

@@ -1,23 +1,28 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! The messages of one driver iteration are encoded into one chunk. If it is small and nothing is queued, the driver's
-//! thread writes it with one non-blocking system call, without waking another thread. The connection's task writes the
-//! rest.
+//! The messages of one call are encoded into one chunk. If nothing is queued, the caller's thread writes it with one
+//! non-blocking system call, without waking another thread. The connection's task writes the rest.
+//!
+//! Every write passes the task's waker to the socket. So while bytes are unsent, the task is either scheduled or waits
+//! for the socket, and later calls only add to the queue.
+
+mod unsent;
 
 use std::future::poll_fn;
-use std::io::{self, Write};
-use std::pin::Pin;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
 use front::NetStream;
 use replication::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop::unconstrained;
 use tokio::time;
 
-use crate::codec::{Encoder, StreamKind};
+use self::unsent::{MIN_SHARED_BYTES, Unsent};
+use crate::codec::{Encoder, Output, StreamKind};
 use crate::error::Error;
 use crate::headers::{CLUSTER, VERSION};
 use crate::lock;
@@ -27,16 +32,13 @@ use crate::options::Options;
 const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);
 
 /// Backpressure: beyond this many unsent bytes, messages are dropped.
-const MAX_UNSENT_BYTES: usize = 64 << 20;
+pub(crate) const MAX_UNSENT_BYTES: usize = 64 << 20;
 
-/// A larger write would delay the driver's disk write for too long.
-const MAX_DIRECT_WRITE_BYTES: usize = 64 << 10;
+/// Bytes per write. Raft waits while its caller copies or encrypts them, or while the task does and holds the lock.
+const MAX_WRITE_BYTES: usize = 256 << 10;
 
-/// Bytes per write, because the driver may be waiting for the lock.
-const SLICE_BYTES: usize = 256 << 10;
-
-/// Overwritten once the length is known.
-const CHUNK_HEADER: &[u8] = b"00000000\r\n";
+/// Enough for a write in which shared data and its framing alternate.
+const MAX_WRITE_SLICES: usize = 2 * (MAX_WRITE_BYTES / MIN_SHARED_BYTES) + 1;
 
 /// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,13 +49,14 @@ pub(crate) enum Compression {
 
 pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
+    max_unsent_bytes: usize,
     state: Mutex<State>,
 }
 
 struct State {
     wire: NetStream,
     encoder: Encoder,
-    unsent: BytesMut,
+    unsent: Unsent,
     /// When the socket last accepted bytes.
     progress: Instant,
     task: Waker,
@@ -65,38 +68,39 @@ impl StreamWriter {
         wire: NetStream,
         kind: StreamKind,
         compression: Compression,
+        max_unsent_bytes: usize,
         options: &Options,
     ) -> StreamWriter {
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\nTransfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
-        let (encoder, unsent, task) = (Encoder::new(kind), head.as_str().into(), Waker::noop().clone());
+        let (encoder, mut unsent, task) = (Encoder::new(kind), Unsent::default(), Waker::noop().clone());
+        unsent.buffer().extend_from_slice(head.as_bytes());
         StreamWriter {
             compression,
+            max_unsent_bytes,
             state: Mutex::new(State { wire, encoder, unsent, progress: Instant::now(), task, ended: None }),
         }
     }
 
-    /// Never blocks. Returns the number of bytes accepted and of messages dropped.
-    pub(crate) fn send(&self, messages: &[Message]) -> (usize, usize) {
+    /// Never blocks, and works on any thread. Returns the number of bytes accepted and of messages dropped.
+    pub(crate) fn send(&self, mut messages: impl Iterator<Item = Message>) -> (usize, usize) {
         let mut state = lock(&self.state);
-        let (before, mut left) = (state.unsent.len(), messages.iter());
-        state.chunk(|encoder, out| {
-            while out.len() < MAX_UNSENT_BYTES
-                && let Some(message) = left.next()
+        let State { encoder, unsent, .. } = &mut *state;
+        let before = unsent.len();
+        unsent.push_chunk(|out| {
+            while out.len() < self.max_unsent_bytes
+                && let Some(message) = messages.next()
             {
-                encoder.encode(message, out);
+                encoder.encode_to(&message, out);
             }
         });
-        let (bytes, task) = (state.unsent.len() - before, state.task.clone());
-        if before > 0 || bytes > MAX_DIRECT_WRITE_BYTES {
-            drop(state);
-            task.wake();
-        } else if let Poll::Ready(Err(error)) = state.poll_write(&mut Context::from_waker(&task)) {
-            state.end(error.into());
+        let bytes = unsent.len() - before;
+        if before == 0 {
+            state.write_for_task();
         }
-        (bytes, left.len())
+        (bytes, messages.count())
     }
 
     pub(crate) fn close(&self) {
@@ -114,8 +118,9 @@ impl StreamWriter {
             let mut state = lock(&self.state);
             if state.unsent.is_empty() {
                 // Release the memory of a burst.
-                state.unsent = BytesMut::new();
-                state.chunk(Encoder::link_heartbeat);
+                let State { encoder, unsent, .. } = &mut *state;
+                *unsent = Unsent::default();
+                unsent.push_chunk(|out| encoder.link_heartbeat(out.buffer()));
             } else if state.progress.elapsed() > timeout {
                 return Error::Timeout;
             }
@@ -124,17 +129,15 @@ impl StreamWriter {
 }
 
 impl State {
-    fn chunk(&mut self, fill: impl FnOnce(&mut Encoder, &mut BytesMut)) {
-        let start = self.unsent.len();
-        self.unsent.extend_from_slice(CHUNK_HEADER);
-        fill(&mut self.encoder, &mut self.unsent);
-        let length = self.unsent.len() - start - CHUNK_HEADER.len();
-        if length == 0 {
-            // An empty chunk would end the response.
-            return self.unsent.truncate(start);
+    /// Writes once, in place of the connection's task.
+    fn write_for_task(&mut self) {
+        let task = self.task.clone();
+        // The caller may be a task that has used up its budget, for which tokio would not even try the write.
+        let written =
+            pin!(unconstrained(poll_fn(|cx| self.poll_write(cx)))).poll(&mut Context::from_waker(&task));
+        if let Poll::Ready(Err(error)) = written {
+            self.end(error.into());
         }
-        write!(&mut self.unsent[start..start + 8], "{length:08x}").expect("a chunk is far below 4 GiB");
-        self.unsent.extend_from_slice(b"\r\n");
     }
 
     fn end(&mut self, why: Error) {
@@ -144,8 +147,16 @@ impl State {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.unsent.is_empty() {
-            let slice = &self.unsent[..self.unsent.len().min(SLICE_BYTES)];
-            match ready!(Pin::new(&mut self.wire).poll_write(cx, slice))? {
+            let wire = Pin::new(&mut self.wire);
+            let written = match self.unsent.as_slice(MAX_WRITE_BYTES) {
+                Some(slice) => wire.poll_write(cx, slice),
+                None => {
+                    let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
+                    let count = self.unsent.fill(&mut slices, MAX_WRITE_BYTES);
+                    wire.poll_write_vectored(cx, &slices[..count])
+                }
+            };
+            match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.unsent.advance(written),
             }
