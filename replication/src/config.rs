@@ -66,7 +66,8 @@ pub struct Limits {
     pub catch_up_entries: u64,
     /// Maximum bytes of those entries. The oldest are released first.
     pub catch_up_bytes: u64,
-    /// Maximum bytes that a leader keeps beyond that, for a follower that is catching up or receiving a snapshot.
+    /// Maximum bytes that a leader keeps beyond that, for a follower that is catching up or receiving a snapshot. At
+    /// most an eighth of this is in flight to each follower.
     pub lag_bytes: u64,
     /// Bytes of committed entries applied in one iteration.
     pub committed_bytes_per_turn: u64,
@@ -86,6 +87,36 @@ impl Default for Limits {
         }
     }
 }
+
+impl Limits {
+    /// The defaults, with the entries kept for followers scaled down for a member that may use `memory` bytes.
+    pub fn for_memory(memory: u64) -> Limits {
+        let defaults = Limits::default();
+        Limits {
+            catch_up_bytes: (memory / 32).clamp(2 << 20, defaults.catch_up_bytes),
+            lag_bytes: (memory / 8).clamp(8 << 20, defaults.lag_bytes),
+            ..defaults
+        }
+    }
+
+    /// Maximum bytes of entries that a transport should queue for one follower: twice the in-flight window or more.
+    pub fn unsent_bytes(&self) -> u64 {
+        self.lag_bytes / 4
+    }
+
+    /// Maximum bytes of entries in flight to one follower.
+    pub(crate) fn inflight_bytes(&self) -> u64 {
+        (self.lag_bytes / 8).min(MAX_INFLIGHT_BYTES)
+    }
+
+    /// Replaces `catch_up_bytes` while the log is idle and no follower is known to need its entries.
+    pub(crate) fn idle_bytes(&self) -> u64 {
+        self.catch_up_bytes / 16
+    }
+}
+
+/// A larger in-flight window only fills queues.
+const MAX_INFLIGHT_BYTES: u64 = 16 << 20;
 
 /// Upper bound on the log's framing around an entry.
 const MAX_FRAMING_BYTES: usize = 4096;

@@ -26,7 +26,7 @@ use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
 use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
-use self::leader::Follower;
+use self::leader::{Follower, Retention};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
@@ -120,6 +120,7 @@ pub struct Node {
     leadership_since: u64,
     /// Empty unless this member leads.
     followers: BTreeMap<u64, Follower>,
+    retention: Retention,
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
     recovery: Option<Recovery>,
@@ -179,6 +180,7 @@ impl Node {
             ticks: 0,
             leadership_since: 0,
             followers: BTreeMap::new(),
+            retention: Retention::default(),
             leader_unreachable: false,
             recovery: None,
             staged: Vec::new(),

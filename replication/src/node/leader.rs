@@ -7,8 +7,8 @@ use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
 use crate::transport::SnapshotDelivery;
 
-/// The limit for a follower that lags so far that every append message is full.
-const MAX_INFLIGHT_FULL_MESSAGES: usize = 16;
+/// Election timeouts without a new entry, after which the log counts as idle.
+const IDLE_ELECTION_TIMEOUTS: u64 = 10;
 /// Election timeouts after which entries are no longer retained for a silent or a stuck follower.
 const SILENT_ELECTION_TIMEOUTS: u64 = 3;
 const STUCK_ELECTION_TIMEOUTS: u64 = 10;
@@ -30,6 +30,20 @@ pub(super) struct Follower {
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
+}
+
+/// What [`Node::trim`] remembers between calls.
+pub(super) struct Retention {
+    last_index: u64,
+    /// The tick at which that index was first seen.
+    since: u64,
+    inflight_bytes: u64,
+}
+
+impl Default for Retention {
+    fn default() -> Retention {
+        Retention { last_index: 0, since: 0, inflight_bytes: Limits::default().inflight_bytes() }
+    }
 }
 
 impl Node {
@@ -96,11 +110,13 @@ impl Node {
 
     /// Bounds the bytes in flight. Raft counts only messages.
     pub(super) fn limit_inflight(&mut self) {
+        // The limit for a follower that lags so far that every append message is full.
+        let full_messages = (self.retention.inflight_bytes as usize / MAX_MESSAGE_BYTES).max(1);
         for &member in self.followers.keys() {
             let Some(progress) = self.raw.raft.prs().get(member) else { continue };
             let lag = self.raw.store().bytes_after(progress.matched);
-            let are_full = lag > (MAX_INFLIGHT_FULL_MESSAGES * MAX_MESSAGE_BYTES) as u64;
-            let messages = if are_full { MAX_INFLIGHT_FULL_MESSAGES } else { MAX_INFLIGHT_MESSAGES };
+            let are_full = lag > (full_messages * MAX_MESSAGE_BYTES) as u64;
+            let messages = if are_full { full_messages } else { MAX_INFLIGHT_MESSAGES };
             self.raw.raft.adjust_max_inflight_msgs(member, messages);
         }
     }
@@ -109,14 +125,33 @@ impl Node {
     /// write rate the normal window covers only milliseconds, and a follower could never catch up after a snapshot.
     pub(crate) fn trim(&mut self, limits: &Limits) {
         let applied = self.raw.raft.raft_log.applied;
+        self.retention.inflight_bytes = limits.inflight_bytes();
+        let is_idle = self.check_idle();
+        let bytes =
+            if is_idle && !self.has_entries_for_peer() { limits.idle_bytes() } else { limits.catch_up_bytes };
         let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
         let indexes = self.followers.iter().filter_map(|(id, follower)| self.retention_index(*id, follower));
         let slowest = indexes.fold(applied, u64::min);
         if !self.awaits_first_responses() {
             let entries = entries.saturating_sub(applied - slowest);
-            self.raw.mut_store().keep_applied(slowest, entries, limits.catch_up_bytes);
+            self.raw.mut_store().keep_applied(slowest, entries, bytes);
         }
         self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
+        self.raw.mut_store().pack(applied, if is_idle { 0 } else { limits.catch_up_bytes });
+    }
+
+    fn check_idle(&mut self) -> bool {
+        let last_index = self.last_index();
+        if last_index != self.retention.last_index {
+            (self.retention.last_index, self.retention.since) = (last_index, self.ticks);
+        }
+        self.ticks - self.retention.since >= IDLE_ELECTION_TIMEOUTS * self.raw.raft.election_timeout() as u64
+    }
+
+    /// Whether the entries in memory would spare a follower, which may be down, a snapshot.
+    fn has_entries_for_peer(&self) -> bool {
+        let log = self.raw.store();
+        self.peers().any(|peer| (log.first_kept()..=log.last()).contains(&(peer.matched + 1)))
     }
 
     /// A new leader commits with its fastest followers before it knows what the others need.
@@ -207,3 +242,6 @@ impl Node {
         self.raw.raft.become_follower(term, 0);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,11 +2,17 @@
 //!
 //! Entries share their bytes with the batches they came from. Only applied entries are released, so raft always finds
 //! the entries that it still has to return.
+//!
+//! Entries that stay for long are packed: copied into anonymous mappings of about a mebibyte. A shared buffer can be
+//! several times larger than its entries, which the limits would not count, and the allocator keeps most of a heap
+//! that has once grown. A mapping goes back to the kernel with its last entry.
 
 use std::collections::VecDeque;
 use std::mem;
+use std::ops::Range;
 
 use bytes::Bytes;
+use memmap2::MmapMut;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -17,12 +23,21 @@ use crate::membership::ConfChange;
 /// Memory charged per entry besides its data.
 const ENTRY_MEMORY_BYTES: u64 = 128;
 
+/// The newest entries are not packed. Their number exceeds the default catch-up window, so that no entry is copied
+/// while all followers keep up.
+const MAX_UNPACKED_ENTRIES: u64 = 8192;
+
+/// The minimum charge for the entries of one mapping.
+const BLOCK_BYTES: u64 = 1 << 20;
+
 pub(crate) struct MemoryLog {
     entries: VecDeque<RaftEntry>,
     /// The position before the first entry kept.
     before: Position,
     /// Cumulative bytes at `before` and at each entry.
     totals: VecDeque<u64>,
+    /// The last entry that was packed.
+    packed: u64,
     /// A snapshot taken now includes at least this index.
     pub(crate) applied: u64,
     pub(crate) snapshots_paused: Vec<u64>,
@@ -37,6 +52,7 @@ impl MemoryLog {
             entries: VecDeque::new(),
             before,
             totals: [0].into(),
+            packed: 0,
             applied: 0,
             snapshots_paused: Vec::new(),
             initial,
@@ -87,6 +103,10 @@ impl MemoryLog {
                 self.entries.pop_back();
                 self.totals.pop_back();
             }
+            if self.entries.len() == self.entries.capacity() {
+                // Doubling could take more memory than small entries are charged.
+                self.entries.reserve_exact(self.entries.len() / 4 + 64);
+            }
             self.totals.push_back(self.totals[self.entries.len()] + size_of_entry(&entry));
             self.entries.push_back(entry);
         }
@@ -116,6 +136,42 @@ impl MemoryLog {
         if self.entries.capacity() > 1024 && self.entries.len() < self.entries.capacity() / 8 {
             self.entries.shrink_to(self.entries.len() * 2);
             self.totals.shrink_to(self.entries.capacity());
+        }
+    }
+
+    /// Packs applied entries, except the newest `unpacked_bytes`. Less than a block waits for a later call.
+    pub(crate) fn pack(&mut self, applied: u64, unpacked_bytes: u64) {
+        // These count entries from the first one kept, and so are positions in `totals`.
+        let position = |index: u64| index.min(self.last()).saturating_sub(self.before.index) as usize;
+        let (mut start, applied) = (position(self.packed), position(applied));
+        let by_count = applied.saturating_sub(MAX_UNPACKED_ENTRIES as usize);
+        let older_bytes = self.totals[applied].saturating_sub(unpacked_bytes);
+        if self.totals[by_count].max(older_bytes) < self.totals[start] + BLOCK_BYTES {
+            return;
+        }
+        let end = self.totals.partition_point(|total| *total < older_bytes).max(by_count);
+        while start < end {
+            let full =
+                self.totals.partition_point(|total| *total < self.totals[start] + BLOCK_BYTES).min(end);
+            let block_end = if self.totals[end] - self.totals[full] < BLOCK_BYTES { end } else { full };
+            self.pack_block(start..block_end);
+            start = block_end;
+        }
+        self.packed = self.before.index + end as u64;
+    }
+
+    /// If the kernel refuses the mapping, the entries stay where they are.
+    fn pack_block(&mut self, positions: Range<usize>) {
+        let bytes = self.entries.range(positions.clone()).map(|entry| entry.data.len()).sum();
+        let Ok(mut block) = MmapMut::map_anon(bytes) else { return };
+        let mut at = 0;
+        for entry in self.entries.range(positions.clone()) {
+            block[at..at + entry.data.len()].copy_from_slice(&entry.data);
+            at += entry.data.len();
+        }
+        let mut block = Bytes::from_owner(block);
+        for entry in self.entries.range_mut(positions) {
+            entry.data = block.split_to(entry.data.len());
         }
     }
 }
@@ -257,6 +313,51 @@ mod tests {
         assert_eq!((log.first_kept(), log.last()), (19, 20));
         assert!(matches!(log.term(12), Err(raft::Error::Store(StorageError::Compacted))));
         assert!(matches!(log.term(21), Err(raft::Error::Store(StorageError::Unavailable))));
+    }
+
+    /// Entries of `bytes` each, from index 11 on, that are slices of the returned buffers of twice that size.
+    fn log_of_slices(count: u64, bytes: usize) -> (MemoryLog, Vec<Bytes>) {
+        let buffers: Vec<Bytes> = (0..count).map(|number| vec![number as u8; 2 * bytes].into()).collect();
+        let slice =
+            |(index, buffer): (u64, &Bytes)| RaftEntry { data: buffer.slice(..bytes), ..entry(index, 3) };
+        let mut log = log();
+        log.append((11..).zip(&buffers).map(slice));
+        (log, buffers)
+    }
+
+    fn freed(buffers: &[Bytes]) -> usize {
+        buffers.iter().take_while(|buffer| buffer.is_unique()).count()
+    }
+
+    #[test]
+    fn old_entries_do_not_keep_the_buffers_they_came_from() {
+        let (mut log, buffers) = log_of_slices(20_000, 128);
+        log.pack(10 + MAX_UNPACKED_ENTRIES + 100, u64::MAX);
+        assert_eq!(freed(&buffers), 0, "less than a block is old");
+        log.pack(log.last(), u64::MAX);
+        assert_eq!(freed(&buffers), 20_000 - MAX_UNPACKED_ENTRIES as usize);
+        log.release_to(5000);
+        log.pack(log.last() - 7, 0);
+        assert_eq!(freed(&buffers), 20_000 - 7, "entries that are not applied may still be replaced");
+        assert!(log.range(5001, 15_010).all(|entry| entry.data == [(entry.index - 11) as u8; 128][..]));
+    }
+
+    #[test]
+    fn large_entries_are_packed_by_their_bytes_and_only_once() {
+        let (mut log, buffers) = log_of_slices(10, 1 << 20);
+        log.pack(20, 3 * ((1 << 20) + ENTRY_MEMORY_BYTES));
+        assert_eq!(freed(&buffers), 7);
+        let address = |log: &MemoryLog| log.entries[0].data.as_ptr();
+        let first = address(&log);
+        log.pack(20, 0);
+        assert_eq!((freed(&buffers), address(&log)), (10, first));
+    }
+
+    #[test]
+    fn empty_entries_can_be_packed() {
+        let (mut log, _) = log_of_slices(20_000, 0);
+        log.pack(log.last(), 0);
+        assert!(log.range(11, 20_000).all(|entry| entry.data.is_empty()));
     }
 
     #[test]

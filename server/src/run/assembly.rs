@@ -78,6 +78,7 @@ pub(super) fn assemble(
 ) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let links = PeerLinks::new(config, options, first, client, &metrics);
+    links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);

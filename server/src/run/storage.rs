@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
-use replication::{Identity, LogOpener};
+use replication::{Identity, Limits, LogOpener};
 use tracing::{error, info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -16,6 +16,7 @@ use crate::config::{Config, MemberSource, StartOptions};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
 use crate::logging;
+use crate::memory;
 use crate::metrics::Metrics;
 use crate::wal_method;
 
@@ -285,6 +286,7 @@ fn replication_config(config: &Config, first: &InitialPeers, data_dir: &DataDir)
     replicated.election_ticks =
         (cluster.election.as_millis() / cluster.heartbeat.as_millis()).max(2) as usize;
     replicated.advance_election = cluster.advance_first_election;
+    replicated.limits = Limits::for_memory(memory::bytes());
     replicated.limits.proposal_bytes = config.clients.max_request_bytes;
     replicated.limits.catch_up_entries = cluster.catch_up_entries;
     replicated.limits.batch_bytes = batch_bytes(storage.segment_bytes);

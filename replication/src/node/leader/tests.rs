@@ -1,0 +1,179 @@
+//! What a leader keeps in memory, and has in flight, for its followers.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::entry::Position;
+use crate::membership::Membership;
+use crate::node::ready::HardState;
+use crate::node::{InitialState, NodeConfig};
+use crate::transport::{Message, MessageKind};
+
+const MIB: u64 = 1 << 20;
+const ELECTION_TICKS: u64 = 10;
+const IDLE_TICKS: u64 = IDLE_ELECTION_TIMEOUTS * ELECTION_TICKS;
+
+/// Member 1, with 256 MiB of memory. Member 2 acknowledges everything at once, and member 3 does what `third` says.
+struct Leader {
+    node: Node,
+    limits: Limits,
+    third: Third,
+    /// The last index that was sent to member 3.
+    sent_to_third: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Third {
+    Follows,
+    OnlyHeartbeats,
+    Down,
+}
+
+impl Leader {
+    fn new(voters: u64) -> Leader {
+        let config = NodeConfig {
+            id: 1,
+            election_ticks: ELECTION_TICKS as usize,
+            seed: 1,
+            uncommitted_bytes: u64::MAX,
+            committed_bytes: u64::MAX,
+        };
+        let start = Position { index: 3, term: 1 };
+        let state = InitialState {
+            before: start,
+            entries: Vec::new(),
+            hard_state: HardState { term: 1, vote: 0, commit: 3 },
+            applied: start,
+            membership: Membership { voters: (1..=voters).collect(), ..Membership::default() },
+        };
+        let (node, limits) = (Node::new(&config, state).unwrap(), Limits::for_memory(256 * MIB));
+        let mut leader = Leader { node, limits, third: Third::Follows, sent_to_third: 0 };
+        leader.tick(3 * ELECTION_TICKS);
+        assert!(leader.node.applied_in_term());
+        leader
+    }
+
+    fn run(&mut self) {
+        while let Some(output) = self.node.ready() {
+            self.node.persisted(output.number);
+            if let Some(entry) = output.committed.last() {
+                self.node.applied(entry.index);
+            }
+            output.send.into_iter().chain(output.send_after).for_each(|message| self.respond(message));
+        }
+        self.node.trim(&self.limits);
+    }
+
+    fn respond(&mut self, request: Message) {
+        let last = request.index + request.entries.len() as u64;
+        let behavior = if request.to == 3 { self.third } else { Third::Follows };
+        if (request.to, request.kind) == (3, MessageKind::Append) {
+            self.sent_to_third = last;
+        }
+        let (kind, index) = match (request.kind, behavior) {
+            (_, Third::Down) => return,
+            (MessageKind::Heartbeat, _) => (MessageKind::HeartbeatResponse, 0),
+            (MessageKind::PreVote | MessageKind::Vote, _) if request.to == 3 => return,
+            (MessageKind::PreVote, _) => (MessageKind::PreVoteResponse, 0),
+            (MessageKind::Vote, _) => (MessageKind::VoteResponse, 0),
+            (MessageKind::Append, Third::Follows) => (MessageKind::AppendResponse, last),
+            _ => return,
+        };
+        let response = Message { from: request.to, to: 1, term: request.term, index, ..Message::empty(kind) };
+        self.node.step(response).unwrap();
+    }
+
+    fn tick(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            self.node.tick();
+            self.run();
+        }
+    }
+
+    /// Proposes and applies about this many mebibytes, in entries of 64 KiB. Returns the last one's data.
+    fn write(&mut self, mebibytes: u64) -> Bytes {
+        let data = Bytes::from(vec![7; 64 << 10]);
+        for _ in 0..16 * mebibytes {
+            self.node.stage(data.clone());
+            self.node.propose().unwrap();
+            self.run();
+        }
+        data
+    }
+
+    /// In mebibytes, rounded up.
+    fn kept(&self) -> u64 {
+        self.node.log_in_memory().1.div_ceil(MIB)
+    }
+}
+
+#[test]
+fn the_limits_follow_the_memory() {
+    let limits = |memory| {
+        let limits = Limits::for_memory(memory);
+        [limits.catch_up_bytes, limits.lag_bytes, limits.inflight_bytes()].map(|bytes| bytes / MIB)
+    };
+    assert_eq!([limits(0), limits(256 * MIB), limits(1024 * MIB)], [[2, 8, 1], [8, 32, 4], [32, 128, 16]]);
+    assert_eq!(Limits::for_memory(u64::MAX), Limits::default());
+}
+
+#[test]
+fn a_sole_member_keeps_no_applied_entry() {
+    let mut leader = Leader::new(1);
+    assert!(leader.write(1).is_unique());
+    assert_eq!(leader.kept(), 0);
+}
+
+#[test]
+fn a_slow_follower_gets_a_bounded_window_and_never_costs_more_than_the_limit() {
+    let mut leader = Leader::new(3);
+    let matched = leader.node.last_index();
+    leader.third = Third::OnlyHeartbeats;
+    let oldest = leader.write(10);
+    leader.write(10);
+    assert_eq!((leader.kept(), leader.sent_to_third - matched), (21, 4 * 16));
+    assert!(oldest.is_unique(), "old entries are packed");
+    for _ in 0..20 {
+        leader.write(1);
+        assert!(leader.kept() <= 32);
+    }
+    assert_eq!(leader.kept(), 8, "the follower needs a snapshot now");
+}
+
+#[test]
+fn entries_are_released_when_the_follower_has_caught_up_and_more_when_the_log_is_idle() {
+    let mut leader = Leader::new(3);
+    leader.third = Third::OnlyHeartbeats;
+    leader.write(20);
+    leader.third = Third::Follows;
+    let (index, term) = (leader.sent_to_third, leader.node.term());
+    leader.respond(Message { to: 3, index, term, ..Message::empty(MessageKind::Append) });
+    leader.tick(ELECTION_TICKS);
+    assert!(leader.node.peers().all(|peer| peer.matched == leader.node.last_index()));
+    assert_eq!(leader.kept(), 8);
+    leader.tick(IDLE_TICKS);
+    assert_eq!(leader.kept(), 1);
+    leader.write(10);
+    assert_eq!(leader.kept(), 8);
+}
+
+#[test]
+fn entries_are_released_when_the_follower_is_gone() {
+    let mut leader = Leader::new(3);
+    leader.third = Third::Down;
+    leader.write(20);
+    assert_eq!(leader.kept(), 21);
+    leader.tick(SILENT_ELECTION_TIMEOUTS * ELECTION_TICKS + 1);
+    assert_eq!(leader.kept(), 8);
+    leader.tick(IDLE_TICKS);
+    assert_eq!(leader.kept(), 1);
+}
+
+#[test]
+fn an_idle_leader_keeps_the_window_that_spares_a_follower_a_snapshot() {
+    let mut leader = Leader::new(3);
+    leader.third = Third::Down;
+    leader.write(5);
+    leader.tick(2 * IDLE_TICKS);
+    assert_eq!(leader.kept(), 6);
+}
