@@ -2,7 +2,6 @@
 
 use std::io::{self, Read};
 use std::pin::Pin;
-use std::vec::Drain;
 
 use front::http::{HttpRequest, HttpResponse};
 use replication::Message;
@@ -11,13 +10,9 @@ use crate::codec::SnapshotHeader;
 
 /// Receives input from peers (etcd: `rafthttp.Raft`).
 pub trait Raft: Send + Sync {
-    /// Delivers valid messages addressed to this member. Must not block. Returns how many were dropped.
+    /// Delivers valid messages addressed to this member, all those of one read together. Must not block, but may send.
+    /// Returns how many were dropped.
     fn deliver(&self, messages: Vec<Message>) -> usize;
-
-    /// Like `deliver`, for all messages of one read from a stream. The caller reuses their vector.
-    fn deliver_all(&self, messages: Drain<'_, Message>) -> usize {
-        self.deliver(messages.collect())
-    }
 
     /// Reports that messages to `member` were lost, possibly inside [`Peers::send`](crate::Peers::send). Must not block.
     fn unreachable(&self, member: u64);

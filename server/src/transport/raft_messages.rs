@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
-use std::vec::Drain;
 
 use engine::{Reader, View};
 use peers::{Peers, SnapshotHeader};
@@ -89,12 +88,8 @@ impl Transport<View> for RaftTransport {
 }
 
 impl peers::Raft for RaftTransport {
-    fn deliver(&self, mut messages: Vec<Message>) -> usize {
-        self.deliver_all(messages.drain(..))
-    }
-
-    fn deliver_all(&self, messages: Drain<'_, Message>) -> usize {
-        self.driver().deliver(messages.collect())
+    fn deliver(&self, messages: Vec<Message>) -> usize {
+        self.driver().deliver(messages)
     }
 
     fn unreachable(&self, member: u64) {

@@ -23,8 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
-    let mut reader =
-        Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false, messages: Vec::new() };
+    let mut reader = Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false };
     loop {
         match peer.at_url(|url| reader.open(url)).await {
             Ok(stream) => reader.read_stream(stream).await,
@@ -43,8 +42,6 @@ struct Reader<'a> {
     kind: StreamKind,
     /// The last stream was malformed. The peer counts as active again only after a valid frame.
     was_malformed: bool,
-    /// Empty between reads.
-    messages: Vec<Message>,
 }
 
 impl Reader<'_> {
@@ -102,17 +99,18 @@ impl Reader<'_> {
     }
 
     /// Delivers, in one batch, all messages that these bytes complete.
-    fn deliver(&mut self, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), DecodeError> {
+    fn deliver(&self, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), DecodeError> {
         self.peer.received_bytes.inc_by(bytes.len() as u64);
         decoder.feed(bytes);
-        let decoded = self.decode(decoder);
-        if !self.messages.is_empty() && self.raft.deliver_all(self.messages.drain(..)) > 0 {
+        let mut messages = Vec::new();
+        let decoded = self.decode(decoder, &mut messages);
+        if !messages.is_empty() && self.raft.deliver(messages) > 0 {
             self.shared.record_rejection(self.peer.id, &Rejection::Busy);
         }
         decoded
     }
 
-    fn decode(&mut self, decoder: &mut Decoder) -> Result<(), DecodeError> {
+    fn decode(&self, decoder: &mut Decoder, messages: &mut Vec<Message>) -> Result<(), DecodeError> {
         while let Some(decoded) = decoder.decode().transpose() {
             let admitted = match decoded {
                 Ok(message) => admission::check_message(self.shared, self.peer, message),
@@ -120,7 +118,7 @@ impl Reader<'_> {
                 Err(malformed) => return Err(malformed),
             };
             match admitted {
-                Ok(message) => self.messages.push(message),
+                Ok(message) => messages.push(message),
                 Err(rejection) => self.shared.record_rejection(self.peer.id, &rejection),
             }
         }
