@@ -26,7 +26,7 @@ use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, Messa
 use raft::util::entry_approximate_size;
 use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
-use self::leader::Follower;
+use self::leader::{Follower, Retention};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
@@ -124,6 +124,7 @@ pub struct Node {
     leadership_since: u64,
     /// Empty unless this member leads.
     followers: BTreeMap<u64, Follower>,
+    retention: Retention,
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
     recovery: Option<Recovery>,
@@ -185,6 +186,7 @@ impl Node {
             ticks: 0,
             leadership_since: 0,
             followers: BTreeMap::new(),
+            retention: Retention::default(),
             leader_unreachable: false,
             recovery: None,
             staged: Vec::new(),
