@@ -68,7 +68,14 @@ impl<T> Default for Notices<T> {
 impl<T> Default for ApplyBatch<T> {
     fn default() -> Self {
         let (committed, early) = (Vec::new(), Vec::new());
-        ApplyBatch { notices: Notices::default(), change: None, committed, publish: None, maintain: None, early }
+        ApplyBatch {
+            notices: Notices::default(),
+            change: None,
+            committed,
+            publish: None,
+            maintain: None,
+            early,
+        }
     }
 }
 

@@ -91,8 +91,8 @@ pub use read_index::ReadIndexResult;
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use startup::{Log, LogOpener, decode_identity};
 pub use state_machine::{
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState, Snapshot,
-    Snapshots, SpaceEffect,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
+    Snapshot, Snapshots, SpaceEffect,
 };
 pub use status::{Lag, PeerProgress, Status};
 pub use stepper::Stepper;

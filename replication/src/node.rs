@@ -374,7 +374,9 @@ impl Node {
         let (applied, store) = (self.raw.raft.raft_log.applied, self.raw.store());
         let count = self.commit().min(store.last()).saturating_sub(applied);
         self.commit() > store.last()
-            || store.range(applied + 1, count as usize).any(|entry| entry.entry_type != EntryType::EntryNormal)
+            || store
+                .range(applied + 1, count as usize)
+                .any(|entry| entry.entry_type != EntryType::EntryNormal)
     }
 
     /// Whether this leader waits for responses to the heartbeats of a ReadIndex request.

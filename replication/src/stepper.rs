@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::queue::peer_inbox::PeerInbox;
-use crate::queue::proposer::Proposer;
 use crate::queue::Inputs;
 use crate::queue::handoff::Due;
+use crate::queue::peer_inbox::PeerInbox;
+use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;
 use crate::read_index::gate::Reads;
 use crate::startup::Log;

@@ -228,7 +228,10 @@ fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
     true
 }
 
-fn spawn<R: Send + 'static>(name: String, run: impl FnOnce() -> R + Send + 'static) -> Result<JoinHandle<R>, Error> {
+fn spawn<R: Send + 'static>(
+    name: String,
+    run: impl FnOnce() -> R + Send + 'static,
+) -> Result<JoinHandle<R>, Error> {
     let thread = thread::Builder::new().name(name).spawn(run);
     thread.map_err(|error| Error::Config(format!("cannot start a thread of the driver: {error}")))
 }

@@ -78,7 +78,9 @@ impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request<Hold> {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
         let request = core.request();
-        let has_job = core.storage.has_job() || core.can_install() || (!postpones_apply && core.apply_demand().is_some());
+        let has_job = core.storage.has_job()
+            || core.can_install()
+            || (!postpones_apply && core.apply_demand().is_some());
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
 }
@@ -90,7 +92,8 @@ impl<S: ReplicatedState> Pool<S> {
         core.storage.set_write_depth(wal::WriteDepth::Adaptive);
         let (queue, is_detached) = (Arc::clone(&core.queue), core.state.is_detached());
         let taken = Inputs::default();
-        let slot = Slot { core: Some(core), taken, is_halted: false, failure: None, is_apply_postponed: false };
+        let slot =
+            Slot { core: Some(core), taken, is_halted: false, failure: None, is_apply_postponed: false };
         Pool { slot: Mutex::new(slot), queue, started: Instant::now(), timer: thread::current(), is_detached }
     }
 
@@ -174,7 +177,9 @@ impl<S: ReplicatedState> Pool<S> {
         loop {
             self.step(&mut slot, false);
             let mut is_postponed = slot.is_apply_postponed;
-            let Some(jobs) = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed)) else { return };
+            let Some(jobs) = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed)) else {
+                return;
+            };
             slot.is_apply_postponed = is_postponed;
             if !jobs.is_empty() {
                 slot = self.run(slot, jobs);
@@ -239,7 +244,8 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         let Some(mut slot) = self.try_lock() else { return false };
         let write = self.with_core(&mut slot, |core, taken| {
             self.queue.take(taken);
-            let is_allowed = taken.single_small_proposal().is_some_and(|bytes| core.can_complete_inline(bytes));
+            let is_allowed =
+                taken.single_small_proposal().is_some_and(|bytes| core.can_complete_inline(bytes));
             core.step(taken, self.started.elapsed(), false)?;
             let write = if is_allowed { core.take_write()? } else { None };
             core.is_apply_reserved |= write.is_some();

@@ -82,8 +82,18 @@ impl Node {
         }
         if leads.is_none() || self.barrier > self.durable_output {
             let needs_durability = |message: &mut Message| {
-                fault!(Mutant::AckedBeforeDurable, if message.is_ack() { return false });
-                fault!(Mutant::VotedBeforeDurable, if message.kind == MessageKind::VoteResponse { return false });
+                fault!(
+                    Mutant::AckedBeforeDurable,
+                    if message.is_ack() {
+                        return false;
+                    }
+                );
+                fault!(
+                    Mutant::VotedBeforeDurable,
+                    if message.kind == MessageKind::VoteResponse {
+                        return false;
+                    }
+                );
                 !matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::Propose)
             };
             output.send_after = messages.extract_if(.., needs_durability).collect();

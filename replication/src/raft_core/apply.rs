@@ -124,7 +124,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let first = write.entries.first()?;
         let is_next = first.index == self.apply.next_index() && first.term == self.node.term();
         let is_allowed = self.node.is_alone() && self.node.applied_in_term() && !self.storage.is_blocked();
-        let is_invisible = || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
+        let is_invisible =
+            || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
         (is_next && is_allowed && is_invisible()).then_some((first.index, write.entries.len()))
     }
 
@@ -157,7 +158,10 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Lends the stage with its next batch. With `only_up_to`, it has no later entry and no maintenance.
-    pub(crate) fn take_apply(&mut self, only_up_to: Option<u64>) -> Result<Option<Box<ApplyStage<S>>>, Error> {
+    pub(crate) fn take_apply(
+        &mut self,
+        only_up_to: Option<u64>,
+    ) -> Result<Option<Box<ApplyStage<S>>>, Error> {
         let Some(demand) = self.apply_demand() else { return Ok(None) };
         let change = self.take_change()?;
         let mut batch = mem::take(self.state.batch());
@@ -188,7 +192,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         if publishes {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
-            self.status.cells().is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
+            self.status
+                .cells()
+                .is_learner
+                .store(self.node.membership().learners.contains(&self.id), Ordering::Release);
             (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
         }
         if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {
@@ -199,7 +206,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn plan_early(&mut self, batch: &mut ApplyBatch<S::Ticket>) {
         let Some((first, count)) = self.early_entries() else { return };
         let inspect = self.state.inspect();
-        let entries = self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
+        let entries =
+            self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
         batch.early.extend(entries.map(|entry| (entry, None)));
         for (entry, ticket) in &mut batch.early {
             *ticket = self.take_ticket(entry, None);
@@ -281,7 +289,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.applied.index + 1)?);
         let Some(index) = maintenance.release_before else { return Ok(()) };
         self.storage.release_before(index.min(self.applied.index + 1))?;
-        if self.log_corrupt && index > self.apply.started.index && self.storage.is_idle() && !self.node.has_ready() {
+        if self.log_corrupt
+            && index > self.apply.started.index
+            && self.storage.is_idle()
+            && !self.node.has_ready()
+        {
             self.restart_log();
         }
         Ok(())
@@ -301,7 +313,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.node.applied(self.applied.index.min(self.node.durable_index()));
         // The member just removed may have served any entry that was committed then.
         let is_newest = self.applied.index >= self.commit_at_change;
-        let is_permitted = self.node.is_alone() && self.node.applied_in_term() && is_newest && !self.is_finished;
+        let is_permitted =
+            self.node.is_alone() && self.node.applied_in_term() && is_newest && !self.is_finished;
         if is_permitted != self.local_reads.permitted() {
             self.local_reads.permit(is_permitted);
         }

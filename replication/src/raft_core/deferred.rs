@@ -53,7 +53,9 @@ impl DeferredMessages {
     /// Allows the last append to be repeated, because it may have been lost. Every follower gets the tick's heartbeat.
     pub(super) fn tick(&mut self) {
         self.responders.clear();
-        self.followers.retain(|_, follower| follower.last_append.take().is_some() || follower.deadline().is_some() || follower.awaited > 0);
+        self.followers.retain(|_, follower| {
+            follower.last_append.take().is_some() || follower.deadline().is_some() || follower.awaited > 0
+        });
     }
 
     /// `member` has forwarded proposals, which end at `index`.
@@ -121,14 +123,21 @@ impl DeferredMessages {
                 self.append_follows = false;
                 out.push(commit);
             }
-            out.extend(follower.heartbeat.take_if(|(deadline, _)| *deadline <= now).map(|(_, heartbeat)| heartbeat));
+            out.extend(
+                follower.heartbeat.take_if(|(deadline, _)| *deadline <= now).map(|(_, heartbeat)| heartbeat),
+            );
         }
     }
 
     /// The next deadline. While messages are being deferred there always is one, so that they need not wake the timer.
     pub(super) fn due(&self, now: Duration) -> Due {
         let expected = self.last_deferred.map(|then| then + MAX_DELAY).filter(|time| *time > now);
-        self.followers.values().filter_map(Follower::deadline).chain(expected).min().map_or(Due::Never, Due::At)
+        self.followers
+            .values()
+            .filter_map(Follower::deadline)
+            .chain(expected)
+            .min()
+            .map_or(Due::Never, Due::At)
     }
 }
 
@@ -164,7 +173,11 @@ mod tests {
     fn busy() -> DeferredMessages {
         let mut deferred = DeferredMessages::default();
         assert_eq!(route(&mut deferred, append(0, 1, 0), 0), 1);
-        assert_eq!(route(&mut deferred, append(1, 0, 1), 200), 1, "an idle cluster sends the commit index at once");
+        assert_eq!(
+            route(&mut deferred, append(1, 0, 1), 200),
+            1,
+            "an idle cluster sends the commit index at once"
+        );
         assert_eq!(route(&mut deferred, append(1, 1, 1), 300), 1);
         deferred
     }

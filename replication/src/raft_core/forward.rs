@@ -70,7 +70,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             }
             match allowed {
                 Allowed::Everything => self.node.stage(entry.data),
-                Allowed::OnlyFreeing if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Frees => {
+                Allowed::OnlyFreeing
+                    if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Frees =>
+                {
                     self.expect_space();
                     self.node.stage(entry.data)
                 }

@@ -23,7 +23,8 @@ const MAX_HELD_MESSAGES: usize = 1024;
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
         if mem::take(&mut inbox.has_snapshot) {
-            self.snapshot_to_install = self.received_snapshot.replace(None).or(self.snapshot_to_install.take());
+            self.snapshot_to_install =
+                self.received_snapshot.replace(None).or(self.snapshot_to_install.take());
         }
         inbox.bytes = 0;
         let mut held_bytes = 0;
@@ -166,7 +167,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         for (count, entry) in entries.iter().enumerate() {
             let priority = match entry.kind {
                 EntryKind::Proposal if entry.data.is_empty() => Priority::NewTerm,
-                EntryKind::Proposal if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Needs => {
+                EntryKind::Proposal
+                    if self.state.inspect().space_effect(&entry.data) == SpaceEffect::Needs =>
+                {
                     Priority::Replicated
                 }
                 _ => Priority::Freeing,

@@ -246,7 +246,12 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Handles all inputs and the results of completed jobs. `now` is the time since the start.
-    pub(crate) fn step(&mut self, inputs: &mut Inputs<S::Ticket>, now: Duration, ticked: bool) -> Result<(), Error> {
+    pub(crate) fn step(
+        &mut self,
+        inputs: &mut Inputs<S::Ticket>,
+        now: Duration,
+        ticked: bool,
+    ) -> Result<(), Error> {
         self.now = now;
         if ticked {
             self.on_tick();

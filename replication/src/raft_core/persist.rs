@@ -27,7 +27,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.on_leadership_change(leadership);
         }
         let confirms = |message: &Message| message.kind == MessageKind::ReadResponse;
-        if self.node.is_leader() && !self.node.awaits_heartbeats() && (!output.reads.is_empty() || output.send.iter().any(confirms)) {
+        if self.node.is_leader()
+            && !self.node.awaits_heartbeats()
+            && (!output.reads.is_empty() || output.send.iter().any(confirms))
+        {
             self.deferred.on_confirmed(self.now);
         }
         self.send(mem::take(&mut output.send));
@@ -41,7 +44,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.apply.extend(output.committed);
         self.storage.push(output.number, output.persist);
         let space = MAX_WAITING_MESSAGES.saturating_sub(self.after_write.len());
-        self.after_write.extend(output.send_after.into_iter().take(space).map(|message| (output.number, message)));
+        self.after_write
+            .extend(output.send_after.into_iter().take(space).map(|message| (output.number, message)));
         self.report_durable();
     }
 
@@ -51,7 +55,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let next = self.apply.next_index();
         let count = (self.node.commit() + 1).saturating_sub(next) as usize;
         // A state that is ahead of the log cannot be stored, which a full disk and the end of a recovery need.
-        let must_be_stored = self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
+        let must_be_stored =
+            self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
         if count > 0 && self.state.is_detached() && !must_be_stored {
             self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !is_change(entry)));
         }
@@ -87,7 +92,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         while let Some((_, message)) = self.after_write.pop_front_if(|(output, _)| *output <= durable) {
             // The later acknowledgment includes the earlier one.
             messages.pop_if(|last: &mut Message| {
-                last.is_ack() && message.is_ack() && (last.to, last.term) == (message.to, message.term) && last.index <= message.index
+                last.is_ack()
+                    && message.is_ack()
+                    && (last.to, last.term) == (message.to, message.term)
+                    && last.index <= message.index
             });
             messages.push(message);
         }

@@ -43,7 +43,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.propose_staged();
         if self.node.is_leader() {
-            forwarders.into_iter().for_each(|member| self.deferred.await_commit(member, self.node.last_index()));
+            forwarders
+                .into_iter()
+                .for_each(|member| self.deferred.await_commit(member, self.node.last_index()));
         }
         self.propose_change();
     }
@@ -113,7 +115,11 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Rejects the proposals that the log cannot accept now, and returns the rest.
-    fn admit(&mut self, batch: ProposalBatch<S::Ticket>, allowed: Allowed) -> Option<ProposalBatch<S::Ticket>> {
+    fn admit(
+        &mut self,
+        batch: ProposalBatch<S::Ticket>,
+        allowed: Allowed,
+    ) -> Option<ProposalBatch<S::Ticket>> {
         if batch.frees_space() {
             self.expect_space();
         }
@@ -166,7 +172,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let Some((tick, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };
         let bytes = change.context.len();
-        let fits = if self.transfer_before_removal(&change) { None } else { self.change_fits(bytes + ENTRY_OVERHEAD) };
+        let fits = if self.transfer_before_removal(&change) {
+            None
+        } else {
+            self.change_fits(bytes + ENTRY_OVERHEAD)
+        };
         match fits {
             None => return self.changes.push_front((tick, change, ticket)),
             _ if self.log_corrupt => return self.reject_one(ticket, bytes, RejectReason::LogDamaged),

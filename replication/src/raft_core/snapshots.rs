@@ -33,7 +33,9 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Installs the received snapshot if the node needs it.
     pub(crate) fn install_snapshot(&mut self) -> Result<(), Error> {
-        let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else { return Ok(()) };
+        let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else {
+            return Ok(());
+        };
         let has_space = self.storage.is_idle()
             && self.storage.wait_for_segment()?
             && self.markers.try_set(Marker::Installing(snapshot.at))?;
@@ -65,7 +67,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         if state.last_applied() != at {
             return Err(Error::NotInstalled { index: at.index });
         }
-        self.storage.replace(NewLog { after: at, entries: Vec::new(), hard_state: self.node.hard_state() })?;
+        self.storage.replace(NewLog {
+            after: at,
+            entries: Vec::new(),
+            hard_state: self.node.hard_state(),
+        })?;
         self.markers.end_installing()?;
         let applied = at;
         fault!(Mutant::OldIndexAfterSnapshot, let applied = self.applied);

@@ -14,7 +14,6 @@ pub struct LogWrite {
     pub(crate) last_index: Option<u64>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "a box would cost every write an allocation")]
 pub(super) enum Job {
     /// Others may be in flight beside it.
     Write(wal::Write),
@@ -62,7 +61,7 @@ impl LogWrite {
     /// Notes the time if a started write has ended, so that other work does not count as its latency.
     pub(crate) fn poll(&mut self) {
         if let Job::Write(write) = &mut self.job {
-            write.poll();
+            write.has_ended();
         }
     }
 }

@@ -101,9 +101,14 @@ impl Storage {
     pub(crate) fn has_job(&self) -> bool {
         let Some(wal) = &self.wal else { return false };
         match self.batches.started {
-            0 => self.task.is_some() || (self.batches.has_queued() && (self.must_retry || !self.is_blocked())),
+            0 => {
+                self.task.is_some() || (self.batches.has_queued() && (self.must_retry || !self.is_blocked()))
+            }
             started => {
-                self.task.is_none() && self.batches.has_queued() && !self.is_saturated && started < wal.write_depth()
+                self.task.is_none()
+                    && self.batches.has_queued()
+                    && !self.is_saturated
+                    && started < wal.write_depth()
             }
         }
     }
@@ -180,7 +185,11 @@ impl Storage {
         let succeeded = no_space.is_none();
         match task {
             Task::Append(_) => {
-                if succeeded { self.batches.complete(1) } else { self.batches.restart() }
+                if succeeded {
+                    self.batches.complete(1)
+                } else {
+                    self.batches.restart()
+                }
                 self.no_space = no_space;
             }
             Task::Seal(hard_state) | Task::ReleaseAll(hard_state) if !succeeded => {
@@ -190,7 +199,9 @@ impl Storage {
             Task::Seal(_) => {}
             Task::Reserve(bytes) => self.reservations.push((bytes, succeeded)),
             Task::AwaitSegment => self.reservations.push((0, succeeded)),
-            Task::ReleaseAll(_) | Task::Replace(_) => (self.has_restarted, self.needs_seal) = (succeeded, true),
+            Task::ReleaseAll(_) | Task::Replace(_) => {
+                (self.has_restarted, self.needs_seal) = (succeeded, true)
+            }
         }
         Ok(())
     }
@@ -289,7 +300,8 @@ impl Storage {
 
     /// Asks an idle log to continue in a new segment, with these contents or none. See `take_restarted`.
     pub(crate) fn restart(&mut self, contents: Option<NewLog>) {
-        self.task = Some(contents.map_or_else(|| Task::ReleaseAll(self.batches.take_hard_state()), Task::Replace));
+        self.task =
+            Some(contents.map_or_else(|| Task::ReleaseAll(self.batches.take_hard_state()), Task::Replace));
     }
 
     /// Whether a `restart` has succeeded since the last call.

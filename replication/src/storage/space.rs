@@ -68,7 +68,10 @@ impl SpaceBudget {
         }
         // A write cannot span segments, so only one of this size is certain to fit.
         let max_bytes = if storage.is_out_of_space() { UNLIMITED } else { storage.append_bytes() };
-        storage.headroom().saturating_sub(self.reserve + unwritten_cost(node) + storage.queued_cost()).min(max_bytes)
+        storage
+            .headroom()
+            .saturating_sub(self.reserve + unwritten_cost(node) + storage.queued_cost())
+            .min(max_bytes)
     }
 
     /// Bytes that must remain after a write.
@@ -83,7 +86,13 @@ impl SpaceBudget {
 
     /// Whether entries of any size can be written after those that `node` and `storage` hold. `None`: ask again after
     /// the log's next job, which writes earlier entries, waits for a segment in preallocation, or extends it.
-    pub(crate) fn fits(&mut self, storage: &mut Storage, node: &Node, bytes: usize, priority: Priority) -> Option<bool> {
+    pub(crate) fn fits(
+        &mut self,
+        storage: &mut Storage,
+        node: &Node,
+        bytes: usize,
+        priority: Priority,
+    ) -> Option<bool> {
         let pending = unwritten_cost(node) + storage.queued_cost();
         let (needed, floor) = (pending + cost(bytes), self.floor(priority));
         if storage.is_blocked() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fake_disk::{Hooked, Operation};
 
 use super::*;
-use crate::entry::EntryKind;
+use crate::entry::{Entry, EntryKind};
 
 fn small_segments() -> wal::Options {
     let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);

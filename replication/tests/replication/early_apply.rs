@@ -48,10 +48,12 @@ impl Member {
         let gate = Arc::<Mutex<Option<WriteGate>>>::default();
         let installed = Arc::clone(&gate);
         let mut io = Hooked::new(move |operation| match operation {
-            Operation::FinishWrite => installed.lock().unwrap().as_ref().map_or(Ok(()), |gate| {
-                gate.waits.send(()).unwrap();
-                gate.results.recv_timeout(TIMEOUT).unwrap()
-            }),
+            Operation::FinishWrite | Operation::WriteDurable => {
+                installed.lock().unwrap().as_ref().map_or(Ok(()), |gate| {
+                    gate.waits.send(()).unwrap();
+                    gate.results.recv_timeout(TIMEOUT).unwrap()
+                })
+            }
             _ => Ok(()),
         });
         io.async_writes = true;
@@ -74,9 +76,10 @@ impl Member {
         self.callers.propose(&self.driver, caller, data);
     }
 
-    /// The proposals applied by the time the driver waits for the write.
+    /// The proposals applied while the write is held. With spare cores, another thread applies them.
     fn applied_during_write(&self) -> Vec<Bytes> {
         self.waits.recv_timeout(TIMEOUT).unwrap();
+        support::wait_until(|| support::proposals(&self.journal).len() > 1);
         assert_eq!(self.callers.responses.try_recv(), Err(TryRecvError::Empty));
         support::proposals(&self.journal)
     }

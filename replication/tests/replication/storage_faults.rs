@@ -64,6 +64,7 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
         let (mut state, journal) = Recorder::new();
         // The failure then occurs after the entries were applied early.
         state.applies_early = operations % 2 == 0;
+        state.is_attached = operations % 3 == 0;
         let Ok(driver) = replication::start(config, Arc::new(io), state, Box::new(NoPeers)) else {
             failed_at_start += 1;
             check_nothing_lost(dir.path(), &HashSet::new()).unwrap();

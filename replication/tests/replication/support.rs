@@ -9,9 +9,9 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use bytes::Bytes;
 use replication::{
-    Apply, Bootstrap, Config, Driver, Error, Identity, InitialMember, Inspect, Leadership, Maintain,
-    Maintenance, MembershipChange, MembershipKind, NoPeers, Position, Progress, RejectReason, Snapshot,
-    Snapshots, SpaceEffect,
+    Apply, Bootstrap, Config, Detached, Driver, Error, Identity, InitialMember, Inspect, Leadership,
+    Maintain, Maintenance, MembershipChange, MembershipKind, NoPeers, Position, Progress, RejectReason,
+    Snapshot, Snapshots, SpaceEffect,
 };
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
@@ -111,6 +111,8 @@ pub(crate) struct Recorder {
     /// Whether proposals are applied early, except those that start with `VISIBLE`.
     pub(crate) applies_early: bool,
     pub(crate) is_memory_full: bool,
+    /// Like a state machine that does not implement `detach`.
+    pub(crate) is_attached: bool,
     waiting: Vec<(Ticket, Response)>,
 }
 
@@ -176,6 +178,11 @@ impl Apply for Recorder {
         Some(ticket.caller.into())
     }
 
+    fn detach(&self) -> Option<Box<dyn Detached<Ticket>>> {
+        let inspector = Recorder { applies_early: self.applies_early, ..Recorder::default() };
+        (!self.is_attached).then(|| Box::new(inspector) as _)
+    }
+
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.journal.lock().unwrap().leaderships.push(leadership);
     }
@@ -209,6 +216,12 @@ impl Inspect for Recorder {
 
     fn can_apply_early(&self, proposal: &Bytes) -> bool {
         self.applies_early && !proposal.starts_with(VISIBLE)
+    }
+}
+
+impl Detached<Ticket> for Recorder {
+    fn caller_id(&self, ticket: &Ticket) -> Option<u128> {
+        Apply::caller_id(self, ticket)
     }
 }
 

@@ -13,13 +13,15 @@ use front::grpc::{self, Code, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
 use mutants::fault;
 use replication::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress, RejectReason,
-    Snapshot, Snapshots, SpaceEffect,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress,
+    RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 
 use super::alarm::AlarmApplier;
 use super::auth::{AuthApplier, Entry, is_auth_operation};
 use super::errors::{ApplyError, InstallError, decode, rejection, undecodable};
+use super::inspector::Inspector;
+use super::log_writes::LogWrites;
 use super::membership::MembershipApplier;
 use super::response_writer::{ApplyResult, ResponseWriter, corruption_status};
 use super::stopwatch::Stopwatch;
@@ -105,6 +107,7 @@ pub struct Applier {
     quota: Arc<Quota>,
     metrics: Arc<Metrics>,
     executed: Executed,
+    inspector: Inspector,
     stopwatch: Stopwatch,
     maintainer: Maintainer,
     completions: Completions,
@@ -126,6 +129,8 @@ impl Applier {
     /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         parts.lessor.replace(lease::stored(&store, &parts.lessor)?);
+        let log_writes = Arc::new(LogWrites::new(Arc::clone(&parts.clock)));
+        let inspector = Inspector { members: parts.members.clone(), log_writes: Arc::clone(&log_writes) };
         let membership = MembershipApplier::new(&store, parts.members)?;
         parts.sizes.set(&store);
         let alarms = AlarmApplier::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
@@ -152,7 +157,13 @@ impl Applier {
             compactions: parts.compactions,
             sizes: parts.sizes,
             quota: parts.quota,
-            stopwatch: Stopwatch::new(parts.clock, Arc::clone(&parts.metrics), parts.completions.clone()),
+            stopwatch: Stopwatch::new(
+                parts.clock,
+                Arc::clone(&parts.metrics),
+                parts.completions.clone(),
+                log_writes,
+            ),
+            inspector,
             metrics: parts.metrics,
             executed: Executed::default(),
             responses: parts.completions.batch(),
@@ -413,7 +424,7 @@ impl Apply for Applier {
         if self.failed {
             return;
         }
-        let started = self.stopwatch.begin();
+        let started = self.stopwatch.begin(at.index, || self.inspector.members.get().members.len() > 1);
         let applied = at;
         fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
         self.advance(applied);
@@ -513,6 +524,10 @@ impl Apply for Applier {
         waiter.ticket.caller_id()
     }
 
+    fn detach(&self) -> Option<Box<dyn Detached<Waiter>>> {
+        Some(Box::new(self.inspector.clone()))
+    }
+
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
@@ -554,25 +569,15 @@ impl Apply for Applier {
 
 impl Inspect for Applier {
     fn request_id(&self, proposal: &[u8]) -> Option<u64> {
-        Proposal::identify(proposal)
-            .filter(|_| !Proposal::is_v2(proposal) || self.membership.allows_v2_requests())
+        self.inspector.request_id(proposal)
     }
 
     fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
-        Proposal::decode(Bytes::copy_from_slice(proposal))
-            .map_or(SpaceEffect::Needs, |proposal| proposal.space_effect())
+        self.inspector.space_effect(proposal)
     }
 
-    /// Puts and single-key transactions change only the store and the pending batch. A compaction publishes the store,
-    /// lease operations change the lessor, and a range may take so long that the log write would look like a disk
-    /// stall.
     fn can_apply_early(&self, proposal: &Bytes) -> bool {
-        if Proposal::is_put(proposal) {
-            return true;
-        }
-        let found = Proposal::decode(proposal.clone()).ok();
-        let txn = found.filter(|found| found.operation == Operation::Txn);
-        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.has_only_single_keys())
+        self.inspector.can_apply_early(proposal)
     }
 
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
@@ -645,12 +650,8 @@ impl Maintain for Applier {
         self.maintainer.memory_left_on_full_disk(&self.store)
     }
 
-    fn log_write_started(&mut self) {
-        self.stopwatch.log_write_started();
-    }
-
-    fn log_write_finished(&mut self) {
-        self.stopwatch.log_write_finished();
+    fn log_durable(&mut self, index: u64) {
+        self.maintainer.log_durable(index);
     }
 
     fn log_restarted(&mut self) {

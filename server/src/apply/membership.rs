@@ -28,11 +28,6 @@ impl MembershipApplier {
         &self.shared
     }
 
-    /// Whether the cluster may have members that propose requests of the v2 API.
-    pub(super) fn allows_v2_requests(&self) -> bool {
-        self.shared.get().version() <= Some(Version::OLDEST)
-    }
-
     /// Applies a version, attribute or downgrade request.
     pub(super) fn execute(
         &mut self,

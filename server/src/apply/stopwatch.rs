@@ -9,6 +9,7 @@ use front::LogRateLimiter;
 use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
 
+use super::log_writes::LogWrites;
 use super::response_writer::ApplyResult;
 use super::{Ticket, Waiter};
 use crate::kv::request_log::{self, Phases, RequestStats};
@@ -32,7 +33,10 @@ pub(super) struct Stopwatch {
     ended: Option<Instant>,
     /// When the last proposal of this batch ended.
     applied: Option<Instant>,
+    log_writes: Arc<LogWrites>,
     log: LogTimes,
+    /// The last index that `log` is valid for.
+    log_index: u64,
     waiting: Vec<WaiterGroup>,
     /// Traced proposals that were applied during their log write, with the time of the apply.
     unwritten: Vec<(Span, Instant)>,
@@ -45,8 +49,7 @@ pub(super) struct Stopwatch {
 #[derive(Clone, Copy, Default)]
 struct LogTimes {
     started: Option<Instant>,
-    is_written: bool,
-    /// When the first entry was applied, if the write had finished by then.
+    /// When the first entry was applied that was committed by then.
     durable: Option<Instant>,
 }
 
@@ -68,7 +71,12 @@ struct SlowRequest {
 }
 
 impl Stopwatch {
-    pub(super) fn new(clock: Clock, metrics: Arc<Metrics>, completions: Completions) -> Stopwatch {
+    pub(super) fn new(
+        clock: Clock,
+        metrics: Arc<Metrics>,
+        completions: Completions,
+        log_writes: Arc<LogWrites>,
+    ) -> Stopwatch {
         let (log, waiting, unwritten) = (LogTimes::default(), Vec::new(), Vec::new());
         Stopwatch {
             clock,
@@ -76,7 +84,9 @@ impl Stopwatch {
             completions,
             ended: None,
             applied: None,
+            log_writes,
             log,
+            log_index: 0,
             waiting,
             unwritten,
             slowest: None,
@@ -84,32 +94,21 @@ impl Stopwatch {
         }
     }
 
-    /// Returns the start time of the next proposal.
-    pub(super) fn begin(&mut self) -> Instant {
-        self.ended.take().unwrap_or_else(|| {
-            let now = (self.clock)();
-            if self.log.is_written {
-                self.log.durable.get_or_insert(now);
-            }
-            now
-        })
-    }
-
-    pub(super) fn log_write_started(&mut self) {
-        self.ended = None;
-        self.log = LogTimes { started: Some((self.clock)()), ..LogTimes::default() };
-    }
-
-    pub(super) fn log_write_finished(&mut self) {
-        self.ended = None;
-        self.log.is_written = true;
-        if !self.unwritten.is_empty() {
-            let now = (self.clock)();
-            for (span, applied) in self.unwritten.drain(..) {
-                span.record_phase("sync", applied, now);
-                span.event(RESULT, now);
+    /// Returns the start time of the proposal at `index`. Only a member without peers applies uncommitted entries.
+    pub(super) fn begin(&mut self, index: u64, has_peers: impl FnOnce() -> bool) -> Instant {
+        if index > self.log_index {
+            let write = self.log_writes.write_of(index);
+            self.log_index = write.map_or(index, |(last_index, _)| last_index);
+            self.log = LogTimes { started: write.map(|(_, started)| started), durable: None };
+            self.ended = None;
+            if write.is_none() || has_peers() {
+                self.log.durable = Some((self.clock)());
             }
         }
+        if self.log.durable.is_none() && self.log_writes.is_durable(index) {
+            (self.log.durable, self.ended) = (Some((self.clock)()), None);
+        }
+        self.ended.take().unwrap_or_else(|| (self.clock)())
     }
 
     /// Records an applied proposal. Its caller gets the response at the end of the batch.
@@ -178,6 +177,10 @@ impl Stopwatch {
             return;
         }
         let now = (self.clock)();
+        for (span, applied) in self.unwritten.drain(..) {
+            span.record_phase("sync", applied, now);
+            span.event(RESULT, now);
+        }
         let (mut slow, mut oldest) = (0, None::<WaiterGroup>);
         for group in self.waiting.drain(..) {
             let took = now.duration_since(group.since);
@@ -270,7 +273,7 @@ mod tests {
             assert_eq!(queue + sync + apply + send, Duration::from_millis(90));
             [queue, sync, apply, send].map(|part| part.as_millis())
         };
-        let log = LogTimes { started: Some(at(15)), is_written: true, durable: Some(at(75)) };
+        let log = LogTimes { started: Some(at(15)), durable: Some(at(75)) };
         assert_eq!(parts(log, 95), [5, 60, 20, 5]);
         assert_eq!(
             parts(LogTimes { durable: None, ..log }, 25),

@@ -1,6 +1,6 @@
 //! Reports stalled writes of the log and the database, both while they hang and after they finish.
 //!
-//! A hung log write blocks the driver thread, so this separate thread polls the write in flight several times a second.
+//! A hung log write blocks its thread, so this separate thread polls the write in flight several times a second.
 //! The rest of the machine may be healthy while the cluster needs another leader, which is what [`OnStall`] is for. A
 //! hung database write blocks nothing until memory is full. The log and the database may be on different disks.
 

@@ -1,13 +1,14 @@
-//! Runs the engine's maintenance slices on the driver thread, and reports them to the metrics and the log.
+//! Runs the engine's maintenance slices in the apply stage, and reports them to the metrics and the log.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::{
-    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, MaintenanceInput,
-    MaintenanceOutput, Reader, Slice, SliceKind, Store, TimedSlice, WriterEvent,
+    AutoDefragment, BackgroundWrite, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy,
+    MaintenanceInput, MaintenanceOutput, Reader, Slice, SliceKind, Store, TimedSlice, WriterEvent,
 };
+use mutants::fault;
 use replication::Maintenance;
 
 use super::background::{Background, Completion};
@@ -62,6 +63,10 @@ pub struct Maintainer {
     events: Events,
     long_views: LongViews,
     compacting_since: Option<Instant>,
+    /// The log is durable up to this index.
+    log_durable: u64,
+    /// A checkpoint that waits until the log is durable up to its applied index.
+    held_checkpoint: Option<(u64, BackgroundWrite)>,
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub(crate) full_bytes: usize,
     compacted_records: u64,
@@ -120,6 +125,8 @@ impl Maintainer {
             metrics,
             gauge,
             compacting_since: None,
+            log_durable: u64::MAX,
+            held_checkpoint: None,
             full_bytes: checkpoints.full(),
             compacted_records: 0,
             #[cfg(test)]
@@ -185,7 +192,12 @@ impl Maintainer {
         };
         #[cfg(test)]
         let given = self.inline.give(given, store)?;
-        let turn = self.keeper.step(store, given, &mut || (self.clock)())?;
+        let mut turn = self.keeper.step(store, given, &mut || (self.clock)())?;
+        if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
+        {
+            self.held_checkpoint = Some((store.applied().index, checkpoint));
+        }
+        turn.write = turn.write.or_else(|| self.release_checkpoint());
         #[cfg(test)]
         let turn = self.inline.take(turn);
         if self.gauge.set(turn.memory) {
@@ -197,12 +209,27 @@ impl Maintainer {
         Ok(self.handle_outcome(turn, store, quota.sizes()))
     }
 
+    pub(crate) fn log_durable(&mut self, index: u64) {
+        self.log_durable = index;
+    }
+
+    /// A member applies entries that only a quorum of others has written. A crash must not leave them in the database
+    /// without the log.
+    fn release_checkpoint(&mut self) -> Option<BackgroundWrite> {
+        let durable = self.log_durable;
+        fault!(Mutant::CheckpointAheadOfLog, let durable = u64::MAX);
+        self.held_checkpoint.take_if(|(applied, _)| *applied <= durable).map(|(_, checkpoint)| checkpoint)
+    }
+
     /// Writes a last checkpoint, so that the database file is complete without the log. A full disk is no error, because
     /// the log has every entry.
     pub(crate) fn checkpoint_before_stop(&mut self, store: &mut Store) -> Result<(), Error> {
         store.check_corruption()?;
-        if store.applied().index == 0 {
+        if store.applied().index == 0 || store.applied().index > self.log_durable {
             return Ok(());
+        }
+        if let Some(checkpoint) = self.release_checkpoint() {
+            self.writer.begin(checkpoint);
         }
         let mut outcome = self.keeper.finish(store, self.writer.wait(), (self.clock)())?;
         store.publish();

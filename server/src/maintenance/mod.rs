@@ -1,7 +1,7 @@
 //! Background maintenance of a member's storage: checkpoints, compaction, defragmentation and scrubbing.
 //!
 //! ```text
-//!  driver thread, between batches        graven-writer             graven-background
+//!  apply stage, between batches          graven-writer             graven-background
 //!  Maintainer: slices of about 1 ms      paced checkpoint writes   hashes at compactions
 //!    swap, compact, defragment      -->  begin ... done            prefetches pages for slices
 //!    begins and ends checkpoints    <--                            scrubbing

@@ -48,7 +48,7 @@ impl Member {
         space_effect: SpaceEffect,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
-        // A request that frees space triggers maintenance, which must run on the driver thread.
+        // A request that frees space triggers maintenance, which must not run on an event loop.
         let may_run_inline = call.alone && space_effect == SpaceEffect::Needs;
         match self.submit(
             waiter,
@@ -90,7 +90,7 @@ impl Member {
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
-        if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
+        if is_too_far_behind(self.status.apply_backlog(), operation) {
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
         // Backpressure: too much applied data waits in memory for a checkpoint. etcd returns this error when apply lags
