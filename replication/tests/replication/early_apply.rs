@@ -48,12 +48,10 @@ impl Member {
         let gate = Arc::<Mutex<Option<WriteGate>>>::default();
         let installed = Arc::clone(&gate);
         let mut io = Hooked::new(move |operation| match operation {
-            Operation::FinishWrite | Operation::WriteDurable => {
-                installed.lock().unwrap().as_ref().map_or(Ok(()), |gate| {
-                    gate.waits.send(()).unwrap();
-                    gate.results.recv_timeout(TIMEOUT).unwrap()
-                })
-            }
+            Operation::WriteDurable => installed.lock().unwrap().as_ref().map_or(Ok(()), |gate| {
+                gate.waits.send(()).unwrap();
+                gate.results.recv_timeout(TIMEOUT).unwrap()
+            }),
             _ => Ok(()),
         });
         io.async_writes = true;

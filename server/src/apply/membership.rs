@@ -6,7 +6,7 @@ use engine::Store;
 use replication::MembershipChange;
 
 use super::errors::{decode, undecodable};
-use crate::cluster::{self, LearnerLimits, Members, Membership, Version};
+use crate::cluster::{self, LearnerLimits, Members, Membership};
 use crate::kv::{Failure, Operation};
 use crate::logging::events;
 

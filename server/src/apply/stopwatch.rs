@@ -280,6 +280,6 @@ mod tests {
             [5, 75, 10, 0],
             "applied while it was written"
         );
-        assert_eq!(parts(LogTimes { started: Some(start), durable: Some(start), ..log }, 95), [0, 0, 85, 5]);
+        assert_eq!(parts(LogTimes { started: Some(start), durable: Some(start) }, 95), [0, 0, 85, 5]);
     }
 }
