@@ -95,6 +95,8 @@ impl<S: ReplicatedState> Stepper<S> {
 
     fn step_core(&mut self, ticked: bool) -> Result<bool, Error> {
         self.now += STEP_TIME;
+        // The caller may have changed the state machine.
+        self.core.state.read_memory_state();
         self.core.queue.take(&mut self.taken);
         self.core.step(&mut self.taken, self.now, ticked)?;
         Ok(self.core.request().due != Due::Never)

@@ -166,7 +166,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let change = self.take_change()?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;
-        let (mut bytes, last) = (0, only_up_to.unwrap_or(u64::MAX));
+        let (mut bytes, last) = (u64::from(batch.change.is_some()), only_up_to.unwrap_or(u64::MAX));
         while bytes < self.limits.committed_bytes_per_turn.max(1)
             && let Some(entry) = self.apply.pop_if(|entry| !is_change(entry) && entry.index <= last)
         {

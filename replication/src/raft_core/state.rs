@@ -52,10 +52,15 @@ impl<S: ReplicatedState> State<S> {
     }
 
     pub(crate) fn put_back(&mut self, stage: Box<ApplyStage<S>>) {
+        self.stage = Some(stage);
+        self.read_memory_state();
+    }
+
+    pub(crate) fn read_memory_state(&mut self) {
+        let Some(stage) = &self.stage else { return };
         self.is_memory_full = stage.state.is_memory_full();
         self.is_memory_exhausted = stage.state.is_memory_exhausted();
         self.memory_left_on_full_disk = stage.state.memory_left_on_full_disk();
-        self.stage = Some(stage);
     }
 
     fn attached(&self) -> &S {

@@ -119,7 +119,7 @@ fn a_single_caller_runs_its_proposal_inline() {
     assert_eq!(proposals(&journal), expected);
 }
 
-/// Messages to peers are sent only from the driver's thread.
+/// The response would wait for them.
 #[test]
 fn no_proposal_runs_inline_if_there_are_peers() {
     let dir = tempfile::tempdir().unwrap();

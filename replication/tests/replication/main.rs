@@ -10,6 +10,7 @@ mod interleavings;
 mod peers;
 mod replay;
 mod space;
+mod stages;
 mod storage_faults;
 mod support;
 mod three_members;

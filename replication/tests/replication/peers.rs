@@ -34,7 +34,7 @@ impl Transport<State> for ChannelTransport {
 
 pub(crate) struct Member {
     pub(crate) stepper: Stepper<Recorder>,
-    sent: Receiver<Message>,
+    pub(crate) sent: Receiver<Message>,
 }
 
 pub(crate) fn config(dir: &Path) -> Config {
@@ -276,7 +276,7 @@ fn a_forced_cluster_keeps_entries_not_known_to_be_committed() {
 fn the_last_member_skips_read_index_only_after_applying_all_committed_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
-    // One entry per iteration.
+    // One entry per batch.
     config.limits.committed_bytes_per_turn = 1;
     let mut leader = Member::leader(&config);
     let callers = Callers::new();

@@ -58,8 +58,8 @@ struct HealthState {
     corrupt: bool,
     /// The state is stored up to the applied index.
     stored: bool,
-    /// The driver has run maintenance since the last change.
-    seen_by_driver: bool,
+    /// Maintenance runs since the last change. The second shows that raft has the result of the first.
+    runs: u32,
     restarted: bool,
 }
 
@@ -67,10 +67,9 @@ impl LogHealth {
     fn update(&self, change: impl FnOnce(&mut HealthState)) {
         let mut state = self.state.lock().unwrap();
         change(&mut state);
-        state.seen_by_driver = false;
-        let waited = self
-            .changed
-            .wait_timeout_while(state, TIMEOUT, |state| !state.seen_by_driver && !state.restarted);
+        state.runs = 0;
+        let waited =
+            self.changed.wait_timeout_while(state, TIMEOUT, |state| state.runs < 2 && !state.restarted);
         assert!(!waited.unwrap().1.timed_out(), "the driver never runs maintenance");
     }
 
@@ -113,6 +112,7 @@ pub(crate) struct Recorder {
     pub(crate) is_memory_full: bool,
     /// Like a state machine that does not implement `detach`.
     pub(crate) is_attached: bool,
+    pub(crate) log_durable: u64,
     waiting: Vec<(Ticket, Response)>,
 }
 
@@ -245,12 +245,16 @@ impl Snapshots for Recorder {
 impl Maintain for Recorder {
     fn run_maintenance(&mut self) -> Maintenance {
         let mut state = self.health.state.lock().unwrap();
-        state.seen_by_driver = true;
+        state.runs += 1;
         self.health.changed.notify_all();
         let released = self.releases.load(Ordering::Relaxed).then_some(self.at.index);
         let release_before = if state.stored { Some(self.at.index + 1) } else { released };
         let short_of_space = self.short_of_space.load(Ordering::Relaxed);
         Maintenance { release_before, short_of_space, log_damaged: state.corrupt, ..Maintenance::default() }
+    }
+
+    fn log_durable(&mut self, index: u64) {
+        self.log_durable = index;
     }
 
     fn is_memory_full(&self) -> bool {

@@ -114,7 +114,7 @@ fn check_term_bound_proposals_are_not_forwarded(members: &[Running]) {
     }
 }
 
-/// Messages to peers are sent only from the driver's thread.
+/// The response would wait for the peers.
 fn check_no_proposal_runs_inline(members: &[Running]) {
     let callers = Callers::new();
     for member in members.iter().cycle().take(300) {
@@ -209,4 +209,29 @@ fn a_follower_with_a_corrupt_log_drops_entries_and_the_leader_resends_them() {
         member.driver.stop().unwrap();
         assert!(member.journal.lock().unwrap().failed.is_none());
     }
+}
+
+/// Holding the journal blocks the leader's apply stage, on a real thread.
+#[test]
+fn a_leader_commits_and_serves_reads_of_its_followers_while_its_apply_is_blocked() {
+    let dir = tempfile::tempdir().unwrap();
+    let (inboxes, tick) = (Inboxes::default(), Duration::from_millis(500));
+    let members: Vec<Running> = (1..=3).map(|id| start(dir.path(), id, tick, &inboxes)).collect();
+    let first = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
+    support::wait_until(|| members.iter().all(|member| member.driver.status().applied() == 3));
+    members[0].driver.peers().deliver(vec![first]);
+    propose_until_applied(&members[0], "before");
+    let leader = await_leader(&members);
+    let term = leader.driver.status().term();
+    let blocked = leader.journal.lock().unwrap();
+    for follower in members.iter().filter(|member| member.id != leader.id) {
+        propose_until_applied(follower, "during");
+        assert!(read(follower).contains(&Bytes::from("during")));
+    }
+    assert_eq!(
+        (leader.driver.status().term(), blocked.applied.last().unwrap().1.as_ref()),
+        (term, &b"before"[..])
+    );
+    drop(blocked);
+    assert!(read(leader).contains(&Bytes::from("during")));
 }
