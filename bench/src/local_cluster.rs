@@ -11,7 +11,7 @@ use measure::{DirOwner, Stop, WorkDir};
 
 use crate::client::Target;
 use crate::error::{Error, Result};
-use crate::server::{Cluster, MemberAddresses, Reaper, Server};
+use crate::server::{Cluster, MemberAddresses, Reaper, Server, find_program};
 use crate::terminal::{note, print_line};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
@@ -60,7 +60,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 
 fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
     let reaper = Rc::new(Reaper::start()?);
-    let programs = if arguments.server.is_empty() { &[graven()][..] } else { &arguments.server };
+    let programs =
+        if arguments.server.is_empty() { &[find_program("graven")][..] } else { &arguments.server };
     let mut members = Vec::new();
     let reserved = MemberAddresses::reserve(arguments.members)?;
     for (addresses, program) in reserved.iter().zip(programs.iter().cycle()) {
@@ -78,9 +79,4 @@ fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
         )?);
     }
     Cluster::form(members, stop)
-}
-
-fn graven() -> PathBuf {
-    let sibling = std::env::current_exe().map(|own| own.with_file_name("graven"));
-    sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| "graven".into())
 }

@@ -1,6 +1,8 @@
 //! Reads the resource usage of local processes from `/proc`.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
 use measure::machine::status_bytes;
 use rustix::process::Pid;
@@ -38,6 +40,27 @@ pub(crate) fn usage_of_all(pids: &[u32]) -> Usage {
         sum.written_bytes = sum.written_bytes.zip(one.written_bytes).map(|(sum, one)| sum + one);
     }
     sum
+}
+
+/// The voluntary and involuntary context switches of each thread. Linux has no total for a running process.
+pub(crate) struct ContextSwitches(BTreeMap<PathBuf, u64>);
+
+impl ContextSwitches {
+    pub(crate) fn of_all(pids: &[u32]) -> ContextSwitches {
+        let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()).flatten();
+        let count = |thread: PathBuf| {
+            let status = fs::read_to_string(thread.join("status")).ok()?;
+            let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
+            Some((thread, counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum()))
+        };
+        ContextSwitches(threads.filter_map(|thread| count(thread.ok()?.path())).collect())
+    }
+
+    /// The switches since `before`, without those of threads that have exited.
+    pub(crate) fn since(&self, before: &ContextSwitches) -> u64 {
+        let earlier = |thread| before.0.get(thread).copied().unwrap_or(0);
+        self.0.iter().map(|(thread, count)| count.saturating_sub(earlier(thread))).sum()
+    }
 }
 
 pub(crate) fn members(group: Pid) -> Vec<u32> {
@@ -132,6 +155,19 @@ mod tests {
         assert!(after.cpu_seconds >= before.cpu_seconds);
         assert_eq!(usage(u32::MAX >> 1), None);
         assert_eq!(usage_of_all(&[u32::MAX >> 1]).cpu_seconds, 0.0);
+    }
+
+    #[test]
+    fn counts_the_context_switches_of_all_threads() {
+        let own = [std::process::id()];
+        let before = ContextSwitches::of_all(&own);
+        let sleeper = std::thread::spawn(move || {
+            (0..100).for_each(|_| std::thread::sleep(std::time::Duration::from_millis(1)));
+            ContextSwitches::of_all(&own)
+        });
+        let after = sleeper.join().unwrap();
+        assert!(after.since(&before) >= 50, "{}", after.since(&before));
+        assert_eq!(after.since(&after), 0);
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(crate) enum Method {
     Status,
     Defragment,
     Snapshot,
+    MoveLeader,
     MemberList,
     Authenticate,
 }
@@ -35,6 +36,7 @@ impl Method {
             Method::Status => "/etcdserverpb.Maintenance/Status",
             Method::Defragment => "/etcdserverpb.Maintenance/Defragment",
             Method::Snapshot => "/etcdserverpb.Maintenance/Snapshot",
+            Method::MoveLeader => "/etcdserverpb.Maintenance/MoveLeader",
             Method::MemberList => "/etcdserverpb.Cluster/MemberList",
             Method::Authenticate => "/etcdserverpb.Auth/Authenticate",
         }
@@ -60,6 +62,7 @@ mod tests {
             Method::Status,
             Method::Defragment,
             Method::Snapshot,
+            Method::MoveLeader,
             Method::MemberList,
             Method::Authenticate,
         ];

@@ -7,10 +7,15 @@ use clap::{Args, ValueEnum};
 use measure::check_outputs;
 
 use super::command::{Command, check_dir, make_names_unique};
+use super::placement::ClientsAt;
 use crate::error::{Error, Result};
-use crate::load::{Kind, ReadOptions, ValueSizes, parse_duration, parse_duration_or_zero};
+use crate::load::{
+    Kind, OPEN_CLIENTS, ReadOptions, ValueSizes, parse_duration, parse_duration_or_zero, rate,
+};
 
 pub(super) const KEY_BYTES: usize = 16;
+/// The connections of an open loop to each member that gets requests.
+const OPEN_CONNECTIONS: usize = 2;
 
 /// `graven-bench compare`.
 #[derive(Args, Clone, Debug)]
@@ -40,13 +45,31 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME", requires = "d")]
     name_d: Option<String>,
 
-    /// The number of members per server. Loads go to the leader. CPU, memory and bytes written are summed over all
-    /// members.
+    /// The number of members per server. CPU, context switches, memory and bytes written are summed over all members.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(super) members: u8,
     /// A directory on the disk to use. Each server gets a new subdirectory in every round.
     #[arg(long, default_value = ".")]
     pub(super) dir: PathBuf,
+    /// One directory for each member, on that member's own disk, instead of --dir.
+    #[arg(long, value_name = "DIR,...", value_delimiter = ',', conflicts_with_all = ["dir", "sync_latency"])]
+    pub(super) member_dirs: Vec<PathBuf>,
+    /// Give each member a simulated disk below --dir whose syncs take this long: one time for all members, or one for
+    /// each. Needs graven-layer, root and /dev/fuse.
+    #[arg(long, value_name = "TIME,...", value_delimiter = ',', value_parser = parse_duration_or_zero)]
+    pub(super) sync_latency: Vec<Duration>,
+    /// The sync latency of the slow member in mixed-slow-follower and mixed-slow-leader.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "100ms", requires = "sync_latency")]
+    pub(super) slow_sync_latency: Duration,
+    /// The program that mounts the simulated disks. [default: graven-layer, next to this binary or on the PATH]
+    #[arg(long, value_name = "PROGRAM", requires = "sync_latency")]
+    pub(super) layer: Option<PathBuf>,
+    /// Move the leadership to this member before each load. [default: 1 if the members have disks of their own]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=9))]
+    leader: Option<u8>,
+    /// The members that get the requests: leader, followers, all, or their numbers (1,2).
+    #[arg(long, value_name = "MEMBERS", default_value = "leader")]
+    pub(super) clients_at: ClientsAt,
     /// How many times each server is started and measured.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(super) rounds: u32,
@@ -61,10 +84,14 @@ pub(crate) struct Arguments {
     pub(super) loads: Vec<Workload>,
     /// The client counts to run each load with. Each client has one request in flight.
     #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    pub(super) clients: Vec<u32>,
+    clients: Vec<u32>,
     /// How many clients share a connection.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) clients_per_connection: u32,
+    /// Open loop: each load sends this many requests per second at random times, whether or not earlier ones have
+    /// completed.
+    #[arg(long, value_name = "PER_SECOND", value_parser = rate, conflicts_with_all = ["clients", "clients_per_connection"])]
+    pub(super) rate: Option<f64>,
     /// The warm-up time of each load, which is not measured.
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s")]
     pub(super) warm_up: Duration,
@@ -83,6 +110,9 @@ pub(crate) struct Arguments {
     /// How long the disk is probed before and after each server's turn.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(super) probe: Duration,
+    /// How often a turn is repeated if the disk's speed changed during it.
+    #[arg(long, value_name = "COUNT", default_value_t = 2)]
+    pub(super) retries: u8,
 
     /// Write all results to FILE as JSON.
     #[arg(long, value_name = "FILE")]
@@ -105,6 +135,10 @@ pub(super) enum Workload {
     RangeFollowers,
     /// Half puts, half linearizable reads.
     Mixed,
+    /// Like mixed, while one follower's syncs take --slow-sync-latency. Requests go to the other members.
+    MixedSlowFollower,
+    /// Like mixed, while the leader's syncs take --slow-sync-latency. Requests go to the other members.
+    MixedSlowLeader,
 }
 
 impl Workload {
@@ -116,7 +150,13 @@ impl Workload {
             Workload::RangeSerializable => "range-serializable",
             Workload::RangeFollowers => "range-followers",
             Workload::Mixed => "mixed",
+            Workload::MixedSlowFollower => "mixed-slow-follower",
+            Workload::MixedSlowLeader => "mixed-slow-leader",
         }
+    }
+
+    pub(super) fn has_slow_member(self) -> bool {
+        matches!(self, Workload::MixedSlowFollower | Workload::MixedSlowLeader)
     }
 
     pub(super) fn kind(self) -> Kind {
@@ -126,7 +166,9 @@ impl Workload {
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
             }
-            Workload::Mixed => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
+            Workload::Mixed | Workload::MixedSlowFollower | Workload::MixedSlowLeader => {
+                Kind::Mixed { reads: 0.5, options: ReadOptions::default() }
+            }
         }
     }
 }
@@ -152,7 +194,8 @@ impl Arguments {
         if self.members == 1 && self.loads.contains(&Workload::RangeFollowers) {
             return Err(Error::Usage("--loads range-followers needs followers: give --members 3".to_owned()));
         }
-        check_dir(&self.dir)?;
+        self.check_members().map_err(Error::Usage)?;
+        self.dirs().1.iter().try_for_each(|dir| check_dir(self.dirs().0, dir))?;
         let requested = [("--json", &self.json), ("--html", &self.html)];
         check_outputs(requested.map(|(option, path)| (option, path.as_deref())))?;
         let twice = |clients: &u32| self.clients.iter().filter(|other| *other == clients).count() > 1;
@@ -162,13 +205,77 @@ impl Arguments {
         Ok(commands)
     }
 
+    /// Checks the flags that depend on the number of members.
+    fn check_members(&self) -> std::result::Result<(), String> {
+        let members = usize::from(self.members);
+        let (latencies, dirs) = (self.sync_latency.len(), self.member_dirs.len());
+        if latencies > 1 && latencies != members {
+            return Err(format!(
+                "--sync-latency has {latencies} times and --members is {members}; give one, or one for each"
+            ));
+        }
+        if dirs > 0 && dirs != members {
+            return Err(format!(
+                "--member-dirs has {dirs} and --members is {members}; give one directory for each"
+            ));
+        }
+        if let Some(leader) = self.leader.filter(|leader| *leader > self.members) {
+            return Err(format!("--leader {leader}: there is no such member with --members {members}"));
+        }
+        let clients_at = self.clients_at.members(0, members);
+        if clients_at.is_empty() || clients_at.iter().any(|member| *member >= members) {
+            return Err(format!(
+                "--clients-at {}: there is no such member with --members {members}",
+                self.clients_at
+            ));
+        }
+        match self.loads.iter().find(|load| load.has_slow_member()) {
+            Some(load) if members == 1 || latencies == 0 => Err(format!(
+                "--loads {} needs a cluster on simulated disks: give --members 3 and --sync-latency",
+                load.name()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The directories to work in, and the flag that gave them.
+    pub(super) fn dirs(&self) -> (&'static str, &[PathBuf]) {
+        if self.member_dirs.is_empty() {
+            ("--dir", std::slice::from_ref(&self.dir))
+        } else {
+            ("--member-dirs", &self.member_dirs)
+        }
+    }
+
+    /// The sync latency of each member. Empty without simulated disks.
+    pub(super) fn sync_latencies(&self) -> Vec<Duration> {
+        self.sync_latency.iter().copied().cycle().take(self.members.into()).collect()
+    }
+
+    pub(super) fn has_member_disks(&self) -> bool {
+        !self.member_dirs.is_empty() || !self.sync_latency.is_empty()
+    }
+
+    /// The index of the member that must lead. If the disks can differ, the results must not depend on an election.
+    pub(super) fn leader(&self) -> Option<usize> {
+        self.leader.map(|number| usize::from(number) - 1).or(self.has_member_disks().then_some(0))
+    }
+
+    /// The client counts to run each load with. In an open loop, the count is the limit on requests in flight.
+    pub(super) fn client_counts(&self) -> &[u32] {
+        if self.rate.is_some() { &[OPEN_CLIENTS as u32] } else { &self.clients }
+    }
+
     /// An upper bound on the size of all keys and values.
     pub(super) fn fill_bytes(&self) -> u64 {
         self.key_space.saturating_mul((KEY_BYTES + self.value_size.max) as u64)
     }
 
-    /// The number of connections for `clients` clients.
-    pub(super) fn connections(&self, clients: u32) -> usize {
+    /// The number of connections for `clients` clients of `members` members.
+    pub(super) fn connections(&self, clients: u32, members: usize) -> usize {
+        if self.rate.is_some() {
+            return OPEN_CONNECTIONS * members;
+        }
         clients.div_ceil(self.clients_per_connection) as usize
     }
 }

@@ -104,12 +104,12 @@ impl Command {
 }
 
 /// Rejects special characters, because the path is inserted into shell commands without quoting.
-pub(super) fn check_dir(dir: &Path) -> Result<()> {
+pub(super) fn check_dir(flag: &str, dir: &Path) -> Result<()> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@,=".contains(c);
     match dir.to_str() {
         Some(text) if text.chars().all(plain) => Ok(()),
         _ => Err(Error::Usage(format!(
-            "--dir {}: is put into command lines as {{dir}}; give one of letters, digits and /._-+@,= only",
+            "{flag} {}: is put into command lines as {{dir}}; give one of letters, digits and /._-+@,= only",
             dir.display()
         ))),
     }
@@ -216,7 +216,10 @@ mod tests {
             assert!(rejected(&format!("etcd {durable} {{dir}} {{endpoint}}")).contains("power cut"));
         }
         assert!(rejected("ETCD_UNSAFE_NO_FSYNC=true etcd {dir} {endpoint}").contains("power cut"));
-        assert!(check_dir(Path::new("/tmp/a b")).is_err() && check_dir(Path::new("/tmp/a-b_1.x")).is_ok());
+        assert!(
+            check_dir("--dir", Path::new("/tmp/a b")).is_err()
+                && check_dir("--dir", Path::new("/tmp/a-b_1.x")).is_ok()
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use measure::machine::Machine;
 use measure::report::Page;
-use measure::{Latencies, Probe, median};
+use measure::{Latencies, Probe, Timeline, median};
 use serde::{Deserialize, Serialize};
 
 use super::parity::{Durability, ParitySample, Verdict};
@@ -12,6 +12,8 @@ use crate::load::{Ending, FailureCount};
 use crate::terminal::print_line;
 
 pub(crate) const KIND: &str = "compare";
+/// The kinds of requests that the loads of a comparison send.
+pub(super) const KINDS: [&str; 2] = ["range", "put"];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Document {
@@ -24,8 +26,15 @@ pub(crate) struct Document {
     pub(super) machine: Machine,
     pub(super) settings: Settings,
     pub(super) ending: Ending,
-    /// The median latency of a durable 4 KiB write over all baseline probes, in microseconds.
+    /// The median latency of a durable 4 KiB write over all baseline probes, in microseconds. If the members have disks of
+    /// their own, it is that of the slowest disk among the fastest majority.
     pub(super) floor_us: f64,
+    /// The same for each member, if the members have disks of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) member_sync_us: Vec<f64>,
+    /// The same for the slow member, if a load has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) slow_sync_us: Option<f64>,
     /// In command-line order. Ratios are relative to the first.
     pub(super) servers: Vec<Server>,
     /// All turns, in chronological order.
@@ -39,6 +48,15 @@ pub(super) struct Settings {
     /// Members per server, if more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) members: Option<u8>,
+    /// The value of `--clients-at`, unless it is the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) clients_at: Option<String>,
+    /// The value of `--sync-latency` for each member.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sync_latency_us: Vec<f64>,
+    /// The value of `--rate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rate: Option<f64>,
     pub(super) rounds: u32,
     pub(super) warm_up_seconds: f64,
     pub(super) duration_seconds: f64,
@@ -67,6 +85,9 @@ pub(super) struct Load {
     pub(super) name: String,
     pub(super) clients: u32,
     pub(super) connections: usize,
+    /// Requests per second in an open loop. `clients` is then the limit on requests in flight.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rate: Option<f64>,
     pub(super) per_second: f64,
     pub(super) least_per_second: f64,
     pub(super) most_per_second: f64,
@@ -75,6 +96,15 @@ pub(super) struct Load {
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
     pub(super) p999_us: f64,
+    /// Reads and puts separately.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kinds: Vec<KindLatency>,
+    /// The number of rounds that ended the load with another leader than they began it.
+    #[serde(default)]
+    pub(super) leader_changes: usize,
+    /// Context switches of all threads of all members per request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) context_switches: Option<f64>,
     /// CPU seconds of the server's processes per million requests.
     pub(super) cpu_per_million: f64,
     /// CPU seconds of the load generator per million requests.
@@ -87,12 +117,30 @@ pub(super) struct Load {
     pub(super) latency: Latencies,
 }
 
+/// The latency of one kind of request in a load: medians over the rounds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct KindLatency {
+    /// One of [`KINDS`].
+    pub(super) name: String,
+    pub(super) p50_us: f64,
+    pub(super) p99_us: f64,
+    /// In multiples of the sync time that was measured around the same turn.
+    pub(super) p50_syncs: f64,
+    pub(super) p99_syncs: f64,
+    /// Relative to the first server.
+    pub(super) p50_ratio: Option<f64>,
+    pub(super) p99_ratio: Option<f64>,
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Turn {
     pub(super) round: u32,
     pub(super) server: String,
     pub(super) before: Probe,
     pub(super) after: Probe,
+    /// The probe of each member's disk before the turn, if the members have disks of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) member_probes: Vec<Probe>,
     /// The disk baseline changed by more than 30 % between the two probes.
     pub(super) moved: bool,
     /// The turn was repeated because the baseline changed, and is excluded from the results.
@@ -106,16 +154,63 @@ pub(super) struct Sample {
     pub(super) name: String,
     pub(super) clients: u32,
     pub(super) connections: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rate: Option<f64>,
+    /// `None` with one member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) placement: Option<Placement>,
     pub(super) per_second: f64,
     pub(super) requests: u64,
     pub(super) puts: u64,
     pub(super) latency: Latencies,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kinds: Vec<KindSample>,
     pub(super) failures: Vec<FailureCount>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) context_switches: Option<u64>,
     pub(super) cpu_seconds: f64,
     pub(super) client_cpu_us: f64,
     pub(super) written_bytes: Option<u64>,
     pub(super) rss_anon_bytes: u64,
     pub(super) rss_file_bytes: u64,
+}
+
+/// The roles of the members during a load. They are numbered from 1.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Placement {
+    pub(super) clients_at: Vec<usize>,
+    pub(super) slow_member: Option<usize>,
+    /// The leader before the warm-up.
+    pub(super) leader: usize,
+    pub(super) leader_after: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct KindSample {
+    pub(super) name: String,
+    pub(super) requests: u64,
+    pub(super) p50_us: f64,
+    pub(super) p99_us: f64,
+}
+
+impl KindSample {
+    /// `None` if no request of this kind succeeded.
+    pub(super) fn of(name: &str, timeline: &Timeline) -> Option<KindSample> {
+        let total = timeline.total();
+        (total.count() > 0).then(|| KindSample {
+            name: name.to_owned(),
+            requests: total.count(),
+            p50_us: total.micros(0.5),
+            p99_us: total.micros(0.99),
+        })
+    }
+}
+
+impl Turn {
+    /// The time of one sync: the mean of the probes before and after the turn, in microseconds.
+    pub(super) fn sync_us(&self) -> f64 {
+        self.before.p50_us.midpoint(self.after.p50_us)
+    }
 }
 
 impl Document {
@@ -136,8 +231,15 @@ impl document::Document for Document {
         print_line(table::baseline(self));
         print_line(table::loads(self));
         print_line("");
+        if let Some(kinds) = table::kinds(self) {
+            print_line(kinds);
+            print_line("");
+        }
         print_line(table::durability(self));
         print_line("");
+        for text in table::leader_changes(self) {
+            print_line(format_args!("CAUTION: {text}"));
+        }
         if let Some(text) = table::early_end_text(self) {
             print_line(format_args!("CAUTION: {text}"));
         }
@@ -154,8 +256,11 @@ impl document::Document for Document {
     }
 }
 
-/// The medians of one load over the given turns.
-pub(super) fn load_of(samples: &[&Sample], first: Option<&Load>) -> Load {
+/// The medians of one load over its samples. Each sample comes with the sync time of its turn.
+pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load {
+    let kinds = KINDS.into_iter().filter_map(|name| kind_of(name, samples, first)).collect();
+    let samples: Vec<&Sample> = samples.iter().map(|(sample, _)| *sample).collect();
+    let placements = samples.iter().filter_map(|sample| sample.placement.as_ref());
     let median = |of: &dyn Fn(&Sample) -> f64| {
         let values: Vec<f64> = samples.iter().map(|sample| of(sample)).collect();
         median(&values).unwrap_or_default()
@@ -169,6 +274,7 @@ pub(super) fn load_of(samples: &[&Sample], first: Option<&Load>) -> Load {
         name: samples[0].name.clone(),
         clients: samples[0].clients,
         connections: samples[0].connections,
+        rate: samples[0].rate,
         per_second,
         least_per_second: rates().fold(f64::MAX, f64::min),
         most_per_second: rates().fold(0.0, f64::max),
@@ -176,6 +282,11 @@ pub(super) fn load_of(samples: &[&Sample], first: Option<&Load>) -> Load {
         p50_us: median(&|sample| sample.latency.micros(0.5)),
         p99_us: median(&|sample| sample.latency.micros(0.99)),
         p999_us: median(&|sample| sample.latency.micros(0.999)),
+        kinds,
+        leader_changes: placements.filter(|placement| placement.leader != placement.leader_after).count(),
+        context_switches: samples.iter().all(|sample| sample.context_switches.is_some()).then(|| {
+            median(&|sample| sample.context_switches.unwrap_or(0) as f64 / sample.requests.max(1) as f64)
+        }),
         cpu_per_million: median(&|sample| sample.cpu_seconds * 1e6 / sample.requests.max(1) as f64),
         client_cpu_per_million: median(&|sample| sample.client_cpu_us),
         written_bytes: has_puts
@@ -187,6 +298,27 @@ pub(super) fn load_of(samples: &[&Sample], first: Option<&Load>) -> Load {
     }
 }
 
+/// `None` if no sample has requests of this kind.
+fn kind_of(name: &str, samples: &[(&Sample, f64)], first: Option<&Load>) -> Option<KindLatency> {
+    let median = |of: fn(&KindSample, f64) -> f64| {
+        let value = |(sample, sync_us): &(&Sample, f64)| {
+            Some(of(sample.kinds.iter().find(|kind| kind.name == name)?, *sync_us))
+        };
+        median(&samples.iter().filter_map(value).collect::<Vec<f64>>())
+    };
+    let (p50_us, p99_us) = (median(|kind, _| kind.p50_us)?, median(|kind, _| kind.p99_us)?);
+    let first = first.and_then(|first| first.kinds.iter().find(|kind| kind.name == name));
+    Some(KindLatency {
+        name: name.to_owned(),
+        p50_us,
+        p99_us,
+        p50_syncs: median(|kind, sync_us| kind.p50_us / sync_us)?,
+        p99_syncs: median(|kind, sync_us| kind.p99_us / sync_us)?,
+        p50_ratio: first.map(|first| p50_us / first.p50_us),
+        p99_ratio: first.map(|first| p99_us / first.p99_us),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -196,10 +328,25 @@ mod tests {
     fn sample(per_second: f64, ms: u64, cpu_seconds: f64) -> Sample {
         let mut latency = Latencies::new();
         latency.record_many(Duration::from_millis(ms), 100);
+        let kind = |name: &str, us: u64| KindSample {
+            name: name.to_owned(),
+            requests: 50,
+            p50_us: us as f64,
+            p99_us: 3.0 * us as f64,
+        };
         Sample {
             name: "put".to_owned(),
             clients: 4,
             connections: 1,
+            rate: None,
+            placement: Some(Placement {
+                clients_at: vec![1],
+                slow_member: None,
+                leader: 1,
+                leader_after: ms as usize,
+            }),
+            kinds: vec![kind("range", ms * 100), kind("put", ms * 1_000)],
+            context_switches: Some(ms * 1_000),
             per_second,
             requests: 100,
             puts: 100,
@@ -216,13 +363,22 @@ mod tests {
     #[test]
     fn a_load_is_the_median_of_its_rounds() {
         let rounds = [sample(300.0, 1, 0.001), sample(100.0, 3, 0.003), sample(200.0, 2, 0.002)];
-        let one = load_of(&rounds.each_ref(), None);
+        let one = load_of(&rounds.each_ref().map(|sample| (sample, 500.0)), None);
         assert_eq!((one.per_second, one.least_per_second, one.most_per_second), (200.0, 100.0, 300.0));
         assert!((one.p50_us / 2_000.0 - 1.0).abs() < 0.01, "{}", one.p50_us);
         assert!((one.cpu_per_million - 20.0).abs() < 1e-6, "{}", one.cpu_per_million);
         assert_eq!((one.written_bytes, one.failed, one.ratio), (Some(50.0), 6, 1.0));
         assert_eq!(one.latency.count(), 300);
-        let twice = load_of(&[&sample(400.0, 1, 0.001)], Some(&one));
+        let twice = load_of(&[(&sample(400.0, 1, 0.001), 500.0)], Some(&one));
         assert_eq!(twice.ratio, 2.0);
+
+        assert_eq!((one.context_switches, one.leader_changes), (Some(20.0), 2));
+        let kinds: Vec<_> = one
+            .kinds
+            .iter()
+            .map(|kind| (kind.name.as_str(), kind.p50_us, kind.p50_syncs, kind.p99_syncs))
+            .collect();
+        assert_eq!(kinds, [("range", 200.0, 0.4, 1.2), ("put", 2_000.0, 4.0, 12.0)]);
+        assert_eq!((one.kinds[1].p50_ratio, twice.kinds[1].p50_ratio), (None, Some(0.5)));
     }
 }

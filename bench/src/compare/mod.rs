@@ -3,18 +3,23 @@
 //! A round is one turn of each server. The order is reversed after each round, so that no server always follows the
 //! same one. A turn probes the disk, starts the server in a new directory, checks its durability ([`parity`]), puts all
 //! keys once, runs each load with each client count after a warm-up, stops the server, and probes the disk again. If
-//! the disk's speed changed by more than 30 %, the turn is dropped and repeated, up to [`MAX_RETRIES`] times. The
+//! the disk's speed changed by more than 30 %, the turn is dropped and repeated, up to `--retries` times. The
 //! results are medians over the rounds.
 //!
 //! The user supplies each server as a shell command ([`crate::server`]). The client uses TLS if the command does
 //! ([`certificates`]). A comparison that ends early reports its finished turns.
+//!
+//! The members of a cluster share one disk or have one each ([`disks`]), which can be simulated ([`layer`]).
 
 mod arguments;
 mod certificates;
 mod command;
+mod disks;
 mod document;
+mod layer;
 mod page;
 mod parity;
+mod placement;
 mod rounds;
 mod table;
 
@@ -23,10 +28,12 @@ use std::time::SystemTime;
 
 pub(crate) use arguments::Arguments;
 use command::{Command, check_dir};
+use disks::Disks;
 pub(crate) use document::{Document, KIND};
 use document::{Load, Sample, Server, Settings, Turn, load_of};
-use measure::machine::{Device, Machine, WriteCache};
-use measure::{DirOwner, DiskBaseline, Progress, Stop, WorkDir, free_bytes, median, units};
+use measure::machine::WriteCache;
+use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
+use placement::ClientsAt;
 use rounds::Rounds;
 
 use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
@@ -36,12 +43,9 @@ use crate::server::Reaper;
 use crate::terminal::note;
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
-/// The size of the file for baseline probes.
-const BASELINE_BYTES: u64 = 16 << 20;
+const MEMBER_DIR_OWNER: DirOwner = DirOwner { option: "other --member-dirs", ..DIR_OWNER };
 /// The free space needed for preallocated WAL segments and the puts of a typical run.
 const MIN_FREE_BYTES: u64 = 2 << 30;
-/// How often a turn is repeated if the disk baseline changes.
-const MAX_RETRIES: usize = 2;
 
 /// Runs the comparison, prints it, and writes the requested files.
 ///
@@ -52,18 +56,18 @@ const MAX_RETRIES: usize = 2;
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let commands = arguments.commands()?;
     let stop = Stop::listen()?;
-    let parent = rounds::absolute(&arguments.dir)?;
-    check_dir(&parent)?;
-    let dir = WorkDir::create(&parent, DIR_OWNER)?;
-    announce(arguments, &commands, &dir)?;
-    let baseline = DiskBaseline::create(dir.path(), BASELINE_BYTES, wal::Method::Auto)?;
-    let machine = Machine::of(dir.path(), baseline.method());
-    let device = Device::of(dir.path());
-    let cache = device.as_ref().map_or(WriteCache::Unknown, Device::write_cache);
+    let dirs = work_dirs(arguments)?;
+    announce(arguments, &commands, &dirs)?;
+    let mut disks = Disks::open(arguments, &dirs, &stop)?;
+    let (machine, cache) = (disks.machine(), disks.write_cache());
+    let has_slow_member = arguments.loads.iter().any(|load| load.has_slow_member());
+    let slow_probe = has_slow_member
+        .then(|| disks.probe_slow(arguments.slow_sync_latency, arguments.probe, &stop))
+        .transpose()?;
     let started = SystemTime::now();
     let progress = Progress::new(1);
     let reaper = Rc::new(Reaper::start()?);
-    let mut rounds = Rounds { arguments, dir: &dir, baseline, device, reaper, stop: &stop, progress };
+    let mut rounds = Rounds { arguments, disks, reaper, stop: &stop, progress };
     let mut turns = Vec::new();
     let mut versions = vec![String::new(); commands.len()];
     let measured = measure_all(&mut rounds, &commands, &mut turns, &mut versions);
@@ -92,18 +96,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         program: env!("CARGO_PKG_VERSION").to_owned(),
         started: started.duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |time| time.as_secs_f64()),
         machine,
-        settings: Settings {
-            members: Some(arguments.members).filter(|members| *members > 1),
-            rounds: arguments.rounds,
-            warm_up_seconds: arguments.warm_up.as_secs_f64(),
-            duration_seconds: arguments.duration.as_secs_f64(),
-            key_space: arguments.key_space,
-            value_bytes: arguments.value_size.to_string(),
-            clients_per_connection: arguments.clients_per_connection,
-            seed: arguments.seed,
-        },
+        settings: settings(arguments),
         ending,
         floor_us,
+        member_sync_us: member_sync_us(&turns),
+        slow_sync_us: slow_probe.map(|probe| probe.p50_us),
         servers,
         turns,
         complaint: complaint.as_ref().map(|(_, text)| text.clone()),
@@ -126,30 +123,67 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
 }
 
-fn announce(arguments: &Arguments, commands: &[Command], dir: &WorkDir) -> Result<()> {
-    let free = free_bytes(dir.path())?;
-    let loads = (arguments.loads.len() * arguments.clients.len()) as f64;
+fn settings(arguments: &Arguments) -> Settings {
+    Settings {
+        members: Some(arguments.members).filter(|members| *members > 1),
+        clients_at: (arguments.clients_at != ClientsAt::Leader).then(|| arguments.clients_at.to_string()),
+        sync_latency_us: arguments.sync_latencies().iter().map(|time| time.as_nanos() as f64 / 1e3).collect(),
+        rate: arguments.rate,
+        rounds: arguments.rounds,
+        warm_up_seconds: arguments.warm_up.as_secs_f64(),
+        duration_seconds: arguments.duration.as_secs_f64(),
+        key_space: arguments.key_space,
+        value_bytes: arguments.value_size.to_string(),
+        clients_per_connection: arguments.clients_per_connection,
+        seed: arguments.seed,
+    }
+}
+
+/// Creates the work directories. Their paths are absolute, because a server's command may change its working directory.
+fn work_dirs(arguments: &Arguments) -> Result<Vec<WorkDir>> {
+    let (flag, given) = arguments.dirs();
+    let owner = if arguments.member_dirs.is_empty() { DIR_OWNER } else { MEMBER_DIR_OWNER };
+    let mut parents = Vec::new();
+    for dir in given {
+        let rejected = |what: String| Error::Usage(format!("{flag} {}: {what}", dir.display()));
+        let parent =
+            dir.canonicalize().map_err(|error| rejected(format!("{error}; give a directory that exists")))?;
+        check_dir(flag, &parent)?;
+        if parents.contains(&parent) {
+            return Err(rejected("is given twice; give each member its own directory".to_owned()));
+        }
+        parents.push(parent);
+    }
+    parents.iter().map(|parent| Ok(WorkDir::create(parent, owner)?)).collect()
+}
+
+fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Result<()> {
+    let (flag, given) = arguments.dirs();
+    let free: Vec<u64> = dirs.iter().map(|dir| Ok(free_bytes(dir.path())?)).collect::<Result<_>>()?;
+    let (free, fullest) = free.into_iter().zip(given).min().expect("there is a directory");
+    let paths: Vec<String> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
+    let loads = (arguments.loads.len() * arguments.client_counts().len()) as f64;
     let turn = loads * (arguments.warm_up + arguments.duration).as_secs_f64()
         + 2.0 * arguments.probe.as_secs_f64()
-        + 5.0;
+        + 2.0;
     let names: Vec<&str> = commands.iter().map(|command| command.name.as_str()).collect();
     note(format_args!(
         "comparing {} in {}, one at a time: writes what they write under load ({} free), in at least {}",
         names.join(", "),
-        dir.path().display(),
+        paths.join(", "),
         units::bytes(free),
         units::seconds(turn * commands.len() as f64 * f64::from(arguments.rounds))
     ));
     // Each member writes the key space twice: to its WAL and to its store.
-    let needed = MIN_FREE_BYTES
-        .saturating_add(arguments.fill_bytes().saturating_mul(2 * u64::from(arguments.members)));
+    let members_per_dir = u64::from(arguments.members) / dirs.len() as u64;
+    let needed = MIN_FREE_BYTES.saturating_add(arguments.fill_bytes().saturating_mul(2 * members_per_dir));
     if free < needed {
         return Err(Error::Usage(format!(
-            "too little space: {} are needed and {} are free in {}; choose another --dir, or a smaller --key-space or \
+            "too little space: {} are needed and {} are free in {}; choose another {flag}, or a smaller --key-space or \
              --value-size",
             units::bytes(needed),
             units::bytes(free),
-            arguments.dir.display()
+            fullest.display()
         )));
     }
     Ok(())
@@ -172,7 +206,7 @@ fn measure_all(
             loop {
                 let (mut turn, version) = rounds.turn(round + 1, &commands[number])?;
                 versions[number] = version;
-                turn.dropped = turn.moved && retries < MAX_RETRIES;
+                turn.dropped = turn.moved && retries < rounds.arguments.retries;
                 let (dropped, probes) = (turn.dropped, (turn.before.per_second, turn.after.per_second));
                 turns.push(turn);
                 if !dropped {
@@ -192,6 +226,14 @@ fn measure_all(
     Ok(())
 }
 
+/// The median sync time of each member's disk.
+fn member_sync_us(turns: &[Turn]) -> Vec<f64> {
+    let members = turns.first().map_or(0, |turn| turn.member_probes.len());
+    let times =
+        |member: usize| turns.iter().map(|turn| turn.member_probes[member].p50_us).collect::<Vec<_>>();
+    (0..members).filter_map(|member| median(&times(member))).collect()
+}
+
 fn servers(
     commands: &[Command],
     versions: &[String],
@@ -208,7 +250,8 @@ fn servers(
         let parity: Vec<parity::ParitySample> = own().flat_map(|turn| turn.parity.iter().copied()).collect();
         let mut loads: Vec<Load> = Vec::new();
         for at in 0..counted[0].samples.len() {
-            let samples: Vec<&Sample> = counted.iter().map(|turn| &turn.samples[at]).collect();
+            let samples: Vec<(&Sample, f64)> =
+                counted.iter().map(|turn| (&turn.samples[at], turn.sync_us())).collect();
             let first = servers.first().map(|first| &first.loads[at]);
             loads.push(load_of(&samples, first));
         }

@@ -6,7 +6,7 @@ use measure::report::{
 };
 use measure::{Tone, units};
 
-use super::document::{Document, Load, Server};
+use super::document::{Document, KindLatency, Load, Server};
 use super::table;
 
 /// A page with the ratios, the charts and the conditions of the measurement.
@@ -14,15 +14,28 @@ pub(super) fn page(document: &Document) -> Page {
     let names: Vec<&str> = document.servers.iter().map(|server| server.name.as_str()).collect();
     let settings = &document.settings;
     let members = settings.members.map(|members| format!("{members} members each, ")).unwrap_or_default();
+    let disks = if document.member_sync_us.is_empty() { "one disk" } else { "a disk for each member" };
+    let mut client = match settings.rate {
+        Some(rate) => format!("one thread, open loop at {} requests/s", units::number(rate)),
+        None => format!("one thread, {} clients a connection", settings.clients_per_connection),
+    };
+    if let Some(members) = &settings.clients_at {
+        client.push_str(&format!(", members: {members}"));
+    }
     let subtitle = format!(
-        "{members}{} rounds in turns on one disk, {} of each load after a warm-up of {}; medians",
+        "{members}{} rounds in turns on {disks}, {} of each load after a warm-up of {}; medians",
         settings.rounds,
         units::seconds(settings.duration_seconds),
         units::seconds(settings.warm_up_seconds)
     );
     let mut sections = Vec::new();
+    sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
     for name in load_names(document) {
-        sections.push(section(document, name));
+        sections.push(if settings.rate.is_some() {
+            open_section(document, name)
+        } else {
+            section(document, name)
+        });
     }
     sections.push(cost(document));
     sections.push(Section::new("figures", "All figures").with(table::loads(document)));
@@ -42,11 +55,7 @@ pub(super) fn page(document: &Document) -> Page {
                     settings.value_bytes
                 ),
             ),
-            Fact::new(
-                "client",
-                format!("one thread, {} clients a connection", settings.clients_per_connection),
-            )
-            .why("it shares the processors with the server"),
+            Fact::new("client", client).why("it shares the processors with the server"),
         ],
         sections,
         footer: format!("graven-bench {} compare", document.program),
@@ -54,8 +63,11 @@ pub(super) fn page(document: &Document) -> Page {
 }
 
 fn verdict(document: &Document) -> Verdict {
-    let warnings: Vec<String> =
-        table::early_end_text(document).into_iter().chain(document.complaint.clone()).collect();
+    let warnings: Vec<String> = table::early_end_text(document)
+        .into_iter()
+        .chain(table::leader_changes(document))
+        .chain(document.complaint.clone())
+        .collect();
     if document.has_non_durable_server() {
         let headline = "Not comparable: not every server makes puts durable".to_owned();
         return Verdict { tone: Tone::Bad, headline, reasons: warnings, figures: Vec::new() };
@@ -63,11 +75,18 @@ fn verdict(document: &Document) -> Verdict {
     let is_clean = warnings.is_empty() && disturbed(document).is_none();
     let tone = if is_clean { Tone::Good } else { Tone::Warn };
     let mut figures = Vec::new();
-    for (server, load) in table::each(document) {
+    for (server, load, kind) in table::each_kind(document).filter(|(_, load, _)| load.rate.is_some()) {
+        if let Some(ratio) = kind.p50_ratio {
+            let first = &document.servers[0].name;
+            let name = format!("{} against {first}: p50 of {} in {}", server.name, kind.name, load.name);
+            figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, ratio))));
+        }
+    }
+    for (server, load) in table::each(document).filter(|(_, load)| load.rate.is_none()) {
         if server.name != document.servers[0].name {
             let name =
                 format!("{} against {}: {}", server.name, document.servers[0].name, table::name_of(load));
-            figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, load))));
+            figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, load.ratio))));
         }
     }
     Verdict { tone, headline: headline(document), reasons: warnings, figures }
@@ -93,6 +112,9 @@ pub(super) fn headline(document: &Document) -> String {
     let Some(first) = document.servers.first().and_then(|server| server.loads.first()) else {
         return "nothing was measured".to_owned();
     };
+    if first.rate.is_some() {
+        return open_headline(document);
+    }
     let same = |load: &&Load| load.name == first.name;
     let clients = document.servers[0].loads.iter().filter(same).map(|load| load.clients).max();
     let mut rates: Vec<(&Server, &Load)> = table::each(document)
@@ -109,6 +131,22 @@ pub(super) fn headline(document: &Document) -> String {
         ),
         _ => "only one server was measured".to_owned(),
     }
+}
+
+/// Compares the latencies of the first load with puts, because all servers have the same throughput in an open loop.
+fn open_headline(document: &Document) -> String {
+    let puts = table::each_kind(document).find(|(_, _, kind)| kind.name == "put");
+    let Some((_, load, kind)) = puts.or_else(|| table::each_kind(document).next()) else {
+        return "nothing was measured".to_owned();
+    };
+    let same =
+        table::each_kind(document).filter(|(_, other, of)| other.name == load.name && of.name == kind.name);
+    let each: Vec<String> = same
+        .map(|(server, _, kind)| {
+            format!("{} {} ({:.1} syncs)", server.name, units::micros(kind.p50_us), kind.p50_syncs)
+        })
+        .collect();
+    format!("p50 of {} at {}: {}", kind.name, table::name_of(load), each.join(", "))
 }
 
 fn load_names(document: &Document) -> Vec<&str> {
@@ -171,6 +209,22 @@ fn section(document: &Document, name: &str) -> Section {
     ))
 }
 
+/// The section of one load in an open loop: the latencies of each kind of request.
+fn open_section(document: &Document, name: &str) -> Section {
+    let figure = |title: &str, of: fn(&KindLatency) -> f64| {
+        let bar = |(server, _, kind): (&Server, &Load, &KindLatency)| {
+            let tone = if server.name == document.servers[0].name { Tone::Strong } else { Tone::Plain };
+            Bar { name: format!("{}: {}", kind.name, server.name), value: of(kind), range: None, tone }
+        };
+        let bars = table::each_kind(document).filter(|(_, load, _)| load.name == name).map(bar).collect();
+        Figure::new(title, Bars { unit: "us".to_owned(), bars, ..Bars::default() })
+            .caption("Medians of the rounds, open loop.")
+    };
+    Section::new(name, format!("Load: {name}"))
+        .with(figure("Median latency", |kind| kind.p50_us))
+        .with(figure("99th percentile of the latency", |kind| kind.p99_us))
+}
+
 fn points(server: &Server, name: &str) -> Vec<Point> {
     let mut loads: Vec<&Load> = server.loads.iter().filter(|load| load.name == name).collect();
     loads.sort_by_key(|load| load.clients);
@@ -211,6 +265,11 @@ fn cost(document: &Document) -> Section {
         )
         .caption("User and system time of all its processes."),
     );
+    let switches = bars(|load| load.context_switches);
+    if !switches.is_empty() {
+        section = section
+            .with(Figure::new("Context switches of all threads for each request", of("switches", switches)));
+    }
     let written = bars(|load| load.written_bytes);
     if !written.is_empty() {
         section = section.with(Figure::new("Bytes written for each put", of("B", written)));

@@ -1,42 +1,41 @@
 //! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
-use std::fs::File;
 use std::path::Path;
 use std::process;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
-use measure::machine::{Counters, Device};
-use measure::{DiskBaseline, Latencies, Progress, Stop, WorkDir, free_bytes, units};
+use measure::machine::Counters;
+use measure::{Latencies, Progress, Stop, units};
 use prost::Message;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::certificates;
 use super::command::{Command, Substitutions};
-use super::document::{Sample, Turn};
+use super::disks::{Disks, quorum_probe};
+use super::document::{KindSample, Placement, Sample, Turn};
 use super::parity::ParitySample;
+use super::placement::all_except;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan};
-use crate::process::usage_of_all;
-use crate::server::{Cluster, MemberAddresses, Reaper, Role, Server};
+use crate::process::{ContextSwitches, usage_of_all};
+use crate::server::{Cluster, MemberAddresses, Reaper, Server};
 
 /// The length of each idle window and each put window of the parity check.
 const PARITY_WINDOW: Duration = Duration::from_millis(250);
+/// The samples in the first round. A verdict uses those of all rounds, so each later round adds only one.
 const PARITY_SAMPLES: usize = 3;
-/// Stopping a server and removing its files keeps the disk busy for a short time.
-const COOLDOWN: Duration = Duration::from_millis(250);
 /// No load starts with less free space, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 1 << 30;
 const FILL_CLIENTS: usize = 256;
+const FILL_CONNECTIONS: usize = 32;
 
 pub(super) struct Rounds<'a> {
     pub(super) arguments: &'a Arguments,
-    pub(super) dir: &'a WorkDir,
-    pub(super) baseline: DiskBaseline,
-    pub(super) device: Option<Device>,
+    pub(super) disks: Disks,
     pub(super) reaper: Rc<Reaper>,
     pub(super) stop: &'a Stop,
     pub(super) progress: Progress,
@@ -48,35 +47,45 @@ impl Rounds<'_> {
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("parity and fill"));
-        let before = self.baseline.probe(self.arguments.probe, self.stop)?;
-        let certificates = self.dir.scratch_dir("certificates")?;
+        let probes = self.disks.probe(self.arguments.probe, self.stop)?;
+        let certificates = self.disks.scratch_dir(0, "certificates")?;
         let mut server = self.start(command, certificates.path())?;
-        let parity = self.parity(&mut server)?;
-        self.fill(&mut server)?;
+        let leader = self.leader(&mut server)?;
+        let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
+        self.fill(&mut server, leader)?;
         let mut samples = Vec::new();
         for workload in &self.arguments.loads {
-            for clients in &self.arguments.clients {
-                self.progress.stage(&stage(&format!("{}, clients: {clients}", workload.name())));
+            for clients in self.arguments.client_counts() {
+                let pace =
+                    self.arguments.rate.map_or(format!("clients: {clients}"), |rate| format!("rate: {rate}"));
+                self.progress.stage(&stage(&format!("{}, {pace}", workload.name())));
                 samples.push(self.load(&mut server, *workload, *clients)?);
             }
         }
         server.check()?;
         let version = server.first().version.clone();
         drop(server);
-        self.cool_down()?;
-        let after = self.baseline.probe(self.arguments.probe, self.stop)?;
+        self.disks.cool_down(self.stop)?;
+        let before = quorum_probe(&probes);
+        let after = quorum_probe(&self.disks.probe(self.arguments.probe, self.stop)?);
+        let member_probes = if self.arguments.has_member_disks() { probes } else { Vec::new() };
         let moved = before.differs_from(&after);
         let server = command.name.clone();
-        Ok((Turn { round, server, before, after, moved, dropped: false, parity, samples }, version))
+        Ok((
+            Turn { round, server, before, after, member_probes, moved, dropped: false, parity, samples },
+            version,
+        ))
     }
 
     fn start(&self, command: &Command, certificates: &Path) -> Result<Cluster> {
         let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
         let mut members = Vec::new();
         let reserved = MemberAddresses::reserve(self.arguments.members)?;
-        for addresses in reserved.iter().cloned() {
-            let (dir, target) =
-                (self.dir.scratch_dir(&addresses.name)?, Target::local(addresses.client, tls.clone()));
+        for (member, addresses) in reserved.iter().cloned().enumerate() {
+            let (dir, target) = (
+                self.disks.scratch_dir(member, &addresses.name)?,
+                Target::local(addresses.client, tls.clone()),
+            );
             let mut shell = process::Command::new("/bin/sh");
             shell.arg("-c").arg(command.expand(&Substitutions { dir: dir.path(), certificates, addresses }));
             members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.reaper)?);
@@ -84,24 +93,16 @@ impl Rounds<'_> {
         Cluster::form(members, self.stop)
     }
 
-    /// Waits until the disk has finished the server's I/O, so that the next probe measures only the disk.
-    fn cool_down(&self) -> Result<()> {
-        let path = self.dir.path();
-        let synced = File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
-        synced.map_err(Error::io("sync", path))?;
-        Ok(self.stop.sleep(COOLDOWN)?)
-    }
-
     /// Alternates idle windows and put windows, and reads the device's counters between them.
-    fn parity(&self, server: &mut Cluster) -> Result<Vec<ParitySample>> {
-        let counters = || self.device.as_ref().and_then(Device::counters);
+    fn parity(&self, server: &mut Cluster, leader: usize, samples: usize) -> Result<Vec<ParitySample>> {
+        let counters = || self.disks.counters();
         let between = |before: Option<Counters>, after: Option<Counters>| Some(after?.since(before?));
         let mut turns = Vec::new();
-        for _ in 0..PARITY_SAMPLES {
+        for _ in 0..samples {
             let first = counters();
             self.stop.sleep(PARITY_WINDOW)?;
             let second = counters();
-            let mut client = Client::connect(&server.target(Role::Leader, self.stop)?, 1)?;
+            let mut client = Client::connect(&server.target(&[leader]), 1)?;
             let mut puts = SequentialPuts::new(Instant::now() + PARITY_WINDOW);
             drive(&mut client, 1, self.stop, &mut puts)?;
             let third = counters();
@@ -120,43 +121,97 @@ impl Rounds<'_> {
     }
 
     /// Puts every key once.
-    fn fill(&self, server: &mut Cluster) -> Result<()> {
+    fn fill(&self, server: &mut Cluster, leader: usize) -> Result<()> {
         let plan = Plan {
             distribution: Distribution::Sequential,
             end: End::Total(self.arguments.key_space),
             clients: FILL_CLIENTS,
-            connections: FILL_CLIENTS.div_ceil(self.arguments.clients_per_connection as usize),
-            ..self.plan(server.target(Role::Leader, self.stop)?, Kind::Put)
+            connections: FILL_CONNECTIONS,
+            ..self.plan(server.target(&[leader]), Kind::Put)
         };
         self.measure(server, &plan).map(drop)
     }
 
+    /// The index of the leader, after the leadership was moved if the flags require it.
+    fn leader(&self, server: &mut Cluster) -> Result<usize> {
+        match self.arguments.leader() {
+            Some(leader) => server.move_leader(leader, self.stop).map(|()| leader),
+            None => server.leader(self.stop),
+        }
+    }
+
+    /// Sets up the leader and the disks for a load, and measures it.
     fn load(&self, server: &mut Cluster, workload: Workload, clients: u32) -> Result<Sample> {
-        check_reserve(free_bytes(self.dir.path())?)?;
-        let connections = self.arguments.connections(clients);
-        let role = if workload == Workload::RangeFollowers { Role::Followers } else { Role::Leader };
-        let target = server.target(role, self.stop)?;
-        let plan = Plan { clients: clients as usize, connections, ..self.plan(target, workload.kind()) };
+        check_reserve(self.disks.free_bytes()?)?;
+        let (leader, count) = (self.leader(server)?, server.members.len());
+        let slow = match workload {
+            Workload::MixedSlowLeader => Some(leader),
+            Workload::MixedSlowFollower => all_except(leader, count).pop(),
+            _ => None,
+        };
+        let members = match (workload, slow) {
+            (_, Some(slow)) => all_except(slow, count),
+            (Workload::RangeFollowers, _) => all_except(leader, count),
+            _ => self.arguments.clients_at.members(leader, count),
+        };
+        let set_latency = |latency| slow.map_or(Ok(()), |slow| self.disks.set_sync_latency(slow, latency));
+        set_latency(Some(self.arguments.slow_sync_latency))?;
+        let mut sample = self.sample(server, workload, clients, &members)?;
+        if count > 1 {
+            sample.placement = Some(Placement {
+                clients_at: members.iter().map(|member| member + 1).collect(),
+                slow_member: slow.map(|member| member + 1),
+                leader: leader + 1,
+                leader_after: server.leader(self.stop)? + 1,
+            });
+        }
+        set_latency(None)?;
+        Ok(sample)
+    }
+
+    fn sample(
+        &self,
+        server: &mut Cluster,
+        workload: Workload,
+        clients: u32,
+        members: &[usize],
+    ) -> Result<Sample> {
+        let connections = self.arguments.connections(clients, members.len());
+        let rate = self.arguments.rate;
+        let plan = Plan {
+            clients: clients as usize,
+            connections,
+            pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, is_fixed: false }),
+            ..self.plan(server.target(members), workload.kind())
+        };
         if !self.arguments.warm_up.is_zero() {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
         }
         let processes = server.processes();
-        let before = usage_of_all(&processes);
+        let (before, switches_before) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
         let found = self.measure(server, &plan)?;
-        let after = usage_of_all(&processes);
+        let (after, switches) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
         let results = found.results;
         let puts = results.kinds.iter().find(|kind| kind.name == "put");
         Ok(Sample {
             name: workload.name().to_owned(),
             clients,
             connections,
+            rate,
+            placement: None,
             per_second: results.per_second,
             requests: results.requests,
             puts: puts.map_or(0, |kind| kind.timeline.total().count()),
+            kinds: results
+                .kinds
+                .iter()
+                .filter_map(|kind| KindSample::of(&kind.name, &kind.timeline))
+                .collect(),
             latency: results.latency,
             failures: results.failures,
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
+            context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,
             written_bytes: after
                 .written_bytes
@@ -249,13 +304,6 @@ impl CallSource for SequentialPuts {
         }
         Ok(())
     }
-}
-
-/// The absolute path of `--dir`, because a server's command may change its working directory.
-pub(super) fn absolute(dir: &Path) -> Result<std::path::PathBuf> {
-    dir.canonicalize().map_err(|error| {
-        Error::Usage(format!("--dir {}: {error}; give a directory that exists", dir.display()))
-    })
 }
 
 #[cfg(test)]

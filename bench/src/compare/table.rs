@@ -2,9 +2,11 @@
 
 use measure::{Align, Cell, Table, Tone, units};
 
-use super::document::{Document, Load, Server};
+use super::document::{Document, KINDS, KindLatency, Load, Server};
 use super::parity::Verdict;
 use crate::load::Ending;
+
+const SWITCHES: &str = "context switches per request";
 
 /// One row per load and server, grouped by load.
 pub(super) fn loads(document: &Document) -> Table {
@@ -19,11 +21,15 @@ pub(super) fn loads(document: &Document) -> Table {
         "p99",
         "p99.9",
         "server CPU s per million",
+        SWITCHES,
         "client CPU s per million",
         "written per put",
         "anonymous memory",
         "mapped files",
     ];
+    // Files of earlier releases have no context switches.
+    let has_switches = each(document).any(|(_, load)| load.context_switches.is_some());
+    let right = right.into_iter().filter(|name| has_switches || *name != SWITCHES);
     columns.extend(right.map(|name| (name, Align::Right)));
     let has_failures = each(document).any(|(_, load)| load.failed > 0);
     if has_failures {
@@ -42,16 +48,25 @@ pub(super) fn loads(document: &Document) -> Table {
             Cell::new(units::rounded(load.per_second), Tone::Strong),
             Cell::from(units::rounded(load.least_per_second)),
             Cell::from(units::rounded(load.most_per_second)),
-            if is_first { Cell::new("1", Tone::Faint) } else { Cell::from(ratio(document, server, load)) },
+            if is_first {
+                Cell::new("1", Tone::Faint)
+            } else {
+                Cell::from(ratio(document, server, load.ratio))
+            },
             Cell::from(units::micros(load.p50_us)),
             Cell::from(units::micros(load.p99_us)),
             Cell::from(units::micros(load.p999_us)),
             Cell::from(format!("{:.1}", load.cpu_per_million)),
+        ];
+        if has_switches {
+            cells.push(Cell::from(load.context_switches.map_or_else(String::new, units::number)));
+        }
+        cells.extend([
             Cell::from(format!("{:.1}", load.client_cpu_per_million)),
             Cell::from(load.written_bytes.map_or_else(String::new, |bytes| units::bytes(bytes as u64))),
             Cell::from(units::bytes(load.rss_anon_bytes as u64)),
             Cell::from(units::bytes(load.rss_file_bytes as u64)),
-        ];
+        ]);
         if has_failures {
             let tone = if load.failed > 0 { Tone::Bad } else { Tone::Faint };
             cells.push(Cell::new(units::number(load.failed as f64), tone));
@@ -61,10 +76,52 @@ pub(super) fn loads(document: &Document) -> Table {
     table
 }
 
-/// The throughput relative to the first server, marked if either server had no stable turn.
-pub(super) fn ratio(document: &Document, server: &Server, load: &Load) -> String {
+/// The latencies of reads and of puts, in milliseconds and in syncs. `None` for closed loops of one kind on a shared
+/// disk, whose latencies are all in [`loads`].
+pub(super) fn kinds(document: &Document) -> Option<Table> {
+    let is_needed = |(_, load): (&Server, &Load)| load.rate.is_some() || load.kinds.len() > 1;
+    if document.member_sync_us.is_empty() && !each(document).any(is_needed) {
+        return None;
+    }
+    let left = ["load", "request", "server"].map(|name| (name, Align::Left));
+    let right = ["p50 ms", "p99 ms", "p50 syncs", "p99 syncs", "p50 ratio", "p99 ratio"];
+    let mut table = Table::new(left.into_iter().chain(right.map(|name| (name, Align::Right))));
+    for (server, load, kind) in each_kind(document) {
+        let relative = |value: Option<f64>| {
+            value.map_or(Cell::new("", Tone::Faint), |value| Cell::from(ratio(document, server, value)))
+        };
+        table.row([
+            Cell::from(name_of(load)),
+            Cell::from(kind.name.clone()),
+            Cell::from(server.name.clone()),
+            Cell::new(format!("{:.2}", kind.p50_us / 1e3), Tone::Strong),
+            Cell::from(format!("{:.2}", kind.p99_us / 1e3)),
+            Cell::from(format!("{:.2}", kind.p50_syncs)),
+            Cell::from(format!("{:.2}", kind.p99_syncs)),
+            relative(kind.p50_ratio),
+            relative(kind.p99_ratio),
+        ]);
+    }
+    Some(table)
+}
+
+/// A warning for each load during which the leadership moved, because its clients were then placed differently.
+pub(super) fn leader_changes(document: &Document) -> impl Iterator<Item = String> {
+    each(document).filter(|(_, load)| load.leader_changes > 0).map(|(server, load)| {
+        let turns = if load.leader_changes == 1 { "turn" } else { "turns" };
+        format!(
+            "{}: the leader changed during {} in {} {turns}",
+            server.name,
+            name_of(load),
+            load.leader_changes
+        )
+    })
+}
+
+/// A ratio to the first server, marked if either server had no stable turn.
+pub(super) fn ratio(document: &Document, server: &Server, ratio: f64) -> String {
     let is_doubtful = server.is_disturbed || document.servers.first().is_some_and(|first| first.is_disturbed);
-    format!("{:.2}{}", load.ratio, if is_doubtful { " (?)" } else { "" })
+    format!("{ratio:.2}{}", if is_doubtful { " (?)" } else { "" })
 }
 
 /// The durability verdict of each server, with its evidence.
@@ -90,7 +147,18 @@ pub(super) fn durability(document: &Document) -> Table {
 /// Describes the disk baseline and how stable it was.
 pub(super) fn baseline(document: &Document) -> String {
     let baseline = units::micros(document.floor_us);
-    let mut text = format!("a durable write of 4 KiB takes {baseline} on this disk (median of the probes)");
+    let mut text = if document.member_sync_us.is_empty() {
+        format!("a durable write of 4 KiB takes {baseline} on this disk (median of the probes)")
+    } else {
+        let each: Vec<String> = document.member_sync_us.iter().copied().map(units::micros).collect();
+        format!(
+            "a durable write of 4 KiB takes {} on the members' disks (medians of the probes); one sync is {baseline}",
+            each.join(", ")
+        )
+    };
+    if let Some(slow) = document.slow_sync_us {
+        text.push_str(&format!("; the slow member's takes {}", units::micros(slow)));
+    }
     let dropped = document.turns.iter().filter(|turn| turn.dropped).count();
     if dropped > 0 {
         text.push_str(&format!(
@@ -125,8 +193,22 @@ pub(super) fn each(document: &Document) -> impl Iterator<Item = (&Server, &Load)
     })
 }
 
-/// `put, 64 clients`.
+/// All kinds of requests of all servers, grouped by load and then by kind.
+pub(super) fn each_kind(document: &Document) -> impl Iterator<Item = (&Server, &Load, &KindLatency)> {
+    let loads = document.servers.first().map_or(0, |server| server.loads.len());
+    (0..loads).flat_map(|at| KINDS.map(|name| (at, name))).flat_map(|(at, name)| {
+        document.servers.iter().filter_map(move |server| {
+            let load = server.loads.get(at)?;
+            Some((server, load, load.kinds.iter().find(|kind| kind.name == name)?))
+        })
+    })
+}
+
+/// `put, 64 clients`, or `put, 1,000/s` in an open loop.
 pub(super) fn name_of(load: &Load) -> String {
+    if let Some(rate) = load.rate {
+        return format!("{}, {}/s", load.name, units::number(rate));
+    }
     let clients = if load.clients == 1 { "client" } else { "clients" };
     format!("{}, {} {clients}", load.name, units::number(f64::from(load.clients)))
 }

@@ -159,7 +159,7 @@ const DATA: &str = "Keys and values";
 const RESULTS: &str = "Results";
 
 /// Parses a rate per second.
-pub(super) fn rate(text: &str) -> Result<f64, String> {
+pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| (1e-3..=1e8).contains(rate));
     rate.ok_or_else(|| "give a rate per second, as 5000".to_owned())
 }

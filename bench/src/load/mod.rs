@@ -37,14 +37,16 @@ mod workload;
 
 pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
-    parse_duration, parse_duration_or_zero,
+    parse_duration, parse_duration_or_zero, rate,
 };
 pub(crate) use document::{Document, Ending, FailureCount, KIND, Server};
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
 pub(crate) use login::LoginArguments;
-pub(crate) use plan::{End, Files, Kind, Pace, Plan, mixed_options, point_read_options, range_options};
+pub(crate) use plan::{
+    End, Files, Kind, OPEN_CLIENTS, Pace, Plan, mixed_options, point_read_options, range_options,
+};
 pub(crate) use process::Process;
 pub(crate) use run::{measure, run};
 pub(crate) use snapshot::SnapshotArguments;

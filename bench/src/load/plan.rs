@@ -22,7 +22,7 @@ use crate::prefix;
 use crate::terminal::note;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
-const OPEN_CLIENTS: usize = 10_000;
+pub(crate) const OPEN_CLIENTS: usize = 10_000;
 const DURATION: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 16;
 const KEY_SPACE: u64 = 100_000;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Instant;
 
-use api::etcdserverpb::{StatusRequest, StatusResponse};
+use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
 use measure::Stop;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
@@ -72,13 +72,6 @@ fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// Selects the members to send a load to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Leader,
-    Followers,
-}
-
 /// One or more members, which are stopped when the cluster is dropped.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Server>,
@@ -107,16 +100,14 @@ impl Cluster {
         &self.members[0]
     }
 
-    /// The members that currently have this role. Waits until there is exactly one leader.
-    pub(crate) fn target(&mut self, role: Role, stop: &Stop) -> Result<Target> {
+    /// The index of the leader. Waits until there is exactly one.
+    pub(crate) fn leader(&mut self, stop: &Stop) -> Result<usize> {
         let begun = Instant::now();
         loop {
-            let (leaders, followers): (Vec<_>, Vec<_>) =
-                self.members.iter().partition(|member| self.members.len() == 1 || is_leader(&member.target));
-            if leaders.len() == 1 {
-                let chosen = if role == Role::Leader { leaders } else { followers };
-                let endpoints = chosen.iter().flat_map(|member| member.target.endpoints.clone()).collect();
-                return Ok(Target { endpoints, ..self.first().target.clone() });
+            let leads = |at: &usize| self.members.len() == 1 || is_leader(&self.members[*at].target);
+            let leaders: Vec<usize> = (0..self.members.len()).filter(leads).collect();
+            if let [leader] = leaders[..] {
+                return Ok(leader);
             }
             if begun.elapsed() > START_TIMEOUT {
                 return Err(Error::Runtime(format!(
@@ -128,6 +119,34 @@ impl Cluster {
             self.check()?;
             stop.sleep(POLL_INTERVAL)?;
         }
+    }
+
+    /// Transfers the leadership to the member with index `to`, and waits until it leads.
+    pub(crate) fn move_leader(&mut self, to: usize, stop: &Stop) -> Result<()> {
+        let begun = Instant::now();
+        loop {
+            let leader = self.leader(stop)?;
+            if leader == to {
+                return Ok(());
+            }
+            let requested = request_transfer(&self.members[leader].target, &self.members[to].target);
+            if begun.elapsed() > START_TIMEOUT {
+                let why = requested.err().unwrap_or_else(|| "another member took over".to_owned());
+                let name = &self.first().name;
+                return Err(Error::Runtime(format!(
+                    "{name}: cannot make member {} the leader: {why}",
+                    to + 1
+                )));
+            }
+            self.check()?;
+            stop.sleep(POLL_INTERVAL)?;
+        }
+    }
+
+    /// The endpoints of the members with these indexes.
+    pub(crate) fn target(&self, members: &[usize]) -> Target {
+        let endpoints = members.iter().flat_map(|at| self.members[*at].target.endpoints.clone()).collect();
+        Target { endpoints, ..self.first().target.clone() }
     }
 
     pub(crate) fn processes(&self) -> Vec<u32> {
@@ -159,8 +178,18 @@ impl Drop for Cluster {
     }
 }
 
+fn status(member: &Target) -> Option<StatusResponse> {
+    call_unary(&mut Client::connect(member, 1).ok()?, 0, Method::Status, &StatusRequest {}).ok()
+}
+
 fn is_leader(member: &Target) -> bool {
-    let Ok(mut client) = Client::connect(member, 1) else { return false };
-    call_unary::<StatusResponse>(&mut client, 0, Method::Status, &StatusRequest {})
-        .is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
+    status(member).is_some_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
+}
+
+fn request_transfer(leader: &Target, to: &Target) -> std::result::Result<(), String> {
+    let header = status(to).and_then(|status| status.header).ok_or("it does not report its status")?;
+    let mut client = Client::connect(leader, 1).map_err(|error| error.to_string())?;
+    let request = MoveLeaderRequest { target_id: header.member_id };
+    let response = call_unary::<MoveLeaderResponse>(&mut client, 0, Method::MoveLeader, &request);
+    response.map(drop).map_err(|failure| failure.to_string())
 }

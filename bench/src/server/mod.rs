@@ -7,6 +7,7 @@ mod reaper;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 use measure::{PanicCleanup, ScratchDir};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
-pub(crate) use self::cluster::{Cluster, MemberAddresses, Role};
+pub(crate) use self::cluster::{Cluster, MemberAddresses};
 pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
@@ -168,6 +169,12 @@ impl Drop for Server {
         self.stop();
         self.reaper.remove(self.group);
     }
+}
+
+/// The program `name` next to this binary, or else on the PATH.
+pub(crate) fn find_program(name: &str) -> PathBuf {
+    let sibling = std::env::current_exe().map(|own| own.with_file_name(name));
+    sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
 /// Sends SIGKILL to a group and reaps those of its processes that are our children.

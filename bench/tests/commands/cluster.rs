@@ -13,6 +13,11 @@ use crate::{command, entries, send_ctrl_c, text};
 /// Flags that prevent a leader election on a busy machine.
 const TOLERANT_FLAGS: &str = "--election-timeout=3000 --disk-stall-warning=0";
 
+/// A command for `compare` that starts a member of a cluster.
+pub(crate) fn graven_member() -> String {
+    format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display())
+}
+
 fn cluster(dir: &TempDir) -> Command {
     let mut command = command(&["cluster", "--members", "3", "--server"]);
     command.arg(server_binary()).arg("--dir").arg(dir.path());
@@ -50,8 +55,7 @@ fn reports_the_log_of_a_member_that_fails_to_start() {
 fn clusters_are_compared_at_leader_and_followers() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("compare.json");
-    let line =
-        format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display());
+    let line = graven_member();
     let more =
         ["--members", "3", "--rounds", "1", "--loads", "put,range-followers", "--clients", "2", "--json"];
     let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();

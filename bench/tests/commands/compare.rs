@@ -13,7 +13,7 @@ use crate::fake::process as fake_process;
 use crate::{assert_error, command, entries, in_parallel, send_ctrl_c, text};
 
 /// A comparison in `dir` whose loads each run for `duration`.
-fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
+pub(crate) fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
     let mut command = command(&["compare", "--a", a, "--b", b, "--warm-up", "0", "--probe", "50ms"]);
     command.args(["--duration", duration, "--dir"]).arg(dir).args(more);
     command
@@ -205,7 +205,7 @@ fn after_ctrl_c_no_process_and_no_file_is_left() {
 }
 
 /// Reads stderr up to the first line that contains `fragment`.
-fn wait_for(lines: &mut impl Iterator<Item = std::io::Result<String>>, fragment: &str) {
+pub(crate) fn wait_for(lines: &mut impl Iterator<Item = std::io::Result<String>>, fragment: &str) {
     let mut last = String::new();
     while !last.contains(fragment) {
         last = lines.next().unwrap_or_else(|| panic!("no {fragment:?} after: {last}")).unwrap();

@@ -10,6 +10,7 @@ mod input;
 mod kubernetes;
 mod lease;
 mod load;
+mod member_disks;
 mod presets;
 mod report;
 mod snapshot;

@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 
 use anyhow::{Context, ensure};
 
-/// The path of `graven`, `gravenctl` or `gravenutl`.
+/// The path of `graven`, `gravenctl`, `gravenutl` or `graven-layer`.
 ///
 /// `GRAVEN_BIN` replaces `graven`, for example with etcd. If `GRAVEN_PROGRAMS` names a directory, the binaries are taken
-/// from it and cargo is never called. Otherwise the first call builds all three in the profile of the running test.
+/// from it and cargo is never called. Otherwise the first call builds all four in the profile of the running test.
 ///
 /// # Panics
 /// If the build fails.
@@ -44,6 +44,7 @@ fn build() -> anyhow::Result<PathBuf> {
     let dir = executable.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("no parent")?;
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--workspace", "--bin=graven", "--bin=gravenctl", "--bin=gravenutl"]);
+    cargo.arg("--bin=graven-layer");
     // Selecting a test gives the dependencies the same features as `cargo test` does, so nothing is built twice.
     cargo.arg("--test=architecture");
     // Cargo sets these variables for the running test. Passing them on would rebuild ring and all that depends on it.
