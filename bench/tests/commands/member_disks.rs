@@ -122,7 +122,9 @@ fn unmounts_however_the_comparison_ends() {
             kill_process(layer_of(child.id()), Signal::KILL).unwrap();
         }
         send_ctrl_c(&child);
-        assert_eq!(child.wait().unwrap().code(), Some(130), "{ending}");
+        // The comparison may notice a dead layer before it notices Ctrl-C.
+        let code = child.wait().unwrap().code();
+        assert!(code == Some(130) || ending == "layer killed" && code == Some(1), "{ending}: {code:?}");
         assert_eq!((mounts(dir.path()), entries(dir.path()).len()), (0, 0), "{ending}");
     });
 }
