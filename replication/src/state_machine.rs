@@ -184,10 +184,13 @@ pub trait Inspect {
 }
 
 /// The part of a state machine that raft calls while another thread applies entries. Its methods replace those of the
-/// same names, except for `is_valid_conf_change`, and must not block. `T` is [`Apply::Ticket`].
+/// same names, except for `is_valid_conf_change` and `leadership_changed`, and must not block. `T` is [`Apply::Ticket`].
 pub trait Detached<T>: Inspect + Send {
     /// See [`Apply::caller_id`].
     fn caller_id(&self, ticket: &T) -> Option<u128>;
+
+    /// Reports the change at once. [`Apply::leadership_changed`] follows, in order with the entries.
+    fn leadership_changed(&self, _leadership: Leadership) {}
 
     /// A write of the entries up to `index` has started.
     fn log_write_started(&self, _index: u64) {}

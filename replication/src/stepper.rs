@@ -78,7 +78,7 @@ impl<S: ReplicatedState> Stepper<S> {
             self.step_raft()?;
         }
         self.step_apply()?;
-        Ok(self.step_raft()? || !self.is_idle() || self.core.apply_demand().is_some())
+        Ok(self.step_raft()? || !self.is_idle() || self.core.has_apply_job())
     }
 
     /// Steps raft alone, with the queued inputs and the results of the other stages. Returns whether it has more to do
@@ -124,7 +124,7 @@ impl<S: ReplicatedState> Stepper<S> {
             self.core.install_snapshot()?;
         }
         self.core.apply_now()?;
-        Ok(self.core.can_install() || self.core.apply_demand().is_some())
+        Ok(self.core.can_install() || self.core.has_apply_job())
     }
 
     /// Whether no stage has work, apart from maintenance and the queued inputs.

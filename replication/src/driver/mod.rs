@@ -1,6 +1,6 @@
 //! The driver, which runs the raft core of one member on a pool of workers (`pool.rs`).
 //!
-//! Its own thread runs no job, so nothing delays it: it ticks, keeps deadlines, and stops the member.
+//! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
 
 mod pool;
 mod ticker;

@@ -78,9 +78,8 @@ impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request<Hold> {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
         let request = core.request();
-        let has_job = core.storage.has_job()
-            || core.can_install()
-            || (!postpones_apply && core.apply_demand().is_some());
+        let has_job =
+            core.storage.has_job() || core.can_install() || (!postpones_apply && core.has_apply_job());
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
 }

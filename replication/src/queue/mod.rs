@@ -134,7 +134,7 @@ impl From<SpaceEffect> for Admission {
 
 /// The driver, for a caller that has become active. Both methods leave the handoff again.
 pub(crate) trait InlineRunner: Send + Sync {
-    /// Steps raft once. Waits for nothing.
+    /// Steps raft once, and runs no job.
     fn step(&self);
     /// Writes and applies the only proposal if the member is idle and alone, and returns whether it did.
     fn complete_proposal(&self) -> bool;

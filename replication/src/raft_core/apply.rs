@@ -34,6 +34,7 @@ pub(super) struct ApplyQueue<T> {
     pub(super) needs_maintenance: bool,
     /// What the running batch publishes.
     publishing: Option<Position>,
+    /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
     /// Ticks since a batch last ended. Every tick asks for one.
     pub(super) stalled_ticks: u64,
@@ -103,6 +104,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.deferred.reset(&mut self.outgoing);
         self.leadership = leadership;
+        // A task that is woken by the announcement reads the status.
+        self.update_status();
+        self.state.announce_leadership(leadership);
         self.apply.notices.leaderships.push(leadership);
     }
 
@@ -136,13 +140,16 @@ impl<S: ReplicatedState> RaftCore<S> {
             || (self.apply.needs_publish && !self.is_ahead_of_commit())
     }
 
+    /// Whether `take_apply` would return the stage.
+    pub(crate) fn has_apply_job(&self) -> bool {
+        let maintains = self.apply.needs_maintenance && !self.is_stopping && !self.is_ahead_of_commit();
+        let is_free = !self.state.is_borrowed() && !self.is_apply_reserved;
+        is_free && (maintains || self.has_apply_work() || self.early_entries().is_some())
+    }
+
     /// `None` if `take_apply` would return nothing.
     pub(crate) fn apply_demand(&self) -> Option<ApplyDemand> {
-        if self.state.is_borrowed() || self.is_apply_reserved {
-            return None;
-        }
-        let maintains = self.apply.needs_maintenance && !self.is_stopping && !self.is_ahead_of_commit();
-        if !self.has_apply_work() && !maintains && self.early_entries().is_none() {
+        if !self.has_apply_job() {
             return None;
         }
         let committed = &self.apply.committed;
@@ -162,7 +169,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         &mut self,
         only_up_to: Option<u64>,
     ) -> Result<Option<Box<ApplyStage<S>>>, Error> {
-        let Some(demand) = self.apply_demand() else { return Ok(None) };
+        if !self.has_apply_job() {
+            return Ok(None);
+        }
+        let may_hold_proposals = self.shares_thread && self.node.is_sole_voter();
+        self.apply.is_running_short =
+            may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
         let change = self.take_change()?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;
@@ -182,7 +194,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         if only_up_to.is_none() && self.apply.committed.is_empty() {
             self.plan_early(&mut batch);
         }
-        self.apply.is_running_short = demand.is_short;
         *self.state.batch() = batch;
         Ok(Some(self.state.borrow()))
     }

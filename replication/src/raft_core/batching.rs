@@ -20,7 +20,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.is_backlogged() || !self.held_messages.is_empty() {
             return Due::Never;
         } else if self.node.is_sole_voter() {
-            let is_busy = self.storage.is_busy() || (self.shares_thread && self.apply.is_running_short);
+            let is_busy = self.storage.is_busy() || self.apply.is_running_short;
             return if is_busy { Due::Never } else { Due::Now };
         } else {
             self.storage.is_busy() && self.node.commit() < self.node.last_index()

@@ -30,6 +30,8 @@ pub(super) struct DeferredMessages {
     /// The voters that have confirmed ReadIndex requests, the latest first.
     responders: Vec<u64>,
     last_deferred: Option<Duration>,
+    /// This step has a tick.
+    is_tick: bool,
 }
 
 #[derive(Default)]
@@ -52,7 +54,7 @@ impl DeferredMessages {
 
     /// Allows the last append to be repeated, because it may have been lost. Every follower gets the tick's heartbeat.
     pub(super) fn tick(&mut self) {
-        self.responders.clear();
+        self.is_tick = true;
         self.followers.retain(|_, follower| {
             follower.last_append.take().is_some() || follower.deadline().is_some() || follower.awaited > 0
         });
@@ -105,7 +107,7 @@ impl DeferredMessages {
             follower.commit = None;
         } else if message.kind == MessageKind::Heartbeat {
             let is_needless = self.responders.len() + 1 >= quorum && !self.responders.contains(&message.to);
-            if !message.context.is_empty() && is_needless && is_close(self.last_confirmed) {
+            if !message.context.is_empty() && !self.is_tick && is_needless && is_close(self.last_confirmed) {
                 self.last_deferred = Some(now);
                 return defer(&mut follower.heartbeat, message);
             }
@@ -116,8 +118,9 @@ impl DeferredMessages {
         out.push(message);
     }
 
-    /// Passes on the messages whose deadline is not after `now`.
+    /// Ends a step, and passes on the messages whose deadline is not after `now`.
     pub(super) fn flush(&mut self, now: Duration, out: &mut Vec<Message>) {
+        self.is_tick = false;
         for follower in self.followers.values_mut() {
             if let Some((_, commit)) = follower.commit.take_if(|(deadline, _)| *deadline <= now) {
                 self.append_follows = false;

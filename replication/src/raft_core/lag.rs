@@ -1,7 +1,7 @@
 //! Detects that this member cannot keep up with its leader, and rejects its callers so that they use another member.
 //!
 //! A member lags once it has taken two election timeouts to apply an entry that it knows to be committed, not counting
-//! the time of one long batch. If it has no space for such an entry, it lags at once.
+//! up to ten more that long batches take. If it has no space for such an entry, it lags at once.
 
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
@@ -20,6 +20,8 @@ pub(super) struct LagTracker {
     /// The index that the member must apply next, and the tick since which it knows that the index is committed.
     target: u64,
     target_tick: u64,
+    /// Ticks since then that were spent in long batches, and do not count.
+    excused_ticks: u64,
     blocked_ticks: u64,
     pub(super) is_lagging: bool,
 }
@@ -32,14 +34,14 @@ impl<S: ReplicatedState> RaftCore<S> {
             lag.leader_commit = applied;
         }
         // All members apply a long transaction at the same time, so another member would not serve the callers sooner.
-        if (2..=STALL_ELECTIONS * self.election_ticks).contains(&self.apply.stalled_ticks) {
-            lag.target_tick += 1;
+        if self.apply.stalled_ticks >= 2 && lag.excused_ticks < STALL_ELECTIONS * self.election_ticks {
+            (lag.target_tick, lag.excused_ticks) = (lag.target_tick + 1, lag.excused_ticks + 1);
         }
         let waited = self.tick - lag.target_tick;
         if applied >= lag.target.min(lag.leader_commit) {
             // A member that catches up serves again only when it is close to the leader.
             lag.is_lagging &= applied < lag.leader_commit && waited > self.election_ticks / 2;
-            (lag.target, lag.target_tick) = (lag.leader_commit, self.tick);
+            (lag.target, lag.target_tick, lag.excused_ticks) = (lag.leader_commit, self.tick, 0);
         } else if waited >= MAX_LAG_ELECTIONS * self.election_ticks {
             lag.is_lagging = true;
         }
@@ -56,6 +58,7 @@ impl<S: ReplicatedState> RaftCore<S> {
                 leader_commit: commit,
                 target: commit,
                 target_tick: self.tick,
+                excused_ticks: 0,
                 blocked_ticks: 0,
                 is_lagging: true,
             };

@@ -56,6 +56,13 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// `None` if the message has to wait for a job. Appends and `TimeoutNow` stay in order; other messages overtake them.
     fn admit_message(&mut self, message: &mut Message) -> Option<()> {
+        if message.kind == MessageKind::Append
+            && message.index.saturating_add(message.entries.len() as u64) > self.node.last_index()
+        {
+            // The leader has given up the transfer.
+            self.held_messages
+                .pop_front_if(|held| held.kind == MessageKind::TimeoutNow && held.term <= message.term);
+        }
         let is_behind_others = !self.held_messages.is_empty() || self.snapshot_to_install.is_some();
         match message.kind {
             // No message may truncate entries that were applied early.
@@ -64,6 +71,16 @@ impl<S: ReplicatedState> RaftCore<S> {
             MessageKind::Append if !message.entries.is_empty() => self.truncate_to_fit(message),
             MessageKind::TimeoutNow => (!self.must_wait_to_campaign()).then_some(()),
             _ => Some(()),
+        }
+    }
+
+    /// A leader gives up a transfer after an election timeout. Runs every tick.
+    pub(super) fn expire_timeout_now(&mut self) {
+        let is_timeout_now = |message: &Message| message.kind == MessageKind::TimeoutNow;
+        self.timeout_now_ticks =
+            if self.held_messages.iter().any(is_timeout_now) { self.timeout_now_ticks + 1 } else { 0 };
+        if self.timeout_now_ticks >= self.election_ticks {
+            self.held_messages.retain(|message| !is_timeout_now(message));
         }
     }
 

@@ -82,6 +82,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     snapshot_to_install: Option<ReceivedSnapshot<S::Received>>,
     /// Received messages that wait for a job; see `messages.rs`.
     held_messages: VecDeque<Message>,
+    /// Ticks for which one of them has been `TimeoutNow`.
+    timeout_now_ticks: u64,
     /// Messages that wait until the output with this number is durable.
     after_write: VecDeque<(u64, Message)>,
     deferred: DeferredMessages,
@@ -193,6 +195,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             status,
             snapshot_to_install: None,
             held_messages: VecDeque::new(),
+            timeout_now_ticks: 0,
             after_write: VecDeque::new(),
             deferred: DeferredMessages::default(),
             outgoing: Vec::new(),
@@ -312,6 +315,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.retry_without_room();
         self.purge_canceled();
         self.expire();
+        self.expire_timeout_now();
         self.warned.retain(|_, since| self.tick - *since < self.minute_ticks);
         self.transfer_if_stalled();
         self.transfer_if_unwritable();

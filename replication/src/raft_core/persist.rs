@@ -87,7 +87,11 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     pub(super) fn report_durable(&mut self) {
         let durable = self.storage.durable_output();
-        self.node.persisted(durable);
+        // A third leader may have restored the entries that the truncation will remove from the disk. Raft would take
+        // their first write for the one that counts.
+        if !self.storage.has_truncation() {
+            self.node.persisted(durable);
+        }
         let mut messages = Vec::new();
         while let Some((_, message)) = self.after_write.pop_front_if(|(output, _)| *output <= durable) {
             // The later acknowledgment includes the earlier one.

@@ -36,9 +36,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else {
             return Ok(());
         };
-        let has_space = self.storage.is_idle()
-            && self.storage.wait_for_segment()?
-            && self.markers.try_set(Marker::Installing(snapshot.at))?;
+        // Raft only responds to a snapshot of committed entries, so that one needs no disk.
+        let has_space = snapshot.at.index < self.node.commit()
+            || (self.storage.is_idle()
+                && self.storage.wait_for_segment()?
+                && self.markers.try_set(Marker::Installing(snapshot.at))?);
         let stepped = match Membership::decode(&snapshot.conf_state) {
             _ if !has_space => Err(DropReason::NoSpace),
             Ok(membership) => self.node.step_snapshot(from, term, snapshot.at, membership),

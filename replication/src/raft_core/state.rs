@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::apply_stage::{ApplyBatch, ApplyStage};
 use crate::queue::Queue;
-use crate::state_machine::{Detached, Inspect, ReplicatedState};
+use crate::state_machine::{Detached, Inspect, Leadership, ReplicatedState};
 use crate::status::Status;
 
 pub(crate) struct State<S: ReplicatedState> {
@@ -79,6 +79,10 @@ impl<S: ReplicatedState> State<S> {
             Some(detached) => detached.caller_id(ticket),
             None => self.attached().caller_id(ticket),
         }
+    }
+
+    pub(super) fn announce_leadership(&self, leadership: Leadership) {
+        self.detached.iter().for_each(|detached| detached.leadership_changed(leadership));
     }
 
     pub(super) fn log_write_started(&mut self, index: u64) {

@@ -14,6 +14,8 @@ pub(crate) struct Batch {
     pub(crate) entries: Vec<wal::Entry>,
     hard_state: Option<HardState>,
     pub(crate) bytes: usize,
+    /// It replaces entries of an earlier batch.
+    truncates: bool,
 }
 
 impl Batch {
@@ -36,6 +38,7 @@ pub(super) struct Batches {
     /// The bytes of those that have not started.
     pub(super) queued_bytes: usize,
     last_output: u64,
+    last_index: u64,
     hard_state: HardState,
     /// No batch has `hard_state` yet. Only its commit index is new, which waits for the next batch.
     pub(super) is_hard_state_new: bool,
@@ -58,7 +61,9 @@ impl Batches {
             let continues = |batch: &Batch| {
                 batch.last_index().is_none_or(|last| last + 1 == index && batch.bytes + size <= max_bytes)
             };
+            let truncates = index <= std::mem::replace(&mut self.last_index, index);
             let batch = self.open_batch(output, continues, left);
+            batch.truncates |= truncates;
             // Term and vote must never lag behind the entries, and the commit index must never be ahead of them.
             let clamped = hard_state.map(|whole| HardState { commit: whole.commit.min(index), ..whole });
             batch.hard_state = clamped.or(batch.hard_state);
@@ -75,7 +80,7 @@ impl Batches {
     fn open_batch(&mut self, output: u64, accepts: impl Fn(&Batch) -> bool, capacity: usize) -> &mut Batch {
         if !self.has_queued() || !self.batches.back().is_some_and(accepts) {
             let entries = Vec::with_capacity(capacity);
-            self.batches.push_back(Batch { output, entries, hard_state: None, bytes: 0 });
+            self.batches.push_back(Batch { output, entries, hard_state: None, bytes: 0, truncates: false });
         }
         self.batches.back_mut().expect("there is one now")
     }
@@ -86,6 +91,10 @@ impl Batches {
 
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
+    }
+
+    pub(super) fn has_truncation(&self) -> bool {
+        self.batches.iter().any(|batch| batch.truncates)
     }
 
     pub(super) fn has_queued(&self) -> bool {

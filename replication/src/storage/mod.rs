@@ -97,6 +97,11 @@ impl Storage {
         self.batches.durable_output()
     }
 
+    /// Whether a write that replaces entries is not durable yet.
+    pub(crate) fn has_truncation(&self) -> bool {
+        self.batches.has_truncation()
+    }
+
     /// Whether `take_job` may return one.
     pub(crate) fn has_job(&self) -> bool {
         let Some(wal) = &self.wal else { return false };

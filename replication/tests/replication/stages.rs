@@ -136,6 +136,38 @@ fn a_truncated_write_does_not_count_for_the_entry_that_replaces_it() {
 }
 
 #[test]
+fn an_entry_that_was_replaced_and_restored_is_durable_only_after_its_last_write() {
+    with_member(false, |follower| {
+        follower.raft([append(4)]);
+        let first = follower.write();
+        follower.raft([Message { from: 3, term: 3, entries: entry(4, 3, "other"), ..append(4) }]);
+        follower.raft([Message { term: 4, commit: 4, ..append(4) }]);
+        follower.finish(first);
+        follower.apply();
+        assert_eq!((follower.stepper.status.applied(), follower.stepper.state().log_durable), (4, 3));
+        follower.stepper.tick().unwrap();
+        assert_eq!(follower.stepper.state().log_durable, 4);
+    });
+}
+
+#[test]
+fn a_transferee_campaigns_after_its_write_unless_the_leader_has_gone_on() {
+    for (goes_on, ticks, term) in [(false, 0, 3), (true, 0, 2), (false, ELECTION_TICKS, 2)] {
+        with_member(false, |follower| {
+            follower.raft([append(4), message(TimeoutNow)]);
+            let write = follower.write();
+            follower.raft(goes_on.then(|| append(5)));
+            for _ in 0..ticks {
+                follower.stepper.tick_raft().unwrap();
+                follower.raft([message(Heartbeat)]);
+            }
+            follower.finish(write);
+            assert_eq!(follower.stepper.status.term(), term);
+        });
+    }
+}
+
+#[test]
 fn a_vote_waits_for_its_write() {
     with_member(false, |follower| {
         let request = Message {

@@ -1,6 +1,6 @@
 //! Buffers the effects of recent entries until they are known to be stored.
 //!
-//! The only backup code on the driver thread: a clock read and a copy per entry, and a short lock per batch.
+//! The only backup code in the apply stage: a clock read and a copy per entry, and a short lock per batch.
 //! The times of buffered points are uptimes, which become history times when the entries are uploaded.
 
 use std::collections::VecDeque;
@@ -104,7 +104,7 @@ impl ChangeBuffer {
         self.is_uploading.store(is_uploading, Ordering::Relaxed);
     }
 
-    /// The driver thread blocks while this lock is held.
+    /// The apply stage blocks while this lock is held.
     pub(crate) fn recent(&self) -> MutexGuard<'_, Entries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }

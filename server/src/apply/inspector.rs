@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replication::{Detached, Inspect, SpaceEffect};
+use replication::{Detached, Inspect, Leadership, SpaceEffect};
 
-use super::Waiter;
 use super::log_writes::LogWrites;
+use super::{TaskNotifier, Waiter};
 use crate::cluster::{Members, Version};
 use crate::kv::{Operation, Proposal, Txn};
 
@@ -14,6 +14,7 @@ use crate::kv::{Operation, Proposal, Txn};
 pub(super) struct Inspector {
     pub(super) members: Members,
     pub(super) log_writes: Arc<LogWrites>,
+    pub(super) notices: Arc<TaskNotifier>,
 }
 
 impl Inspect for Inspector {
@@ -44,6 +45,10 @@ impl Inspect for Inspector {
 impl Detached<Waiter> for Inspector {
     fn caller_id(&self, waiter: &Waiter) -> Option<u128> {
         waiter.ticket.caller_id()
+    }
+
+    fn leadership_changed(&self, leadership: Leadership) {
+        self.notices.set_leadership(leadership);
     }
 
     fn log_write_started(&self, index: u64) {

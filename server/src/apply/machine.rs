@@ -1,5 +1,6 @@
 //! The state machine: dispatches each committed proposal, and publishes the results of a batch.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -108,6 +109,10 @@ pub struct Applier {
     metrics: Arc<Metrics>,
     executed: Executed,
     inspector: Inspector,
+    /// Raft has a copy of the inspector, and reports the leadership to it sooner.
+    is_detached: Cell<bool>,
+    /// A proposal was applied since the last batch was published.
+    is_in_batch: bool,
     stopwatch: Stopwatch,
     maintainer: Maintainer,
     completions: Completions,
@@ -130,7 +135,11 @@ impl Applier {
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         parts.lessor.replace(lease::stored(&store, &parts.lessor)?);
         let log_writes = Arc::new(LogWrites::new(Arc::clone(&parts.clock)));
-        let inspector = Inspector { members: parts.members.clone(), log_writes: Arc::clone(&log_writes) };
+        let inspector = Inspector {
+            members: parts.members.clone(),
+            log_writes: Arc::clone(&log_writes),
+            notices: Arc::clone(&parts.notices),
+        };
         let membership = MembershipApplier::new(&store, parts.members)?;
         parts.sizes.set(&store);
         let alarms = AlarmApplier::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
@@ -164,6 +173,8 @@ impl Applier {
                 log_writes,
             ),
             inspector,
+            is_detached: Cell::new(false),
+            is_in_batch: false,
             metrics: parts.metrics,
             executed: Executed::default(),
             responses: parts.completions.batch(),
@@ -427,7 +438,11 @@ impl Apply for Applier {
         if self.failed {
             return;
         }
-        let started = self.stopwatch.begin(at.index, || self.inspector.members.get().members.len() > 1);
+        let has_peers = || self.inspector.members.get().members.len() > 1;
+        let started = self.stopwatch.begin(at.index, has_peers);
+        if !std::mem::replace(&mut self.is_in_batch, true) && self.leadership.is_leader && has_peers() {
+            self.lessor.batch_started(started);
+        }
         let applied = at;
         fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
         self.advance(applied);
@@ -528,6 +543,7 @@ impl Apply for Applier {
     }
 
     fn detach(&self) -> Option<Box<dyn Detached<Waiter>>> {
+        self.is_detached.set(true);
         Some(Box::new(self.inspector.clone()))
     }
 
@@ -540,12 +556,17 @@ impl Apply for Applier {
         }
         self.leadership = leadership;
         self.had_leader |= leadership.leader != 0;
-        self.notices.set_leadership(leadership);
+        if !self.is_detached.get() {
+            self.notices.set_leadership(leadership);
+        }
     }
 
     fn publish_batch(&mut self, _progress: Progress) {
         if self.failed {
             return;
+        }
+        if std::mem::take(&mut self.is_in_batch) {
+            self.lessor.batch_ended();
         }
         let permissions_revoked = self.publish() | std::mem::take(&mut self.permissions_revoked);
         self.store.batch_ended();

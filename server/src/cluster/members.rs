@@ -138,7 +138,7 @@ impl Members {
         &self.0.options
     }
 
-    /// Calls `observer` now, and on the driver thread after each change. It must not block.
+    /// Calls `observer` now, and in the apply stage after each change. It must not block.
     pub fn on_change(&self, observer: impl Fn(&Membership) + Send + Sync + 'static) {
         let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         observer(&self.get());

@@ -110,6 +110,15 @@ impl Deadlines {
         }
     }
 
+    /// Postpones the deadlines that are after `after`.
+    pub(crate) fn postpone(&mut self, after: Instant, by: Duration) {
+        let later =
+            self.leases.iter().filter_map(|(&id, lease)| Some((id, lease.expiry.filter(|at| *at > after)?)));
+        for (id, at) in later.collect::<Vec<_>>() {
+            self.set(id, at + by);
+        }
+    }
+
     pub(crate) fn demote(&mut self) {
         if self.term.take().is_none() {
             return;

@@ -1,4 +1,4 @@
-//! The lessor shares lease deadlines between the driver thread, the event loops and the expiry task.
+//! The lessor shares lease deadlines between the apply stage, the event loops and the expiry task.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -47,6 +47,8 @@ struct State {
     revoking: BTreeSet<i64>,
     /// Why the last of them failed.
     failure: Option<Status>,
+    /// The time at which the leases stop aging, if the running batch lasts that long.
+    pause_at: Option<Instant>,
     closed: bool,
 }
 
@@ -94,6 +96,19 @@ impl Lessor {
     pub(crate) fn promote(&self, term: u64) {
         let now = (self.clock)();
         self.state().deadlines.promote(term, self.extend, now);
+    }
+
+    /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
+    pub(crate) fn batch_started(&self, now: Instant) {
+        self.state().pause_at = Some(now + self.extend);
+    }
+
+    pub(crate) fn batch_ended(&self) {
+        let mut state = self.state();
+        let Some(paused) = state.pause_at.take() else { return };
+        if let Some(pause) = (self.clock)().checked_duration_since(paused) {
+            state.deadlines.postpone(paused, pause);
+        }
     }
 
     /// This member is no longer leader.
@@ -154,6 +169,7 @@ impl Lessor {
     pub(crate) fn next_expired(&self) -> Option<ExpiredLease> {
         let now = (self.clock)();
         let mut state = self.state();
+        let now = state.pause_at.map_or(now, |paused| paused.min(now));
         let (term, id) = (state.deadlines.term()?, state.deadlines.expired(1, now).pop()?);
         state.in_flight += 1;
         state.revoking.insert(id);
@@ -240,6 +256,21 @@ mod tests {
         assert_eq!(lessor.renew(7), Renewal::Expiring);
         lessor.demote();
         assert_eq!(lessor.renew(7), Renewal::NotPrimary);
+    }
+
+    #[test]
+    fn leases_age_for_only_one_election_timeout_of_a_long_batch() {
+        let (lessor, clock) = lessor();
+        let advance = |seconds| *clock.lock().unwrap() += Duration::from_secs(seconds);
+        [(1, 2), (2, 4), (3, 4)].into_iter().for_each(|(id, ttl)| lessor.granted(id, ttl));
+        advance(1);
+        lessor.batch_started(lessor.now());
+        advance(10);
+        assert_eq!(lessor.scan(), [ExpiredLease { id: 1, term: 1 }]);
+        lessor.batch_ended();
+        assert_eq!([1, 2].map(|id| lessor.renew(id)), [Renewal::Expiring, Renewal::Renewed(4)]);
+        advance(2);
+        assert_eq!(lessor.renew(3), Renewal::Expiring);
     }
 
     #[test]

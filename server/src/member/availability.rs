@@ -131,7 +131,7 @@ impl Member {
         }
     }
 
-    /// Detects a hung log disk, which blocks the driver, and wakes the streams after each change.
+    /// Detects a hung log disk, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
         let (availability, election) = (&self.peering.availability, self.members.options().election);
         let mut unavailable_since = None;

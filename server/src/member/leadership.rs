@@ -60,8 +60,7 @@ impl Member {
         Ok(())
     }
 
-    /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block. While a
-    /// write hangs the leader sends no heartbeats, so the followers elect a new leader anyway.
+    /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
     pub fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
         let mut last = self.peering.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);

@@ -46,7 +46,7 @@ pub struct Metrics {
     pub(crate) private: PrivateFamilies,
     registry: Registry,
     front: Arc<Counters>,
-    /// One for each event loop, and the last for the driver thread.
+    /// One for each event loop, and the last for the apply stage.
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,

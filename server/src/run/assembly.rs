@@ -1,4 +1,4 @@
-//! Assembles a member: the state machine for the driver thread, the services for the event loops, and the components
+//! Assembles a member: the state machine for the driver, the services for the event loops, and the components
 //! that they share.
 
 use std::sync::{Arc, OnceLock};

@@ -114,7 +114,7 @@ impl Harness {
         }
     }
 
-    /// Ends the driver thread's batch.
+    /// Ends the apply stage's batch.
     pub(super) fn publish(&mut self) {
         self.store.publish();
         if let Some(batch) = EventBatch::new(self.batch.drain(..))

@@ -1,4 +1,4 @@
-//! The hub routes events from the driver thread to each event loop that has watchers, and there to the affected streams.
+//! The hub routes events from the apply stage to each event loop that has watchers, and there to the affected streams.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
@@ -141,7 +141,7 @@ impl Hub {
         Hub { budget: Arc::clone(budget), ..self }
     }
 
-    /// Posts a batch to every loop that has watchers. The driver thread calls this in order, after readers can see the
+    /// Posts a batch to every loop that has watchers. The apply stage calls this in order, after readers can see the
     /// batch.
     pub fn publish(&self, batch: EventBatch) {
         let (mut batch, mut shared) = (Some(batch), None);

@@ -3,7 +3,7 @@
 //! # How it works
 //!
 //! ```text
-//!  driver thread                    loop thread                                    client
+//!  apply stage                      loop thread                                    client
 //!  -------------                    -----------                                    ------
 //!  batch applied, published
 //!  Hub::publish(batch) ---post---> Hub::drain_posts: the index finds the watchers
@@ -30,7 +30,7 @@
 //! # Why no event is lost or duplicated
 //!
 //! A new watcher first registers with its loop, and then reads the current revision R. Every batch after R is posted to
-//! the loop, because the driver thread checks for registered loops after it publishes. A batch up to R may arrive too,
+//! the loop, because the apply stage checks for registered loops after it publishes. A batch up to R may arrive too,
 //! and is skipped because its revision is below the cursor. The same comparison makes the switch from unsynced to
 //! synced safe: the watcher has read history up to some view's revision, and posts up to that revision are below its
 //! cursor.

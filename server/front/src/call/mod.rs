@@ -5,7 +5,7 @@
 //! ```text
 //!   connection (one task on one loop)
 //!     request --> Services::unary --+--> Outcome::Ready(frame) --> appended to the connection's output
-//!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (driver thread)
+//!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (apply stage)
 //!     request --> Services::open_stream --> Box<dyn Stream>        StreamWaker::wake (any thread)
 //!                                             StreamOut: send, finish, ready, wake_at
 //!   end of the turn: one write
