@@ -53,6 +53,9 @@ pub(crate) struct ReadArguments {
     /// Return keys without values.
     #[arg(long)]
     pub(crate) keys_only: bool,
+    /// Sort the keys by their last change, the newest first.
+    #[arg(long)]
+    pub(crate) newest_first: bool,
     /// Put every key of the key space once before the measurement.
     #[arg(long)]
     pub(crate) fill: bool,

@@ -134,6 +134,7 @@ impl Kind {
                 (options.serializable, "serializable"),
                 (options.count_only, "count only"),
                 (options.keys_only, "keys only"),
+                (options.newest_first, "newest first"),
             ];
             parts.extend(flags.iter().filter(|(set, _)| *set).map(|(_, word)| (*word).to_owned()));
         }
@@ -407,8 +408,8 @@ pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
 }
 
 pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
-    let ReadArguments { limit, serializable, count_only, keys_only, fill: _ } = *arguments;
-    ReadOptions { fixed: None, limit, serializable, count_only, keys_only }
+    let ReadArguments { limit, serializable, count_only, keys_only, newest_first, fill: _ } = *arguments;
+    ReadOptions { fixed: None, limit, serializable, count_only, keys_only, newest_first }
 }
 
 pub(crate) fn mixed_options(arguments: &MixedArguments) -> Result<(f64, ReadOptions)> {

@@ -48,6 +48,7 @@ pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;
 pub use peering::Peering;
 pub(crate) use read_index::{ReadCaller, read_rejection};
+pub(crate) use read_threads::Start;
 pub use snapshot_slots::SnapshotSlots;
 
 /// Limits on client requests.

@@ -22,6 +22,14 @@ const MAX_THREADS: usize = 16;
 /// Below the event loops, but high enough that lists make progress under full load.
 const NICENESS: i32 = 5;
 
+/// Whether a read waits for the earlier ones of its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    InOrder,
+    /// For a call that holds a reservation, because the earlier reads may be waiting for that memory.
+    Now,
+}
+
 type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The threads start on demand, and end when this is dropped.
@@ -89,6 +97,7 @@ impl Member {
     pub(crate) fn spawn_long_read<F: Future<Output = ()> + 'static>(
         self: &Arc<Self>,
         id: CallId,
+        start: Start,
         read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
     ) {
         let mut state = self.read_threads();
@@ -106,7 +115,7 @@ impl Member {
             Box::pin(async move {
                 let _load = load;
                 let run = async {
-                    let _permit = permits.acquire().await;
+                    let _permit = if start == Start::InOrder { Some(permits.acquire().await) } else { None };
                     Box::pin(read(member)).await;
                 };
                 tokio::select! {

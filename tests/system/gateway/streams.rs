@@ -42,7 +42,7 @@ fn a_watch_streams_past_and_new_events() {
     assert_eq!((&event["kv"]["value"], &event["prev_kv"]["value"]), (&"Mg==".into(), &"MQ==".into()));
 }
 
-/// A websocket client for messages below 64 KiB.
+/// A websocket client for requests below 64 KiB.
 struct WebSocket(http::Connection);
 
 impl WebSocket {
@@ -74,6 +74,7 @@ impl WebSocket {
         self.0.send(frame).unwrap();
     }
 
+    /// The opcode and text of the next message, which may come in fragments.
     fn receive(&mut self) -> (u8, String) {
         let mut read = |count: usize| {
             let mut bytes = vec![0; count];
@@ -83,9 +84,16 @@ impl WebSocket {
         let begun = read(2);
         let length = match begun[1] {
             126 => usize::from(u16::from_be_bytes(read(2).try_into().unwrap())),
+            127 => usize::try_from(u64::from_be_bytes(read(8).try_into().unwrap())).unwrap(),
             short => usize::from(short),
         };
-        (begun[0] & 0x0f, String::from_utf8(read(length)).unwrap())
+        let mut text = String::from_utf8(read(length)).unwrap();
+        if begun[0] & 0x80 == 0 {
+            let (kind, rest) = self.receive();
+            assert_eq!(kind, 0, "not a continuation");
+            text += &rest;
+        }
+        (begun[0] & 0x0f, text)
     }
 
     fn next(&mut self) -> Value {
@@ -115,5 +123,12 @@ fn a_websocket_streams_in_both_directions() {
         socket.send(1, r#"{"key":"Zm9v"}"#);
         assert_eq!(socket.next()["count"], "1");
         assert_eq!(socket.receive().0, 8, "the server sends a close frame");
+
+        // A response that is converted in pieces is still one message.
+        let value = "AAAA".repeat(200_000);
+        call(&server, "POST", "/v3/kv/put", &format!(r#"{{"key":"Zm9v","value":"{value}"}}"#));
+        let mut socket = WebSocket::open(&server.endpoint(), "/v3/kv/range", &[]);
+        socket.send(1, r#"{"key":"Zm9v"}"#);
+        assert!(socket.next()["kvs"][0]["value"] == value);
     }
 }

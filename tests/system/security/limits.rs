@@ -10,7 +10,7 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use prost::Message;
-use test_support::{TIMEOUT, http, wait_until};
+use test_support::{http, wait_until};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
 use crate::member::{Member, graven, wrapped};
@@ -214,14 +214,17 @@ async fn s16_expensive_txns_use_bounded_memory() {
     assert!(max < 2 << 30, "{} MiB more than before", max >> 20);
 }
 
-/// Clients request all keys and read nothing. Their buffered responses are bounded, and they are disconnected in the
-/// end.
+/// Clients request all keys and read nothing. Their buffered responses are bounded. Other reads wait until those
+/// clients are disconnected, and none is rejected.
 #[tokio::test]
 async fn s16_unread_responses_use_bounded_memory() {
     const CLIENTS: usize = 60;
     const VALUES: usize = 8;
+    const BUDGET: usize = 96 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let mut member = Member::start(graven(dir.path()));
+    let mut command = graven(dir.path());
+    command.arg(format!("--response-memory-bytes={BUDGET}"));
+    let mut member = Member::start(command);
     let address = member.address();
     let other = Client::connect(address).await;
     for number in 0..VALUES {
@@ -230,7 +233,7 @@ async fn s16_unread_responses_use_bounded_memory() {
     let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
     let before = member.resident_bytes();
     let mut greedy = Vec::new();
-    let (mut max, mut rejected) = (0, 0);
+    let mut max = 0;
     for _ in 0..CLIENTS {
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();
         let client = Client::with_window(socket, 65_535).await.unwrap();
@@ -239,28 +242,15 @@ async fn s16_unread_responses_use_bounded_memory() {
             sending.send_data(framed(&all), true).unwrap();
             greedy.push((client.clone(), response));
         }
-        // Small requests are still served. Large ones may be rejected, with a clear message.
         other.put("other", "1").await.unwrap();
-        let response: Result<RangeResponse, _> = other.call(RANGE, &all).await;
-        match response {
-            Ok(response) => assert_eq!(response.count, VALUES as i64),
-            Err(Rejected(error)) => {
-                assert!(error.starts_with("8 etcdserver: no memory for the answer"), "{error}");
-                rejected += 1;
-            }
-        }
+        let response: RangeResponse = other.call(RANGE, &all).await.unwrap();
+        assert_eq!(response.count, VALUES as i64);
         max = max.max(member.resident_bytes().saturating_sub(before));
     }
-    println!("{} MiB more than before, {rejected} of {CLIENTS} rejected", max >> 20);
-    assert!(rejected > 0);
-    assert!(max < 768 << 20, "{} MiB more than before", max >> 20);
-    // The stalled clients have not left, but they do not block other reads for long.
-    member.line("closing the connection of a client that does not read its responses");
-    let begun = std::time::Instant::now();
-    while other.call::<RangeResponse>(RANGE, &all).await.is_err() {
-        assert!(begun.elapsed() < TIMEOUT);
-        tokio::task::yield_now().await;
-    }
+    println!("{} MiB more than before", max >> 20);
+    assert!(max < 3 * BUDGET as u64, "{} MiB more than before", max >> 20);
+    // The stalled clients have not left, and together they asked for more than the budget.
+    member.line(" does not read ");
     drop(greedy);
 }
 

@@ -16,6 +16,7 @@ pub(crate) struct ReadOptions {
     pub(crate) serializable: bool,
     pub(crate) count_only: bool,
     pub(crate) keys_only: bool,
+    pub(crate) newest_first: bool,
 }
 
 impl ReadOptions {
@@ -37,6 +38,12 @@ impl ReadOptions {
             encode::bytes(2, end, message);
         }
         encode::number(3, self.limit, message);
+        if self.newest_first {
+            const DESCEND: u64 = 2;
+            const BY_MOD_REVISION: u64 = 3;
+            encode::number(5, DESCEND, message);
+            encode::number(6, BY_MOD_REVISION, message);
+        }
         encode::number(7, self.serializable.into(), message);
         encode::number(8, self.keys_only.into(), message);
         encode::number(9, self.count_only.into(), message);
@@ -53,7 +60,7 @@ impl ReadOptions {
         if !self.serializable && range.revision < expected.max_revision {
             return Err(STALE_REVISION);
         }
-        if !range.is_sorted || kvs > 0 && range.first < expected.key {
+        if !range.is_sorted && !self.newest_first || kvs > 0 && range.first < expected.key {
             return Err("wrong answer: its keys are not the ones asked for, in order");
         }
         if !many && kvs > 0 && range.first != expected.key || !many && range.count > 1 {
