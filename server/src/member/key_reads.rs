@@ -17,6 +17,7 @@ use replication::ReadGate;
 
 use super::Member;
 use super::read_index::ReadCaller;
+use super::read_threads::Start;
 use crate::auth::Caller;
 use crate::kv::request_log::Outline;
 use crate::kv::{Allowance, Failure, KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
@@ -143,10 +144,9 @@ impl Member {
 
     #[cold]
     fn start_long_read<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) {
-        self.spawn_long_read(
-            read.call.id,
-            move |member| async move { member.long_read(Arc::new(read)).await },
-        );
+        self.spawn_long_read(read.call.id, Start::InOrder, move |member| async move {
+            member.long_read(Arc::new(read)).await
+        });
     }
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {

@@ -10,6 +10,7 @@ use front::grpc::{Call, CallTimer, Outcome, Reservation};
 use replication::SpaceEffect;
 
 use super::Member;
+use super::read_threads::Start;
 use crate::auth::Caller;
 use crate::kv::{Failure, Layout, LongResponse, Operation, WriteReads, effective_revision};
 
@@ -37,7 +38,7 @@ impl Member {
                 Call { method, id, metadata, common_name: None, address, now, alone: false, laps, buffer };
             member.propose_with_space_effect(call, &caller, operation, &encoded, space_effect)
         };
-        self.spawn_long_read(id, move |member| async move {
+        self.spawn_long_read(id, Start::InOrder, move |member| async move {
             let reservation = match member.reserve_for_write(request).await {
                 Ok(reservation) => reservation,
                 Err(failure) => return member.complete_long_read(id, Err(member.status_of(failure))),

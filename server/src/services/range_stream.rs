@@ -26,7 +26,7 @@ use crate::kv::{
     Failure, LongRange, SortedKeys, append_key, append_one, append_range, append_record, effective_revision,
     limit_of,
 };
-use crate::member::Member;
+use crate::member::{Member, Start};
 use crate::metrics::Operations;
 use crate::wire::{self, build};
 
@@ -73,7 +73,8 @@ impl RangeStream {
         };
         let (id, caller, (sender, receiver)) = (self.id, self.caller.clone(), oneshot::channel());
         self.state = State::Reading(receiver);
-        self.member.spawn_long_read(id, move |member| async move {
+        let start = if cursor.sorted.is_some() { Start::Now } else { Start::InOrder };
+        self.member.spawn_long_read(id, start, move |member| async move {
             let started = Instant::now();
             let chunk = cursor.next_chunk(&member).await.map_err(|failure| member.status_of(failure));
             let chunk = chunk.and_then(|chunk| member.rights.confirm(&caller).map(|()| chunk));

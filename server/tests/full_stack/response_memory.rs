@@ -20,6 +20,7 @@ use crate::member::{Running, Setup, error_of, get, metric, put, run};
 use crate::{concatenated, http_get, tokio_stream};
 
 const MIB: usize = 1 << 20;
+const RANGE_LABELS: &str = r#"{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
 
 fn budget(member: &Running, limit: usize) -> Arc<MemoryBudget> {
     let budget = Arc::clone(member.metrics.front().budget());
@@ -141,11 +142,11 @@ fn ranges_larger_than_the_budget_are_all_served_from_their_views() {
             let mut kv = client(&member).await;
             readers.spawn(async move { kv.range(get("k", "l")).await.unwrap().into_inner() });
         }
-        let sent = r#"grpc_server_msg_sent_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
+        let sent = format!("grpc_server_msg_sent_total{RANGE_LABELS}");
         until("all responses have begun", || {
             // A connection reports its unsent bytes late, and the two counts are not read at one instant.
             assert!(budget.used_bytes() < 8 * MIB, "{}", budget.used_bytes());
-            metric(&member, sent) == 11.0
+            metric(&member, &sent) == 11.0
         })
         .await;
         let deleted = kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
@@ -294,6 +295,30 @@ fn an_election_reads_a_value_that_comes_in_pieces() {
             .unwrap();
         let leader = election.leader(LeaderRequest { name: "e".into() }).await.unwrap().into_inner();
         assert!(leader.kv.unwrap().value == value);
+        member.stop();
+    });
+}
+
+#[test]
+fn the_long_reads_of_one_connection_do_not_fill_the_queue() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (budget, mut greedy) = (budget(&member, 16 * MIB), client(&member).await);
+        fill(&mut greedy, 1000, 100).await;
+        let taken = budget.charge(16 * MIB);
+        let sorted = RangeRequest { sort_target: 3, sort_order: 2, limit: 1, ..get("k", "l") };
+        let mut ranges = tokio::task::JoinSet::new();
+        for mut kv in std::iter::repeat_n(greedy, 100).chain([client(&member).await]) {
+            let request = sorted.clone();
+            ranges.spawn(async move { kv.range(request).await.unwrap().into_inner().count });
+        }
+        let started = format!("grpc_server_started_total{RANGE_LABELS}");
+        until("only 16 of the first connection wait", || {
+            metric(&member, &started) == 101.0 && budget.waiting() == 17
+        })
+        .await;
+        drop(taken);
+        assert_eq!(ranges.join_all().await, [1000; 101]);
         member.stop();
     });
 }
