@@ -198,3 +198,77 @@ impl<const N: usize> Samples<N> {
         sorted[self.len / 2]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs writes under full load on a device that serves `parallel` at a time. Returns the depth of each.
+    fn run(policy: &mut DepthPolicy, micros: u64, parallel: usize, writes: usize) -> Vec<usize> {
+        let write = |_| {
+            let depth = policy.depth();
+            let overlap = if depth == 1 { Overlap::Alone } else { Overlap::Following };
+            policy.record(Duration::from_micros(micros * depth.div_ceil(parallel) as u64), overlap);
+            depth
+        };
+        (0..writes).map(write).collect()
+    }
+
+    fn percent_at(depths: &[usize], depth: usize) -> usize {
+        100 * depths.iter().filter(|&&found| found == depth).count() / depths.len()
+    }
+
+    #[test]
+    fn a_fast_device_gets_one_write_despite_stalls() {
+        let mut policy = DepthPolicy::new(WriteDepth::Adaptive);
+        for _ in 0..100 {
+            assert_eq!(run(&mut policy, 150, 8, 9), [1; 9]);
+            run(&mut policy, 100_000, 8, 1);
+            assert_eq!(policy.typical_latency(), Duration::from_micros(150));
+        }
+    }
+
+    #[test]
+    fn a_slow_device_gets_as_many_writes_as_it_serves_at_a_time() {
+        for parallel in [1, 2, 4, 8] {
+            let depths = run(&mut DepthPolicy::new(WriteDepth::Adaptive), 5000, parallel, 50_000);
+            assert_eq!(depths[60], parallel);
+            assert!(percent_at(&depths, parallel) >= 99, "{parallel}");
+        }
+    }
+
+    #[test]
+    fn follows_a_device_that_changes() {
+        let mut policy = DepthPolicy::new(WriteDepth::Adaptive);
+        for (micros, parallel, depth, within_writes) in [
+            (5000, 8, 8, 100),
+            (100_000, 8, 8, 1000),
+            // The baseline is too high, and hides the queueing until it is measured again.
+            (1000, 1, 1, 9000),
+            (1000, 8, 8, 9000),
+            (100, 8, 1, 100),
+        ] {
+            run(&mut policy, micros, parallel, within_writes);
+            let depths = run(&mut policy, micros, parallel, 2000);
+            assert!(percent_at(&depths, depth) >= 95, "{micros} us, {parallel} at a time");
+        }
+    }
+
+    #[test]
+    fn a_fixed_depth_is_clamped_and_does_not_adapt() {
+        for (setting, depth) in [(0, 1), (3, 3), (99, MAX_WRITES_IN_FLIGHT)] {
+            let depths = run(&mut DepthPolicy::new(WriteDepth::Fixed(setting)), 5000, 1, 10_000);
+            assert_eq!(percent_at(&depths, depth), 100);
+        }
+    }
+
+    #[test]
+    fn padding_ends_when_batches_stop_overlapping() {
+        let mut policy = DepthPolicy::new(WriteDepth::Adaptive);
+        run(&mut policy, 5000, 8, 100);
+        policy.record_demand();
+        assert!(policy.wants_padding());
+        run(&mut policy, 5000, 8, PADDED_WRITES as usize);
+        assert!(!policy.wants_padding());
+    }
+}

@@ -1,7 +1,7 @@
 //! The write-ahead log. An entry is durable once it is here.
 //!
 //! The log stores numbered entries, each with a term, and a small hard state. It knows nothing of consensus, of entry
-//! contents, of async tasks or of time. One thread uses it.
+//! contents, or of async tasks. One thread uses it at a time, but its writes may run on others.
 //!
 //! # Guarantees
 //!
@@ -9,9 +9,12 @@
 //!   -9` and a power cut.
 //! * [`Wal::begin`] starts that write and [`Wal::finish`] waits for it, so the caller can work in between. Nothing is
 //!   acknowledged before `finish` returns `Ok`.
+//! * [`Wal::prepare`] hands the write to the caller, so that several can be in flight. [`Wal::complete`] takes them back
+//!   in any order, and acknowledges a batch once it and all earlier ones are durable.
 //! * [`Wal::open`] recovers every acknowledged batch unchanged, or fails with an error that names the file, the offset
 //!   and the expected contents. It never drops acknowledged data silently.
-//! * A torn write, which was never acknowledged, is discarded and reported ([`Recovered::torn_tail`]).
+//! * A torn write, which was never acknowledged, is discarded with all later ones and reported
+//!   ([`Recovered::torn_tail`]).
 //! * The first failed or short write poisons the log: every later call returns [`Error::Poisoned`]. A sync is never
 //!   retried.
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
@@ -20,8 +23,8 @@
 //!
 //! # Assumptions
 //!
-//! * A device writes a sector of 512 bytes atomically, and does not invent data. The sectors of one write may land in
-//!   any order.
+//! * A device writes a sector of 512 bytes atomically, and does not invent data. The sectors of all writes in flight
+//!   may land in any order.
 //! * A write is durable once the device reports it so.
 //! * The file system applies renames atomically and in order, and a sync of the directory makes them durable.
 //! * The directory exists, and the caller has locked it.
@@ -68,14 +71,38 @@
 //! segment id and the sector number, which shows whether this segment wrote the sector. The formats are documented in
 //! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
 //!
+//! # Several writes in flight
+//!
+//! On a slow device that serves writes concurrently, up to [`MAX_WRITES_IN_FLIGHT`] are in flight (`depth.rs`). Four
+//! rules keep them apart (`log/in_flight.rs`):
+//!
+//! * A write begins during another only if the previous frame is padded to a block boundary. So no two share a block.
+//! * The write that starts a segment runs alone. So all writes in flight are in one segment, whose header is durable.
+//! * Each write has its own open file, because Linux reports a writeback error only once for each.
+//! * Each frame records a *watermark*: the last frame that was acknowledged when it was prepared. With one write at a
+//!   time, that is the previous frame.
+//!
+//! ```text
+//! frame        7       8       9       10
+//! watermark    6       6       7       7        9 and 10 prove that 7 was durable; nothing proves that of 8
+//! on disk      whole   torn    whole   torn     the log ends after 7. If 7 lacked a sector, it would be corrupt
+//! ```
+//!
+//! An acknowledged frame and all earlier ones are whole. So the valid frames before the first torn one include every
+//! acknowledged frame, and recovery discards the rest.
+//!
+//! The format is the same at every depth. A release that writes one frame at a time opens such a log after a clean
+//! stop. After a crash it may reject it as corrupt, if part of a write survived after a torn one; it drops nothing.
+//!
 //! # Corruption or torn write
 //!
-//! Only one write is in flight at a time, so any later write proves that everything before it was durable. Recovery
-//! classifies the end of the newest segment in this order (`scan.rs`):
+//! A frame was durable if a later segment exists, or a later frame whose watermark covers it. If the first two rules
+//! above forbid a concurrent write, any later sector proves it too. Recovery classifies the end of the newest segment
+//! in this order (`scan.rs`):
 //!
 //! | found where the next frame should be | result |
 //! |---|---|
-//! | no valid frame, but a later frame, write or segment exists | corrupt |
+//! | no valid frame, but proof that it was durable | corrupt |
 //! | a frame header, and a sector of its frame has no stamp | torn |
 //! | a frame header, and every sector of its frame is stamped | corrupt |
 //! | other nonzero bytes in a stamped sector | corrupt: a frame header lies within one sector and cannot be torn |
@@ -84,11 +111,11 @@
 //! | zeros, or a stale sector of a recycled file | the end of the log |
 //! | the same, followed by stamped sectors, or by garbage in a fresh file | torn |
 //!
-//! So even in the last frame, recovery detects every flipped bit and accepts every torn write. One kind of corruption
-//! looks like a torn write: *whole sectors* at the very end revert to zeros or older contents. These are the last
-//! frame's sectors, including its first one with any other frames that begin there. No later write proves that they
-//! were durable. [`Wal::seal`] closes that gap: it writes an empty frame that extends into the next sector, after which
-//! the loss of any sector of the last batch is detected. Call it when the log is idle and before closing.
+//! So even in the last frames, recovery detects every flipped bit and accepts every torn write. One kind of corruption
+//! looks like a torn write: *whole sectors* revert to zeros or older contents, in frames that no surviving watermark
+//! covers. These are the last frame, those in flight with it, and any others that begin in its first sector.
+//! [`Wal::seal`] closes that gap: it writes an empty frame that extends into the next sector, after which the loss of
+//! any sector of any batch is detected. Call it when the log is idle and before closing.
 //!
 //! No log can detect the loss of everything after some instant: an older disk image, or the newest segment and the
 //! preallocated file missing together. The caller must check its applied index against the log for that.
@@ -104,9 +131,10 @@
 //!
 //! # Why a crash at any point is harmless
 //!
-//! * *During an append:* the frame is complete, or it is torn and discarded. The rest of a segment with a torn frame is
-//!   never used: the next append starts the next segment, whose header records where this one ended. Recovery wipes
-//!   nothing, so a crash during recovery changes nothing.
+//! * *During appends:* each frame is complete or torn, and the first torn one is discarded with all later ones. The
+//!   rest of that segment is never used, so no new frame can link to a discarded one: the next append starts the next
+//!   segment, whose header records where this one ended. Recovery wipes nothing, so a crash during recovery changes
+//!   nothing.
 //! * *During rotation:* a segment's header and its first frame are one write. If either is missing, the segment was not
 //!   started. Its file is retired and recreated, so that the next recovery does not mistake a newly preallocated file
 //!   for evidence of a later write.

@@ -20,7 +20,7 @@ pub struct Options {
     /// The minimum number of released segments kept for reuse. A log that grows longer between two releases keeps as
     /// many as it used, until [`Wal::trim_spares`](crate::Wal::trim_spares), because a recycled segment needs no zeros.
     pub spares: usize,
-    /// The clock for sync latencies, the log's only use of time.
+    /// The clock for sync latencies, the log's only use of time. An adaptive write depth depends on them.
     pub clock: fn() -> Instant,
     /// Exposes the log's progress to other threads; keep a clone.
     pub watch: SyncMonitor,

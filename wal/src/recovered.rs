@@ -22,7 +22,7 @@ pub struct Recovered {
     pub start: Start,
 }
 
-/// An incomplete last write. It was never acknowledged and is not part of the log.
+/// An incomplete write at the end, with any later ones. They were never acknowledged and are not part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment.

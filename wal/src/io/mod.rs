@@ -22,7 +22,8 @@ pub enum Method {
     /// [`Method::DirectDsync`], or [`Method::Dsync`] if the file system rejects `O_DIRECT`.
     #[default]
     Auto,
-    /// One `O_DIRECT` write with `RWF_DSYNC` through io_uring. Behaves like `Auto` if io_uring is denied.
+    /// One `O_DIRECT` write with `RWF_DSYNC` through io_uring. Behaves like `Auto` if io_uring is denied, and for
+    /// further writes in flight.
     Ring,
     /// `pwritev2` with `O_DIRECT` and `RWF_DSYNC`.
     DirectDsync,

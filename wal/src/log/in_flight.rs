@@ -233,6 +233,7 @@ impl Wal {
         let for_overlap = concurrency == Concurrency::Shared
             && self.depth.wants_padding()
             && if is_near_end { self.maintainer.is_ready() } else { !self.maintainer.is_out_of_space() };
+        fault!(WalFault::SharesBlocks, let for_overlap = false);
         if for_length || for_overlap { padding } else { 0 }
     }
 

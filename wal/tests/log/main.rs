@@ -9,6 +9,7 @@ mod denied_ring;
 mod faults;
 mod format;
 mod handoff;
+mod in_flight;
 mod inspect;
 mod long_segments;
 mod model;

@@ -1,11 +1,12 @@
-//! The write-ahead log on a mount whose durable writes return at once and flush nothing.
+//! The write-ahead log on a mount.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use layer::{Cut, Layer, Options};
-use wal::{Batch, Entry, Metadata, Method, OsIo, Start, Wal};
+use wal::{Batch, Entry, Metadata, Method, OsIo, Start, Wal, WriteDepth};
 
 /// A clock that runs 1,000 times slower, so that the probe's time budget also suffices on a busy machine.
 fn slow_clock() -> Instant {
@@ -17,7 +18,8 @@ fn options(method: Method) -> wal::Options {
     wal::Options { segment_bytes: 1 << 20, method, ..wal::Options::default() }
 }
 
-/// Acknowledged entries survive a power cut with every requested method, and the probe picks a method that flushes.
+/// Durable writes return at once and flush nothing. Acknowledged entries survive a power cut with every requested
+/// method, and the probe picks a method that flushes.
 #[test]
 fn acknowledged_entries_survive_a_power_cut() {
     for requested in
@@ -57,4 +59,27 @@ fn acknowledged_entries_survive_a_power_cut() {
         let (_, recovered) = Wal::open(backing.path(), Arc::new(OsIo::new()), options(Method::Auto)).unwrap();
         assert!(recovered.entries == entries, "{requested:?}: {} of them", recovered.entries.len());
     }
+}
+
+/// The kernel would run the syncs of one inode one at a time.
+#[test]
+fn writes_in_flight_use_separate_inodes_of_one_file() {
+    let mount = crate::mount(&[("volatile", "64MiB")]);
+    let (dir, io) = (mount.layer.path(), Arc::new(OsIo::new()));
+    let mut wal =
+        Wal::create(dir, io.clone(), Metadata::default(), Start::default(), options(Method::Auto)).unwrap();
+    wal.set_write_depth(WriteDepth::Fixed(4));
+    let entries: Vec<Entry> =
+        (1..=4).map(|index| Entry { index, term: 1, kind: 0, data: vec![7; 300].into() }).collect();
+    let (mut writes, mut inodes) = (Vec::new(), std::collections::BTreeSet::new());
+    for entry in entries.chunks(1) {
+        writes.push(wal.prepare(&Batch { entries: entry, hard_state: None }).unwrap().unwrap());
+        inodes.insert(std::fs::metadata(mount.path("0000000000000001.wal")).unwrap().ino());
+    }
+    assert_eq!(inodes.len(), 4);
+    let durable: Vec<usize> = writes.into_iter().rev().map(|write| wal.complete(write).unwrap()).collect();
+    assert_eq!(durable, [0, 0, 0, 4]);
+    mount.layer.cut(Cut::Lost, 1).unwrap();
+    drop(wal);
+    assert_eq!(Wal::open(mount.backing.path(), io, options(Method::Auto)).unwrap().1.entries, entries);
 }

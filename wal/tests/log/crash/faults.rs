@@ -5,7 +5,7 @@ use fake_disk::{Disk, Fault};
 use mutants::WalFault;
 use wal::exists;
 
-use super::workload::Workload;
+use super::workload::{OVERLAPPING, Workload};
 use super::{each_seed, must_find, scaled};
 use crate::support::dir;
 
@@ -66,6 +66,13 @@ fn every_operation_fails_once() {
     let [stopped, survived, lost] = each_seed(scripts, |seed| run(seed, &FAULTS));
     println!("{scripts} scripts: {stopped} runs stopped, {survived} continued, {lost} syncs lost data");
     assert!(stopped > scaled(4000) && survived > scaled(1500) && lost > scaled(600));
+}
+
+#[test]
+fn every_operation_fails_once_with_several_writes_in_flight() {
+    let [stopped, survived, lost] = each_seed(scaled(24), |seed| run(OVERLAPPING + seed, &FAULTS));
+    println!("{stopped} runs stopped, {survived} continued, {lost} syncs lost data");
+    assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
 }
 
 /// After a failed sync, the page cache shows data that the device does not have.

@@ -1,12 +1,13 @@
 //! Crash tests: generated workloads meet power cuts, I/O errors and corruption, and the log is then opened.
 //!
-//! The opened log must contain exactly the acknowledged batches, plus at most the batch that was in flight. Corruption must be
-//! rejected or harmless. Each kind of test also runs against planted faults, and must find them.
+//! The opened log must contain exactly the acknowledged batches, plus a prefix of those that were in flight. Corruption
+//! must be rejected or harmless. Each kind of test also runs against planted faults, and must find them.
 //!
 //! `GRAVEN_CRASH_SCALE` (default 0.25) multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
 
 mod corruption;
 mod faults;
+mod overlap;
 mod power_cuts;
 mod workload;
 
@@ -45,7 +46,11 @@ fn each_seed<const N: usize>(seeds: u64, run: impl Fn(u64) -> Result<[u64; N], S
 }
 
 /// Plants a fault, and asserts that `run` fails or panics for one of the seeds.
-fn must_find<T>(fault: impl Into<mutants::Fault>, seeds: u64, run: impl Fn(u64) -> Result<T, String>) {
+pub(crate) fn must_find<T>(
+    fault: impl Into<mutants::Fault>,
+    seeds: u64,
+    run: impl Fn(u64) -> Result<T, String>,
+) {
     let fault = fault.into();
     mutants::plant_fault(Some(fault));
     let found = catch_unwind(AssertUnwindSafe(|| (0..seeds).try_for_each(|seed| run(seed).map(drop))));

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Options, exists};
 
-use super::workload::{Expected, Workload, open};
+use super::workload::{Expected, OVERLAPPING, Workload, open, overlaps};
 use super::{each_seed, must_find, scaled};
 use crate::support::{Model, dir};
 
@@ -40,7 +40,12 @@ impl Explorer<'_> {
         initial: &Expected,
         crash: Crash,
     ) -> Result<(), String> {
-        let max_states = if crash == Crash::First { 1024 } else { 6 };
+        let max_states = match crash {
+            // Padded frames have too many sectors to try every subset.
+            Crash::First if overlaps(self.options) => 16,
+            Crash::First => 1024,
+            Crash::Second => 6,
+        };
         crash_points(start, &workload.disk.journal(), |point| {
             let expected = match point.notes.last() {
                 Some(&Note::Expectation(at)) => &workload.history[at],
@@ -91,9 +96,14 @@ impl Explorer<'_> {
     }
 }
 
+/// A step with overlapping writes has several batches.
+fn steps_for(seed: u64) -> u64 {
+    if seed >= OVERLAPPING { STEPS / 2 } else { STEPS }
+}
+
 fn explore(mut workload: Workload, seed: u64) -> Result<[u64; 3], String> {
     workload.closes_in_flight = true;
-    workload.run(STEPS).map_err(|error| error.to_string())?;
+    workload.run(steps_for(seed)).map_err(|error| error.to_string())?;
     let rng = ChaCha8Rng::seed_from_u64(seed);
     let mut explorer =
         Explorer { options: &workload.options, rng, first_states: 0, second_states: 0, torn_tails: 0 };
@@ -111,7 +121,7 @@ fn with_random_operation(seed: u64) -> Result<(Workload, u64), String> {
         let mut workload = Workload::new(Disk::default(), seed);
         workload.run(steps).map(|()| workload.disk.operations()).map_err(|error| error.to_string())
     };
-    let number = ChaCha8Rng::seed_from_u64(seed).random_range(operations(0)?..operations(STEPS)?);
+    let number = ChaCha8Rng::seed_from_u64(seed).random_range(operations(0)?..operations(steps_for(seed))?);
     Ok((Workload::new(Disk::recording(Image::default()), seed), number))
 }
 
@@ -137,6 +147,28 @@ fn survives_power_cuts_after_a_write_fails_with_enospc() {
         explore(workload, seed)
     });
     assert!(states + twice >= scaled(30_000));
+}
+
+#[test]
+fn survives_power_cuts_with_several_writes_in_flight() {
+    let [states, twice, torn] = campaign(scaled(40), |seed| run(OVERLAPPING + seed));
+    assert!(states + twice >= scaled(20_000) && twice * 10 >= states && torn * 4 >= states);
+}
+
+#[test]
+fn survives_power_cuts_after_enospc_with_several_writes_in_flight() {
+    let [states, twice, _] = campaign(scaled(24), |seed| {
+        let (workload, number) = with_random_operation(OVERLAPPING + seed)?;
+        let (mut operations, mut failures) = (0, 0);
+        workload.disk.set_hook(move |op| {
+            operations += 1;
+            let fails = operations > number && failures <= seed % 2 && matches!(op, Op::WriteDurable { .. });
+            failures += u64::from(fails);
+            fails.then_some(Fault::Full)
+        });
+        explore(workload, OVERLAPPING + seed)
+    });
+    assert!(states + twice >= scaled(12_000));
 }
 
 /// An append fails in every segment that it tries, and a different batch follows. If that batch overwrote the failed one, a
@@ -173,5 +205,12 @@ fn planted_faults_are_found() {
         WalFault::StreamsLastFrame,
     ] {
         must_find(fault, 40, run);
+    }
+}
+
+#[test]
+fn planted_faults_with_several_writes_in_flight_are_found() {
+    for fault in [WalFault::CompletesOutOfOrder, WalFault::SharesBlocks, WalFault::OverstatesWatermark] {
+        must_find(fault, 10, |seed| run(OVERLAPPING + seed));
     }
 }

@@ -7,7 +7,8 @@ use mutants::{Fault, WalFault, planted_fault};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{
-    Batch, Entry, Error, Fill, HardState, Maintenance, Method, Options, Recovered, RecoveredBatch, Start, Wal,
+    Batch, Entry, Error, Fill, HardState, MAX_WRITES_IN_FLIGHT, Maintenance, Method, Options, Recovered,
+    RecoveredBatch, Start, Wal,
 };
 
 use crate::support::{Model, dir, metadata};
@@ -19,7 +20,7 @@ const MAX_ENTRIES: u64 = 3;
 pub(crate) struct Expected {
     pub(crate) created: bool,
     pub(crate) acknowledged: Model,
-    /// The contents with the batch in flight, and with each batch that failed for lack of space since the last success.
+    /// The contents with each batch in flight, and with each batch that failed for lack of space since the last success.
     pub(crate) in_flight: Vec<Model>,
     pub(crate) released_before: u64,
 }
@@ -44,9 +45,15 @@ impl Expected {
 /// The segment size of workloads with large, padded appends of several blocks.
 const LONG_SEGMENT: u64 = 128 << 10;
 
+/// The workloads from this seed on keep several writes in flight.
+pub(crate) const OVERLAPPING: u64 = 1 << 32;
+/// Their segment size: each of their writes takes a block.
+const OVERLAPPING_SEGMENT: u64 = 40 << 10;
+
 /// Small segments and inline maintenance. The other options depend on the seed.
 pub(crate) fn options(seed: u64) -> Options {
     let segment_bytes = match seed % 24 {
+        _ if seed >= OVERLAPPING => OVERLAPPING_SEGMENT,
         7 => LONG_SEGMENT,
         seed if seed.is_multiple_of(3) => 16384,
         _ => 8192,
@@ -59,6 +66,10 @@ pub(crate) fn options(seed: u64) -> Options {
         spares: (seed / 2 % 3) as usize,
         ..Options::default()
     }
+}
+
+pub(crate) fn overlaps(options: &Options) -> bool {
+    options.segment_bytes == OVERLAPPING_SEGMENT
 }
 
 /// Every second workload opens its log with streaming.
@@ -77,21 +88,22 @@ pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), E
     let (wal, recovered) = Wal::open_streaming(dir(), io, options.clone(), 0, &mut on_batch)?;
     // Other planted faults must be found by their effect on recovery.
     if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::StreamsLastFrame))) {
-        check_streamed(&streamed, &recovered);
+        let depth = if overlaps(options) { MAX_WRITES_IN_FLIGHT } else { 1 };
+        check_streamed(&streamed, &recovered, depth);
     }
     Ok((wal, recovered))
 }
 
-/// The streamed entries equal the recovered ones, apart from the last append, and the one before it if the last was
-/// retried for lack of space.
-fn check_streamed(streamed: &[Entry], recovered: &Recovered) {
+/// The streamed entries equal the recovered ones, apart from the last append, and up to `depth` before it that failed
+/// for lack of space.
+fn check_streamed(streamed: &[Entry], recovered: &Recovered, depth: usize) {
     let streamed = &streamed[streamed.partition_point(|entry| entry.index <= recovered.start.index)..];
     let same =
         streamed.iter().zip(&recovered.entries).take_while(|(streamed, found)| streamed == found).count();
     let last = &recovered.entries[same..];
     let terms = last.chunk_by(|one, next| one.term == next.term).count();
     assert!(
-        last.len() as u64 <= 2 * MAX_ENTRIES && terms <= 2,
+        last.len() <= (depth + 1) * MAX_ENTRIES as usize && terms <= depth + 1,
         "{} streamed, {same} of them recovered",
         streamed.len()
     );
@@ -158,7 +170,7 @@ impl Workload {
         }
     }
 
-    fn record_expected(&mut self) {
+    pub(super) fn record_expected(&mut self) {
         self.disk.note(Note::Expectation(self.history.len()));
         self.history.push(self.expected.clone());
     }
@@ -197,13 +209,9 @@ impl Workload {
 
     fn step(&mut self, mut wal: Wal) -> Result<Wal, Error> {
         match self.rng.random_range(0..20) {
+            0..8 if overlaps(&self.options) => self.overlap_writes(&mut wal)?,
             0..14 => self.append(&mut wal)?,
-            14..17 => {
-                let from = self.expected.released_before.min(wal.last_index() + 1);
-                self.expected.released_before = self.rng.random_range(from..=wal.last_index() + 1);
-                self.record_expected();
-                wal.release_before(self.expected.released_before)?;
-            }
+            14..17 => self.release(&mut wal)?,
             17..19 => self.ignore_rejection(wal.seal())?,
             _ => {
                 if self.closes_in_flight && self.rng.random_bool(0.5) {
@@ -220,6 +228,13 @@ impl Workload {
             }
         }
         Ok(wal)
+    }
+
+    pub(super) fn release(&mut self, wal: &mut Wal) -> Result<(), Error> {
+        let from = self.expected.released_before.min(wal.last_index() + 1);
+        self.expected.released_before = self.rng.random_range(from..=wal.last_index() + 1);
+        self.record_expected();
+        wal.release_before(self.expected.released_before)
     }
 
     fn entry(&mut self, index: u64) -> Entry {
@@ -240,8 +255,9 @@ impl Workload {
         }
     }
 
-    fn append(&mut self, wal: &mut Wal) -> Result<(), Error> {
-        let mut first = wal.last_index() + 1;
+    /// A batch that follows the entry `last`, or replaces some entries. It may be empty.
+    pub(super) fn batch(&mut self, wal: &Wal, last: u64) -> (Vec<Entry>, Option<HardState>) {
+        let mut first = last + 1;
         if self.rng.random_range(0..8) == 0 {
             let lowest = wal.first_index().max(self.expected.released_before);
             if lowest < first {
@@ -252,7 +268,11 @@ impl Workload {
         let count = self.rng.random_range(0..=MAX_ENTRIES);
         let entries: Vec<Entry> = (first..first + count).map(|index| self.entry(index)).collect();
         let state = HardState { term: self.term, vote: self.rng.random_range(0..4), commit: first };
-        let hard_state = self.rng.random_bool(0.3).then_some(state);
+        (entries, self.rng.random_bool(0.3).then_some(state))
+    }
+
+    fn append(&mut self, wal: &mut Wal) -> Result<(), Error> {
+        let (entries, hard_state) = self.batch(wal, wal.last_index());
         let mut with = self.expected.acknowledged.clone();
         with.append(&entries, hard_state);
         self.expected.in_flight.push(with.clone());
