@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use crate::depth::MAX_WRITES_IN_FLIGHT;
+
 /// A log's sync progress, shared by all clones. Pass one in [`crate::Options::watch`] and keep a clone. It costs an
-/// append a few atomic stores, and no system call or lock.
+/// append a few atomic operations, and no system call or lock.
 #[derive(Clone, Debug, Default)]
 pub struct SyncMonitor(Arc<Cells>);
 
@@ -14,8 +16,9 @@ pub struct SyncMonitor(Arc<Cells>);
 struct Cells {
     /// The start of the first sync, from which the times below count.
     base: OnceLock<Instant>,
-    /// The start of the oldest sync in flight, in nanoseconds after `base`, plus one; 0 if there is none.
-    began: AtomicU64,
+    /// The start of each sync in flight, in nanoseconds after `base`, plus one; 0 in a free slot. The log's writes use
+    /// the slots by their sequence.
+    began: [AtomicU64; MAX_WRITES_IN_FLIGHT + 1],
     /// The slowest sync since the last `take_slowest`, in nanoseconds.
     slowest: AtomicU64,
     /// Frames up to this sequence are durable.
@@ -24,11 +27,33 @@ struct Cells {
     oldest: AtomicU64,
 }
 
+/// The slot of [`SyncMonitor::begin`].
+const SINGLE_SLOT: usize = MAX_WRITES_IN_FLIGHT;
+
+/// A write of the log that the monitor shows as in flight, until this is dropped.
+pub(crate) struct MonitoredWrite {
+    monitor: SyncMonitor,
+    slot: usize,
+}
+
+impl MonitoredWrite {
+    pub(crate) fn end(self, latency: Duration) {
+        self.monitor.record_latency(latency);
+    }
+}
+
+impl Drop for MonitoredWrite {
+    fn drop(&mut self) {
+        self.monitor.0.began[self.slot].store(0, Ordering::Release);
+    }
+}
+
 impl SyncMonitor {
     /// How long the oldest sync in flight has been running at `now`, if there is one. A watchdog uses this to warn
     /// *during* a stall.
     pub fn in_flight(&self, now: Instant) -> Option<Duration> {
-        let began = self.0.began.load(Ordering::Acquire).checked_sub(1)?;
+        let began =
+            self.0.began.iter().filter_map(|slot| slot.load(Ordering::Acquire).checked_sub(1)).min()?;
         let began = *self.0.base.get()? + Duration::from_nanos(began);
         Some(now.saturating_duration_since(began))
     }
@@ -40,21 +65,28 @@ impl SyncMonitor {
 
     /// Records the start of a sync.
     pub fn begin(&self, now: Instant) {
-        let base = *self.0.base.get_or_init(|| now);
-        self.0.began.store(nanos(now.saturating_duration_since(base)).saturating_add(1), Ordering::Release);
+        self.occupy(SINGLE_SLOT, now);
     }
 
     /// Records the end of a sync.
     pub fn end(&self, latency: Duration) {
-        self.end_one(latency, None);
+        self.0.began[SINGLE_SLOT].store(0, Ordering::Release);
+        self.record_latency(latency);
     }
 
-    /// Records the end of one of several syncs. `oldest` is the start of the oldest that remains.
-    pub(crate) fn end_one(&self, latency: Duration, oldest: Option<Instant>) {
-        match oldest {
-            Some(oldest) => self.begin(oldest),
-            None => self.0.began.store(0, Ordering::Release),
-        }
+    pub(crate) fn begin_write(&self, sequence: u64, now: Instant) -> MonitoredWrite {
+        let slot = (sequence % MAX_WRITES_IN_FLIGHT as u64) as usize;
+        self.occupy(slot, now);
+        MonitoredWrite { monitor: self.clone(), slot }
+    }
+
+    fn occupy(&self, slot: usize, now: Instant) {
+        let base = *self.0.base.get_or_init(|| now);
+        let began = nanos(now.saturating_duration_since(base)).saturating_add(1);
+        self.0.began[slot].store(began, Ordering::Release);
+    }
+
+    fn record_latency(&self, latency: Duration) {
         self.0.slowest.fetch_max(nanos(latency), Ordering::Relaxed);
     }
 

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::time::Instant;
 
 use crate::batch::{Entry, HardState};
 use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
@@ -10,7 +9,7 @@ use crate::segment::frame::{self, FrameHeader, PayloadArena};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES};
 use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
-use crate::write::{Encoded, Finished, Write};
+use crate::write::{Encoded, Finished, Timer, Write};
 
 /// The initial buffer size. A larger batch grows the buffer permanently.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -139,9 +138,9 @@ impl Tail {
     }
 
     /// Lends the buffer and an open file to the write of the frame that was just encoded.
-    pub(crate) fn lend(&mut self, encoded: Encoded, clock: fn() -> Instant) -> Write {
+    pub(crate) fn lend(&mut self, encoded: Encoded, timer: Timer) -> Write {
         let file = self.files.pop().expect("a file was reserved");
-        Write::new(file, self.buffer.take().expect("a frame was encoded"), encoded, clock)
+        Write::new(file, self.buffer.take().expect("a frame was encoded"), encoded, timer)
     }
 
     /// Takes back a write's file and buffer, and returns its result. Keeps the newest frame's last block for the next

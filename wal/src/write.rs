@@ -2,11 +2,13 @@
 
 use std::io;
 use std::mem;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mutants::fault;
 
 use crate::io::{AlignedBuffer, AsyncWrite, File};
+use crate::monitor::MonitoredWrite;
+use crate::options::Options;
 
 /// The write of one batch. [`Wal::prepare`](crate::Wal::prepare) creates it, any thread runs it, and
 /// [`Wal::complete`](crate::Wal::complete) takes it back. If it is dropped instead, no later batch becomes durable
@@ -17,11 +19,34 @@ pub struct Write {
     file: Box<dyn File>,
     /// Empty while the state is `Started`.
     buffer: AlignedBuffer,
-    pub(crate) encoded: Encoded,
+    encoded: Encoded,
     state: State,
+    timer: Timer,
+}
+
+/// Measures a write until it is first seen to be complete.
+pub(crate) struct Timer {
     clock: fn() -> Instant,
-    /// When the write was first seen to be complete.
-    ended: Option<Instant>,
+    started: Instant,
+    monitored: Option<MonitoredWrite>,
+    latency: Option<Duration>,
+}
+
+impl Timer {
+    pub(crate) fn start(options: &Options, sequence: u64) -> Self {
+        let started = (options.clock)();
+        let monitored = Some(options.watch.begin_write(sequence, started));
+        Self { clock: options.clock, started, monitored, latency: None }
+    }
+
+    fn stop(&mut self) -> Duration {
+        let latency =
+            *self.latency.get_or_insert_with(|| (self.clock)().saturating_duration_since(self.started));
+        if let Some(monitored) = self.monitored.take() {
+            monitored.end(latency);
+        }
+        latency
+    }
 }
 
 enum State {
@@ -49,17 +74,12 @@ pub(crate) struct Finished {
     pub(crate) encoded: Encoded,
     /// A short write is an error.
     pub(crate) result: io::Result<()>,
-    pub(crate) ended: Instant,
+    pub(crate) latency: Duration,
 }
 
 impl Write {
-    pub(crate) fn new(
-        file: Box<dyn File>,
-        buffer: AlignedBuffer,
-        encoded: Encoded,
-        clock: fn() -> Instant,
-    ) -> Self {
-        Self { file, buffer, encoded, state: State::Prepared, clock, ended: None }
+    pub(crate) fn new(file: Box<dyn File>, buffer: AlignedBuffer, encoded: Encoded, timer: Timer) -> Self {
+        Self { file, buffer, encoded, state: State::Prepared, timer }
     }
 
     /// Starts the write without blocking if the system supports that, and returns whether it did. Call [`Write::wait`]
@@ -76,15 +96,16 @@ impl Write {
         matches!(self.state, State::Started(_))
     }
 
-    /// Whether [`Write::wait`] would return at once. Does not block. The write's latency is measured up to the first
-    /// call of either that finds it complete, so a caller that does other work after [`Write::start`] should poll.
+    /// Whether [`Write::wait`] would return at once. Does not block. The write counts as running, for its latency and
+    /// for the [`SyncMonitor`](crate::SyncMonitor), until either call finds it complete. So a caller that does other
+    /// work after [`Write::start`] should poll.
     pub fn has_ended(&mut self) -> bool {
-        if let (None, State::Started(started)) = (self.ended, &mut self.state)
+        if let (None, State::Started(started)) = (self.timer.latency, &mut self.state)
             && started.has_ended()
         {
-            self.ended = Some((self.clock)());
+            self.timer.stop();
         }
-        self.ended.is_some()
+        self.timer.latency.is_some()
     }
 
     /// Performs the write, or waits for the started one. [`Wal::complete`](crate::Wal::complete) reports the result.
@@ -99,7 +120,7 @@ impl Write {
             State::Ended(written) => written,
         };
         self.state = State::Ended(written);
-        self.ended.get_or_insert_with(self.clock);
+        self.timer.stop();
     }
 
     fn write_blocking(&mut self) -> io::Result<usize> {
@@ -108,15 +129,10 @@ impl Write {
         self.file.write_durable(self.encoded.offset, bytes)
     }
 
-    pub(crate) fn ended(&self) -> Option<Instant> {
-        self.ended
-    }
-
     /// Waits for the write if necessary.
     pub(crate) fn finish(mut self) -> Finished {
         self.wait();
-        let Self { file, buffer, encoded, state: State::Ended(written), ended: Some(ended), .. } = self
-        else {
+        let Self { file, buffer, encoded, state: State::Ended(written), mut timer } = self else {
             unreachable!("the write was awaited")
         };
         let result = written.and_then(|written| match written == encoded.bytes {
@@ -126,6 +142,6 @@ impl Write {
                 format!("short write, {written} of {} bytes", encoded.bytes),
             )),
         });
-        Finished { file, buffer, encoded, result, ended }
+        Finished { file, buffer, encoded, result, latency: timer.stop() }
     }
 }

@@ -40,20 +40,13 @@ impl Wal {
             write.wait();
         }
         self.begun = Some(write);
-        // A write that had to block is already complete; this tells the monitor.
-        self.is_writing();
         Ok(())
     }
 
     /// Whether the append that [`Wal::begin`] started is still in flight. Does not block. The write's latency is measured up to the first call that
     /// finds it complete, so the caller should poll regularly while it does other work.
     pub fn is_writing(&mut self) -> bool {
-        let Some(write) = &mut self.begun else { return false };
-        let has_ended = write.has_ended();
-        if let Some(ended) = write.ended() {
-            self.options.watch.end(ended.saturating_duration_since(self.in_flight[0].started));
-        }
-        !has_ended
+        self.begun.as_mut().is_some_and(|write| !write.has_ended())
     }
 
     /// Waits for the append in flight, if any, and returns the result as [`Wal::append`] would.

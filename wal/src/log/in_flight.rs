@@ -4,7 +4,7 @@
 //! and all earlier ones are written.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mutants::fault;
 
@@ -16,7 +16,7 @@ use crate::poison::Poison;
 use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
 use crate::segment::sector::offset_of;
 use crate::terms::runs;
-use crate::write::{Encoded, Finished, Write};
+use crate::write::{Encoded, Finished, Timer, Write};
 
 /// A frame that is not yet reported as durable.
 pub(super) struct InFlight {
@@ -27,7 +27,6 @@ pub(super) struct InFlight {
     encoded: Encoded,
     /// If the frame starts a segment: the end of the previous one.
     pub(super) previous_segment: Option<SegmentEnd>,
-    pub(super) started: Instant,
     overlap: Overlap,
     /// Its write was taken back.
     returned: bool,
@@ -198,12 +197,8 @@ impl Wal {
         }
         header.length += self.padding(bytes, concurrency);
         let encoded = self.tail.encode(&header, content.hard_state, content.entries);
-        let started = (self.options.clock)();
         let overlap = match self.in_flight.front_mut() {
-            None => {
-                self.options.watch.begin(started);
-                Overlap::Alone
-            }
+            None => Overlap::Alone,
             Some(oldest) => {
                 if oldest.overlap == Overlap::Alone {
                     oldest.overlap = Overlap::Leading;
@@ -217,11 +212,10 @@ impl Wal {
             runs: runs(content.entries).skip_while(|run| run.term == content.before.term).collect(),
             encoded,
             previous_segment,
-            started,
             overlap,
             returned: false,
         });
-        Ok(self.tail.lend(encoded, self.options.clock))
+        Ok(self.tail.lend(encoded, Timer::start(&self.options, header.sequence)))
     }
 
     /// Pads long frames, and those that another write may overlap. On a full disk the rest of this segment may be the
@@ -242,9 +236,7 @@ impl Wal {
         let frame = self.in_flight.iter_mut().find(|frame| frame.encoded == write.encoded);
         let frame = frame.expect("this log prepared the write");
         frame.returned = true;
-        let (latency, overlap) = (write.ended.saturating_duration_since(frame.started), frame.overlap);
-        let oldest = self.in_flight.iter().find(|frame| !frame.returned).map(|frame| frame.started);
-        self.options.watch.end_one(latency, oldest);
+        let (latency, overlap) = (write.latency, frame.overlap);
         let mut result = self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
         match self.tail.take_back(write) {
             _ if result.is_err() => {}
@@ -262,7 +254,7 @@ impl Wal {
         if result.is_ok() && self.out_of_space.is_none() {
             return Ok(self.advance());
         }
-        if oldest.is_none() {
+        if self.in_flight.iter().all(|frame| frame.returned) {
             result = result.and(self.forget_in_flight());
         }
         result.map(|()| 0)

@@ -22,6 +22,7 @@ use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 use crate::terms::Terms;
+use crate::write::Timer;
 
 /// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
@@ -71,7 +72,7 @@ impl Wal {
             recycled: false,
         };
         let encoded = tail.begin(&header);
-        let write = tail.lend(encoded, options.clock).finish();
+        let write = tail.lend(encoded, Timer::start(&options, 0)).finish();
         tail.take_back(write).map_err(|source| failed_io("write", &tail.path, source))?;
         tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
         let maintainer = Maintainer::start(allocator, options.upkeep)

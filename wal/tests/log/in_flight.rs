@@ -280,6 +280,20 @@ fn the_monitor_shows_the_oldest_write() {
 }
 
 #[test]
+fn a_poll_ends_the_measurement_of_a_started_write() {
+    let (disk, options) = (Disk::default(), Options { clock, ..options(SEGMENT) });
+    disk.configure(|behavior| behavior.polls_per_write = Some(1));
+    let mut wal = log(&disk, &options);
+    let [mut write] = prepare(&mut wal, 1);
+    assert!(write.start() && !write.has_ended());
+    advance_clock(1);
+    assert!(options.watch.in_flight(clock()).is_some() && write.has_ended());
+    advance_clock(1000);
+    assert_eq!(options.watch.in_flight(clock()), None);
+    assert_eq!((wal.complete(write).unwrap(), wal.write_latency().as_millis()), (1, 1));
+}
+
+#[test]
 fn adapts_to_a_slow_device_and_pads_only_on_demand() {
     let mut wal = log(&Disk::default(), &Options { clock, ..options(1 << 20) });
     wal.set_write_depth(WriteDepth::Adaptive);
