@@ -9,8 +9,8 @@
 //!   -9` and a power cut.
 //! * [`Wal::begin`] starts that write and [`Wal::finish`] waits for it, so the caller can work in between. Nothing is
 //!   acknowledged before `finish` returns `Ok`.
-//! * [`Wal::prepare`] hands the write to the caller, so that several can be in flight. [`Wal::complete`] takes them back
-//!   in any order, and acknowledges a batch once it and all earlier ones are durable.
+//! * [`Wal::prepare`] hands the write to the caller, so that several can be in flight. [`Wal::complete`] takes them
+//!   back in any order, and acknowledges a batch once it and all earlier ones are durable.
 //! * [`Wal::open`] recovers every acknowledged batch unchanged, or fails with an error that names the file, the offset
 //!   and the expected contents. It never drops acknowledged data silently.
 //! * A torn write, which was never acknowledged, is discarded with all later ones and reported

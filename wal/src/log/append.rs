@@ -43,8 +43,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether the append that [`Wal::begin`] started is still in flight. Does not block. The write's latency is measured up to the first call that
-    /// finds it complete, so the caller should poll regularly while it does other work.
+    /// Whether the append that [`Wal::begin`] started is still in flight. Does not block. The write's latency is
+    /// measured up to the first call that finds it complete, so the caller should poll regularly while it does other
+    /// work.
     pub fn is_writing(&mut self) -> bool {
         self.begun.as_mut().is_some_and(|write| !write.has_ended())
     }

@@ -7,8 +7,8 @@
 //! log never overwrites that frame, because a crash during the overwrite would look like corruption. It abandons the
 //! rest of the segment and writes the same entries to the next one, whose header records where the previous one ends.
 //! Until that write is durable, a crash has the same effect as during any append. If the failed frame was the first of
-//! its segment, the file is recreated under the same name. All other frames in flight are abandoned with the failed one,
-//! even if their writes succeed.
+//! its segment, the file is recreated under the same name. All other frames in flight are abandoned with the failed
+//! one, even if their writes succeed.
 
 mod append;
 mod extend;

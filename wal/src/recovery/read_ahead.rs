@@ -1,8 +1,8 @@
 //! Reads and verifies segments on another thread during recovery, and streams valid batches before recovery is
 //! complete.
 //!
-//! Each streamed frame is valid, continues the chain, and is not torn: the scan passed on a later one. Recovery may still
-//! fail on corruption elsewhere. So the consumer may only change memory, and must expose nothing before
+//! Each streamed frame is valid, continues the chain, and is not torn: the scan passed on a later one. Recovery may
+//! still fail on corruption elsewhere. So the consumer may only change memory, and must expose nothing before
 //! [`crate::Wal::open_streaming`] returns.
 
 use std::collections::BTreeMap;

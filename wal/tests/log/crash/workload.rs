@@ -20,7 +20,8 @@ const MAX_ENTRIES: u64 = 3;
 pub(crate) struct Expected {
     pub(crate) created: bool,
     pub(crate) acknowledged: Model,
-    /// The contents with each batch in flight, and with each batch that failed for lack of space since the last success.
+    /// The contents with each batch in flight, and with each batch that failed for lack of space since the last
+    /// success.
     pub(crate) in_flight: Vec<Model>,
     pub(crate) released_before: u64,
 }
