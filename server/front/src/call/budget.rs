@@ -30,6 +30,8 @@ pub struct MemoryBudget {
     limit: AtomicUsize,
     unsent: AtomicUsize,
     reserved: AtomicUsize,
+    /// Has the same limit, but a total of its own: see `request_bytes.rs`.
+    requests: AtomicUsize,
     /// The length of `queue.claims`, to be read without the lock.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
@@ -50,6 +52,7 @@ impl Default for MemoryBudget {
             limit: Options::default().unsent_bytes.into(),
             unsent: AtomicUsize::new(0),
             reserved: AtomicUsize::new(0),
+            requests: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
             queue: Mutex::default(),
             holding: AtomicUsize::new(0),
@@ -159,6 +162,12 @@ impl MemoryBudget {
     /// A connection's share of the unsent bytes has changed.
     pub(super) fn update_unsent(&self, before: usize, after: usize) {
         self.update(&self.unsent, before, after);
+    }
+
+    /// A connection's share of the incomplete requests has changed. Returns the new total.
+    pub(super) fn update_requests(&self, before: usize, after: usize) -> usize {
+        let change = after.wrapping_sub(before);
+        self.requests.fetch_add(change, SeqCst).wrapping_add(change)
     }
 
     fn update(&self, total: &AtomicUsize, before: usize, after: usize) {

@@ -11,10 +11,6 @@ use super::slots::{Reading, Slot, State};
 use super::{plain_http, response};
 use crate::call::{CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Status, StreamEvent};
 
-/// The memory that the incomplete or waiting requests of one connection may hold, besides one message of the largest
-/// size. The call that exceeds it is reset. Flow control cannot enforce this, because a client interleaves its messages.
-const MAX_REQUEST_BYTES: usize = 512 << 20;
-
 /// A call whose state is out of its slot.
 #[derive(Clone, Copy)]
 pub(super) struct CallKey {
@@ -43,11 +39,10 @@ impl Connection {
                 stream
             }
         };
-        if self.slots.request_bytes().saturating_sub(self.event_loop.options.max_receive_bytes)
-            > MAX_REQUEST_BYTES
-        {
+        if !self.request_bytes.set(self.slots.request_bytes()) {
             self.protocol.reset(stream, code::ENHANCE_YOUR_CALM);
             self.cancel(stream);
+            self.request_bytes.set(self.slots.request_bytes());
         }
     }
 

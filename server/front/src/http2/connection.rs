@@ -22,7 +22,7 @@ use super::slots::Slots;
 use super::socket::{Buffers, SharedBuffers, Socket};
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use super::turn::Turn;
-use crate::call::{EventLoop, Mailbox, Options, UnsentBytes};
+use crate::call::{EventLoop, Mailbox, Options, RequestBytes, UnsentBytes};
 use crate::net::{NetStream, Origin};
 
 /// Serves one connection until it closes. `first` holds the bytes already read, starting with the preface.
@@ -39,7 +39,7 @@ pub(crate) async fn serve(
     connection.cancel_all();
     connection.event_loop.unregister(&connection.mailbox);
     if end == End::Orderly {
-        drop(connection.unsent);
+        drop((connection.unsent, connection.request_bytes));
         // An error means that the client closed first.
         let _ = Box::pin(timeout(SHUTDOWN_GRACE, connection.socket.close(connection.protocol))).await;
     }
@@ -56,6 +56,7 @@ pub(super) struct Connection {
     /// Calls that wait for the client to read earlier responses, oldest first. Some may have ended.
     pub(super) waiting: VecDeque<StreamKey>,
     pub(super) unsent: UnsentBytes,
+    pub(super) request_bytes: RequestBytes,
     /// A call of this turn left work that may run on this thread. See `call/single_client.rs`.
     pub(super) has_inline_work: bool,
     pub(super) turn: Turn,
@@ -95,6 +96,7 @@ impl Connection {
             slots: Slots::default(),
             waiting: VecDeque::new(),
             unsent: UnsentBytes::for_loop(&event_loop),
+            request_bytes: RequestBytes::for_loop(&event_loop),
             has_inline_work: false,
             turn,
             timeouts: Timeouts::new(settings_deadline.into_std()),
@@ -133,6 +135,7 @@ impl Connection {
         }
         let written = self.socket.poll_write(&mut self.protocol, cx).map_err(|_| End::Abrupt)?;
         self.slots.shrink();
+        self.request_bytes.set(self.slots.request_bytes());
         self.count_unsent();
         self.check_slow_reader()?;
         if written.is_ready() && self.protocol.is_finished() {

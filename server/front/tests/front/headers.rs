@@ -60,11 +60,12 @@ fn a_repeated_block_follows_the_dynamic_table() {
 
 /// Each call costs the client a few bytes and names a large token.
 #[test]
-fn incomplete_requests_of_a_connection_have_a_memory_limit() {
+fn incomplete_requests_of_all_connections_share_a_memory_limit() {
     const TOKEN_BYTES: usize = 3800;
     let server = Server::with(|options| options.max_receive_bytes = 0, front::loops::Protocols::GRPC);
     let mut socket = connect(&server);
-    let (token, allowed) = ("t".repeat(TOKEN_BYTES), (512 << 20) / TOKEN_BYTES as u32);
+    let (token, allowed) =
+        ("t".repeat(TOKEN_BYTES), (front::Options::default().unsent_bytes / TOKEN_BYTES) as u32);
     let (mut encoder, mut wire) = (Encoder::new(), Vec::new());
     let mut encode = || {
         let mut block = Vec::new();
@@ -85,4 +86,12 @@ fn incomplete_requests_of_a_connection_have_a_memory_limit() {
     assert_eq!((header.kind, header.stream), (kind::RST_STREAM, 2 * allowed + 1));
     assert_eq!(payload, code::ENHANCE_YOUR_CALM.to_be_bytes());
     assert_eq!(next_message(&mut responses).0, 2 * allowed + 3);
+
+    let mut other = connect(&server);
+    wire.clear();
+    frame::write(kind::HEADERS, flag::END_HEADERS, 1, &first, &mut wire);
+    other.write_all(&wire).unwrap();
+    let (header, _) =
+        std::iter::from_fn(|| next_frame(&mut other)).find(|(header, _)| header.stream != 0).unwrap();
+    assert_eq!((header.kind, header.stream), (kind::RST_STREAM, 1));
 }
