@@ -1,4 +1,4 @@
-"""Measures what long reads cost other clients, and the memory during large reads and after a burst. Needs curl, no etcd.
+"""Measures what long reads cost other clients, and the memory during large reads and after a burst. Needs curl.
 
 Exits with 1 if a goal is missed. Only anonymous memory counts, because mapped database pages are kernel cache.
 
@@ -7,6 +7,7 @@ GRAVEN_RANGE_MB   size of each of the ten ranges, by default 1000
 TMPDIR            working directory; needs 4 GB
 """
 
+import itertools
 import os
 import re
 import sys
@@ -15,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from figures import FLAGS, p99
-from harness import GRAVEN, Member, member, run, temp_dir
+from harness import GRAVEN, Member, b64, member, run, temp_dir
 
 RANGE_MB = int(os.environ.get("GRAVEN_RANGE_MB", "1000"))
 LIMIT_MIB = 512
@@ -46,7 +47,13 @@ def beside_sorted_ranges(graven: Member) -> bool:
 
 def ten_ranges(graven: Member, work: Path) -> bool:
     """The client is curl, because it does not keep the response in memory."""
-    graven.fill(RANGE_MB * 10**6 // 1000, 1000)
+    # A member with so little memory rejects some puts while a checkpoint is written.
+    for seed in itertools.count(1):
+        keys = int(graven.request("kv/range", key=b64("\0"), range_end=b64("\0"), count_only=True).get("count", 0))
+        if keys >= RANGE_MB * 1000:
+            break
+        graven.fill(RANGE_MB * 1000 - keys, 1000, f"--seed={seed}")
+        print(f"filling from {keys} keys")
     (work / "request").write_bytes(ALL_KEYS)
 
     def is_served(number: int) -> bool:
@@ -55,7 +62,10 @@ def ten_ranges(graven: Member, work: Path) -> bool:
                    "--header", "content-type: application/grpc", "--data-binary", f"@{work / 'request'}",
                    "--dump-header", headers, "--output", os.devnull, "--write-out", "%{size_download}",
                    f"http://{graven.endpoint}/etcdserverpb.KV/Range")
-        return int(size) >= RANGE_MB * 10**6 and "grpc-status: 0" in headers.read_text()
+        if int(size) >= RANGE_MB * 10**6 and "grpc-status: 0" in headers.read_text():
+            return True
+        print(f"range {number} ended after {size} bytes: {headers.read_text()!r}")
+        return False
 
     started, before, peak = time.monotonic(), anonymous_mib(graven), 0
     with ThreadPoolExecutor(10) as pool:

@@ -114,7 +114,8 @@ impl MemoryBudget {
         Status::new(Code::ResourceExhausted, text)
     }
 
-    /// Keeps a reservation for a response that another thread builds, until `hand_over` or `release`.
+    /// Keeps a reservation for a response that another thread builds, until `hand_over`, `release` or the call's
+    /// completion.
     pub fn hold(&self, id: CallId, reservation: Reservation) {
         let mut held = lock(&self.held);
         held.insert(id, (reservation, Instant::now()));

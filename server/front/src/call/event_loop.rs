@@ -202,6 +202,8 @@ impl EventLoop {
                 }
             }
             for (id, result) in contents.completions.drain(..) {
+                // A rejected write has not used the memory that was held for its response.
+                self.counters.budget().release(id);
                 self.with_mailbox(id, |mailbox| mailbox.completions.borrow_mut().push((id, result)));
             }
             *self.spare.borrow_mut() = contents;
