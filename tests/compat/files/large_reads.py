@@ -53,7 +53,6 @@ def ten_ranges(graven: Member, work: Path) -> bool:
         if keys >= RANGE_MB * 1000:
             break
         graven.fill(RANGE_MB * 1000 - keys, 1000, f"--seed={seed}")
-        print(f"filling from {keys} keys")
     (work / "request").write_bytes(ALL_KEYS)
 
     def is_served(number: int) -> bool:
