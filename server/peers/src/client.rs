@@ -65,6 +65,11 @@ impl Request {
         Request { body: body.into(), ..self }
     }
 
+    /// The method, the path and the body.
+    pub fn into_parts(self) -> (Method, String, Bytes) {
+        (self.method, self.path, self.body)
+    }
+
     /// Adds the headers that identify this member and its cluster.
     pub(crate) fn with_identity(self, options: &Options) -> Request {
         self.header(headers::FROM, &headers::hex(options.member_id))
@@ -92,6 +97,13 @@ pub struct Response {
     headers: HeaderMap,
 }
 
+impl From<http::Response<Bytes>> for Response {
+    fn from(response: http::Response<Bytes>) -> Response {
+        let (head, body) = response.into_parts();
+        Response { status: head.status.as_u16(), body, headers: head.headers }
+    }
+}
+
 impl Response {
     /// The first header of that name, case-insensitive.
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -106,7 +118,7 @@ impl Response {
     pub(crate) async fn read(response: http::Response<Incoming>, timeout: Duration) -> Result<Response> {
         let (head, body) = response.into_parts();
         let body = body::read_all(body, MAX_RESPONSE_BYTES, timeout).await?;
-        Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
+        Ok(http::Response::from_parts(head, body).into())
     }
 
     pub(crate) fn text(&self) -> String {

@@ -127,7 +127,7 @@ impl Member {
 
     pub(crate) async fn wait_until_available(&self) {
         while self.unavailable().is_some() {
-            sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
+            self.sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
         }
     }
 

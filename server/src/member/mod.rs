@@ -3,6 +3,7 @@
 
 mod availability;
 mod continuation;
+mod environment;
 mod hub_sink;
 #[cfg(test)]
 mod install_tests;
@@ -39,6 +40,8 @@ use crate::watch::Hub;
 
 pub use crate::deprecated::member::*;
 pub(crate) use availability::NOT_PROPOSED;
+#[cfg(test)]
+pub(crate) use environment::{BoxFuture, Environment};
 pub use hub_sink::HubSink;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;

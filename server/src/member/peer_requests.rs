@@ -5,15 +5,17 @@
 //! quickly. But an etcd leader holds the renewal of an expired lease until the revocation, which may take many seconds,
 //! and that must not block the renewals of live leases.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use front::grpc::{self, Status};
 use peers::{Request, Response};
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Member;
+use super::environment::BoxFuture;
 use super::peering::RETRY_INTERVAL;
 
 /// The maximum number of concurrent requests that are not slow.
@@ -54,17 +56,9 @@ impl Member {
         id: u64,
         request: Request,
         limit: Duration,
-    ) -> impl Future<Output = Option<Response>> + use<> {
-        let peers = self.peering.peers.get().cloned();
+    ) -> BoxFuture<Option<Response>> {
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
-        async move {
-            let response = peers?.request(id, &request, limit).await;
-            response
-                .inspect_err(
-                    |error| tracing::debug!(peer = format!("{id:x}"), %error, "failed to reach peer"),
-                )
-                .ok()
-        }
+        self.environment().request(id, request, limit)
     }
 
     /// Sends a request to all other members concurrently.
@@ -73,12 +67,17 @@ impl Member {
         request: &Request,
         limit: Duration,
     ) -> Vec<(u64, Option<Response>)> {
-        let mut requests = JoinSet::new();
-        for peer in self.members.get().others(self.member_id) {
-            let (id, response) = (peer.id, self.request_peer(peer.id, request.clone(), limit));
-            requests.spawn(async move { (id, response.await) });
-        }
-        requests.join_all().await
+        let (membership, mut responses) = (self.members.get(), Vec::new());
+        let send = |id| (id, self.request_peer(id, request.clone(), limit));
+        let mut pending: Vec<_> = membership.others(self.member_id).map(|peer| send(peer.id)).collect();
+        poll_fn(|context| {
+            pending.retain_mut(|(id, response)| {
+                response.as_mut().poll(context).map(|response| responses.push((*id, response))).is_pending()
+            });
+            if pending.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        responses
     }
 
     /// Runs an operation on the leader, and retries across leader changes until the request timeout. It calls `here` if

@@ -4,7 +4,6 @@
 //! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
 use std::collections::HashMap;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,22 +12,23 @@ use front::grpc::{self, CallId, Frame, Outcome, Status, Timeout};
 use peers::Peers;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
 use super::Member;
 use super::availability::Availability;
+use super::environment::{BoxFuture, Environment, ServerEnvironment};
 use super::peer_requests::ForwardLimiter;
 use crate::apply::TaskNotifier;
 use crate::descriptors;
 
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type Task = BoxFuture<()>;
 
 /// The peer transport, and the queue of tasks for the cluster thread.
 pub struct Peering {
     pub(crate) notices: Arc<TaskNotifier>,
-    pub(super) peers: OnceLock<Peers>,
+    pub(super) peers: Arc<OnceLock<Peers>>,
+    pub(crate) environment: Box<dyn Environment>,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
     pub(crate) availability: Availability,
@@ -43,9 +43,11 @@ impl Peering {
     /// `notices` must be the notifier of the state machine. Peers are unreachable until [`Peering::connect`].
     pub fn new(notices: Arc<TaskNotifier>) -> Peering {
         let (tasks, queued) = mpsc::unbounded_channel();
+        let peers = Arc::default();
         Peering {
             notices,
-            peers: OnceLock::new(),
+            environment: Box::new(ServerEnvironment(Arc::clone(&peers))),
+            peers,
             last_stall_transfer: Mutex::default(),
             availability: Availability::default(),
             calls: Arc::default(),
@@ -149,6 +151,6 @@ impl Member {
         &self,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        timeout(self.limits.request_timeout, work).await.unwrap_or(Err(grpc::TIMEOUT))
+        self.within(self.limits.request_timeout, work).await.unwrap_or(Err(grpc::TIMEOUT))
     }
 }

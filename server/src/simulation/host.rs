@@ -16,12 +16,17 @@ use super::process::Process;
 use super::world::{Event, World};
 use crate::lease::Clock;
 use crate::metrics::Metrics;
+use crate::version::ETCD_VERSION;
+
+const OUTDATED_VERSION: &str = "3.6.14";
 
 pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
     pub(super) bootstrap: Bootstrap,
     pub(super) is_forced: bool,
+    /// The version that it reports.
+    pub(super) version: &'static str,
     pub(super) metrics: Arc<Metrics>,
     pub(super) process: Option<Process>,
     /// How far its clock has jumped, in milliseconds.
@@ -90,6 +95,7 @@ impl World {
             disk,
             bootstrap,
             is_forced: false,
+            version: if id == self.settings.outdated_member { OUTDATED_VERSION } else { ETCD_VERSION },
             metrics: Arc::clone(&self.metrics),
             process: None,
             jumped,
@@ -118,7 +124,7 @@ impl World {
             _ if host.busy_until > self.now => {}
             None => self.start(id),
             Some(_) => {
-                self.run_lease_tasks(id);
+                self.check_remaining_ttls(id);
                 self.take_turn(id, true);
             }
         }
@@ -130,7 +136,7 @@ impl World {
         if self.rng.random() {
             host.arm_sync_failure();
         }
-        match (Process::start(host, &self.settings, self.rng.random()), host.corrupted) {
+        match (Process::start(host, &self.settings, self.rng.random(), self.now), host.corrupted) {
             (Ok(mut process), _) => {
                 process.shared.watcher.watch_from(host.watched);
                 host.process = Some(process);
@@ -162,10 +168,7 @@ impl World {
         match host.process {
             None => {}
             Some(_) if host.busy_until > self.now => self.wake(id),
-            Some(_) => {
-                self.expire_leases(id);
-                self.take_turn(id, false);
-            }
+            Some(_) => self.take_turn(id, false),
         }
     }
 
@@ -173,6 +176,10 @@ impl World {
         let (now, sync_time) = (self.now, if self.has_fault(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
         let host = self.host(id);
         let (syncs, process) = (host.disk.faults().syncs, host.process.as_mut().unwrap());
+        if ticked {
+            process.tasks.tick();
+        }
+        process.tasks.run(&process.member);
         let more = if ticked { process.stepper.tick() } else { process.stepper.step() };
         let is_recovering = process.stepper.status.is_recovering();
         let outbox = mem::take(&mut *process.shared.port.outbox());
@@ -186,6 +193,8 @@ impl World {
         host.busy_until = now + (host.disk.faults().syncs - syncs) * sync_time;
         host.corrupted.take_if(|_| !is_recovering && more.is_ok());
         self.collect_outputs(id);
+        outbox.renewals.into_iter().for_each(|(lease, ttl, at)| self.oracle.promised(lease, ttl, at));
+        self.send_peer_calls(id, outbox.requests, outbox.responses);
         for message in outbox.messages {
             self.oracle.sent(&message, is_recovering && more.is_ok());
             self.send(id, message);
@@ -197,6 +206,7 @@ impl World {
             (Some(why), _) => self.stopped(id, &anyhow::anyhow!(why)),
             (None, Err(error)) => self.stopped(id, &error.into()),
             (None, Ok(true)) => self.wake(id),
+            (None, Ok(false)) if self.process(id).tasks.is_woken() => self.wake(id),
             (None, Ok(false)) => {}
         }
     }
@@ -223,7 +233,7 @@ impl World {
             (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());
         }
         if let Some(process) = host.process.take() {
-            host.watched = process.shared.watcher.next;
+            (host.watched, host.version) = (process.shared.watcher.next, ETCD_VERSION);
         }
         host.busy_until = self.now + down;
     }

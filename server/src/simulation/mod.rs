@@ -33,6 +33,8 @@ mod phases;
 mod plan;
 mod process;
 mod request;
+mod task_checks;
+mod tasks;
 mod unequal_disks;
 mod watcher;
 mod world;

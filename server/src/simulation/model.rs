@@ -47,6 +47,11 @@ impl Model {
         !self.is_auth_enabled || self.permitted.contains(&key) || self.permitted.contains(&(key - 1))
     }
 
+    /// Whether a revocation without a user is rejected.
+    pub(super) fn protects(&self, lease: i64) -> bool {
+        self.is_auth_enabled && self.keys.values().any(|(_, of)| *of == lease)
+    }
+
     /// The next auth request, chosen so that authentication is toggled and the guest gains and loses permissions.
     pub(super) fn next_auth_step(&self, key: Key) -> Request {
         match [ROOT, GUEST].into_iter().find(|user| !self.with_role.contains(user)) {
@@ -79,7 +84,7 @@ impl Model {
             }
             Request::Compact(revision) => self.compacted = revision,
             Request::Grant { lease, ttl } => _ = self.leases.insert(lease, ttl),
-            Request::Revoke(lease) | Request::Expire(lease, _) => {
+            Request::Revoke(lease) => {
                 let attached = self.keys.iter().filter(|(_, (_, of))| *of == lease);
                 self.write(attached.map(|(key, _)| (*key, None)).collect(), 0);
                 return self.leases.remove(&lease).is_some();
@@ -91,7 +96,7 @@ impl Model {
             Request::RevokePermission(key) => return self.permitted.remove(&key),
             Request::EnableAuth => self.is_auth_enabled = true,
             Request::DisableAuth => self.is_auth_enabled = false,
-            Request::Swap { .. } | Request::Checkpoint { .. } | Request::ListAlarms => {}
+            Request::Swap { .. } | Request::ListAlarms => {}
         }
         true
     }

@@ -18,7 +18,7 @@ pub(super) struct Network {
 }
 
 impl World {
-    fn is_cut(&self, from: u64, to: u64) -> bool {
+    pub(super) fn is_cut(&self, from: u64, to: u64) -> bool {
         self.network.cut_until.get(&(from, to)).is_some_and(|until| *until > self.now)
     }
 
@@ -47,7 +47,7 @@ impl World {
     }
 
     /// The member that now listens at this member's address.
-    fn listener_at(&self, member: u64) -> u64 {
+    pub(super) fn listener_at(&self, member: u64) -> u64 {
         self.hosts.values().find(|host| host.predecessor == member).map_or(member, |host| host.id)
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
+use front::grpc::CallId;
 use replication::{
     Apply, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
@@ -14,6 +15,7 @@ use replication::{
 use super::disk_faults::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
+use super::task_checks::{TaskRequest, proposer_of};
 use crate::apply::{Applier, Received, Waiter};
 use crate::auth::{self, Access, Authorizer};
 use crate::cluster;
@@ -26,6 +28,8 @@ const HASH_EVERY: u64 = 32;
 pub(super) enum Applied {
     Nothing,
     Request(u64),
+    /// A proposal of a member's own task, with its id.
+    Task(u64, TaskRequest),
     Members(Membership),
 }
 
@@ -35,7 +39,7 @@ pub(super) enum Seen {
     Applied(Position, Applied),
     Installed,
     State { index: u64, revision: i64, digest: u64, readable: Vec<Key> },
-    Rejected(u64, RejectReason),
+    Rejected(CallId, RejectReason),
 }
 
 pub(super) struct Observed {
@@ -133,8 +137,7 @@ impl Observed {
 }
 
 impl Apply for Observed {
-    /// The request id and its waiter; `None` for a membership change.
-    type Ticket = Option<(u64, Waiter)>;
+    type Ticket = Waiter;
 
     fn last_applied(&self) -> Position {
         self.machine.last_applied()
@@ -144,11 +147,15 @@ impl Apply for Observed {
         self.machine.stored_conf_state()
     }
 
-    fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
         let id = self.request_id(&proposal).unwrap();
-        let (caller, waiter) = ticket.flatten().unzip();
-        assert_eq!(caller.unwrap_or(id), id, "a caller got the response of another entry");
-        self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
+        let (what, call) = match proposer_of(id) {
+            Some(_) => (Applied::Task(id, TaskRequest::decode(&proposal)), None),
+            None => (Applied::Request(id), Some(front::testing::call(id as u32))),
+        };
+        let is_own = |waiter: Waiter| waiter.ticket.caller() == call;
+        assert!(waiter.is_none_or(is_own), "a caller got the response of another entry");
+        self.unpublished.push(Seen::Applied(at, what));
         self.machine.apply_proposal(at, proposal, waiter);
     }
 
@@ -157,10 +164,10 @@ impl Apply for Observed {
         at: Position,
         change: MembershipChange,
         conf_state: Vec<u8>,
-        _: Option<Self::Ticket>,
+        waiter: Option<Waiter>,
     ) {
         self.unpublished.push(Seen::Applied(at, Applied::Members(Membership::decode(&conf_state).unwrap())));
-        self.machine.apply_conf_change(at, change, conf_state, None);
+        self.machine.apply_conf_change(at, change, conf_state, waiter);
         self.check_members();
     }
 
@@ -169,11 +176,13 @@ impl Apply for Observed {
         self.machine.apply_empty(at);
     }
 
-    fn reject(&mut self, ticket: Self::Ticket, why: RejectReason) {
-        if let Some((id, waiter)) = ticket {
-            self.seen.push(Seen::Rejected(id, why));
-            self.machine.reject(waiter, why);
-        }
+    fn reject(&mut self, waiter: Waiter, why: RejectReason) {
+        self.seen.extend(waiter.ticket.caller().map(|call| Seen::Rejected(call, why)));
+        self.machine.reject(waiter, why);
+    }
+
+    fn caller_id(&self, waiter: &Waiter) -> Option<u128> {
+        self.machine.caller_id(waiter)
     }
 
     fn leadership_changed(&mut self, leadership: Leadership) {

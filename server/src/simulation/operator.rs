@@ -8,7 +8,8 @@ use replication::{Bootstrap, MembershipChange, MembershipKind};
 
 use super::plan::ELECTION;
 use super::world::{Event, World};
-use crate::cluster;
+use crate::apply::{InternalProposal, Ticket, Waiter};
+use crate::{cluster, metrics};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Goal {
@@ -85,7 +86,11 @@ impl World {
         let running = self.running();
         if let Some(&target) = running.get(self.rng.random_range(0..self.hosts.len())) {
             let change = MembershipChange { id: u64::MAX - self.now, kind, member_id, context };
-            let _retried_if_rejected = self.process(target).stepper.proposer.propose_membership(change, None);
+            let ticket = Ticket::Errand(InternalProposal::Awaited(change.id));
+            let waiter =
+                Waiter { ticket, kind: metrics::Request::ConfChange, since: self.host(target).clock()() };
+            let _retried_if_rejected =
+                self.process(target).stepper.proposer.propose_membership(change, waiter);
             self.wake(target);
         }
     }

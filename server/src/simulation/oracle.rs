@@ -8,11 +8,9 @@ use replication::{Membership, Message, MessageKind, Position, RejectReason};
 
 use super::model::Model;
 use super::observed::{Applied, Seen};
-use super::plan::Millis;
+use super::plan::{Millis, Settings};
 use super::request::{KEYS, Key, Request};
-
-/// The seconds that a new leader may add to a lease: the checkpoint interval, an election, and rounding.
-const LEASE_SLACK: i64 = 8;
+use super::task_checks::TaskRequest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestState {
@@ -35,6 +33,7 @@ struct Submitted {
 /// An entry as the first member applied it.
 struct Chosen {
     term: u64,
+    at: Millis,
     what: Applied,
     revision: i64,
     digest: Option<u64>,
@@ -42,12 +41,12 @@ struct Chosen {
 }
 
 #[derive(Default)]
-struct Lease {
-    promised_until: Millis,
+pub(super) struct Lease {
+    pub(super) promised_until: Millis,
     /// When it was revoked, and whether it had expired.
-    ended: Option<(Millis, bool)>,
+    pub(super) ended: Option<(Millis, bool)>,
     /// The remaining TTL at the last checkpoint.
-    seconds_left: Option<i64>,
+    pub(super) seconds_left: Option<i64>,
 }
 
 #[derive(Default)]
@@ -64,7 +63,12 @@ pub(super) struct Oracle {
     pub(super) leaders: BTreeMap<u64, u64>,
     /// By voter and term.
     votes: BTreeMap<(u64, u64), u64>,
-    leases: BTreeMap<i64, Lease>,
+    pub(super) leases: BTreeMap<i64, Lease>,
+    /// The applied proposals of tasks, by id.
+    pub(super) tasks: BTreeMap<u64, TaskRequest>,
+    pub(super) retention: Option<Millis>,
+    /// The member whose hashes are falsified.
+    pub(super) diverged: Option<u64>,
     /// The highest revision in any response.
     pub(super) acknowledged: i64,
     /// What the caller of each proposal was told.
@@ -74,6 +78,16 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
+    pub(super) fn new(settings: &Settings) -> Oracle {
+        Oracle { retention: settings.retention, ..Oracle::default() }
+    }
+
+    /// When the store first had this revision.
+    pub(super) fn time_of(&self, revision: i64) -> Millis {
+        let first = self.log.partition_point(|chosen| chosen.revision < revision);
+        if revision > 1 { self.log[first].at } else { 0 }
+    }
+
     pub(super) fn last(&self) -> Position {
         Position { index: self.log.len() as u64, term: self.log.last().map_or(0, |chosen| chosen.term) }
     }
@@ -86,15 +100,13 @@ impl Oracle {
         self.submitted.push(Submitted { request, at: self.now, request_state: RequestState::Open });
     }
 
-    pub(super) fn request(&self, id: u64) -> &Request {
+    fn request(&self, id: u64) -> &Request {
         &self.submitted[id as usize - 1].request
     }
 
     pub(super) fn see(&mut self, member: u64, seen: Seen) {
         match seen {
-            Seen::Leads(term) => {
-                assert_eq!(*self.leaders.entry(term).or_insert(member), member, "two leaders in term {term}");
-            }
+            Seen::Leads(term) => self.leads(member, term),
             Seen::Applied(at, what) if at.index == self.last().index + 1 => self.choose(at, what),
             Seen::Applied(at, what) => {
                 let chosen = self.log.get(at.index as usize - 1).map(|chosen| (chosen.term, &chosen.what));
@@ -110,14 +122,19 @@ impl Oracle {
                     "state of member {member} at index {index}"
                 );
             }
-            Seen::Rejected(id, why) => {
-                self.outcomes.insert(id, Err(why));
-                self.rejections += u64::from(why != RejectReason::TooMany);
-                if !matches!(why, RejectReason::LeaderChanged | RejectReason::Stopped) {
-                    self.resolve(id, RequestState::Rejected(why));
-                }
-            }
-            Seen::Installed => {}
+            Seen::Installed | Seen::Rejected(..) => {}
+        }
+    }
+
+    pub(super) fn leads(&mut self, member: u64, term: u64) {
+        assert_eq!(*self.leaders.entry(term).or_insert(member), member, "two leaders in term {term}");
+    }
+
+    pub(super) fn rejected(&mut self, id: u64, why: RejectReason) {
+        self.outcomes.insert(id, Err(why));
+        self.rejections += u64::from(why != RejectReason::TooMany);
+        if !matches!(why, RejectReason::LeaderChanged | RejectReason::Stopped) {
+            self.resolve(id, RequestState::Rejected(why));
         }
     }
 
@@ -136,11 +153,9 @@ impl Oracle {
                 self.former_membership = std::mem::replace(&mut self.membership, membership.clone());
                 self.changed_at = at.index;
             }
+            Applied::Task(id, request) => self.choose_task(at, *id, request),
             Applied::Request(id) => {
                 let request = self.request(*id).clone();
-                if let Request::Expire(lease, term) = request {
-                    assert_eq!(term, at.term, "lease {lease} expires by the count of a former leader");
-                }
                 let succeeded = self.model.apply(request.clone());
                 self.resolve(*id, RequestState::Applied { at, succeeded, revision: self.model.revision() });
                 if succeeded {
@@ -151,6 +166,7 @@ impl Oracle {
         let readable = KEYS.filter(|key| self.model.admits_guest(*key)).collect();
         self.log.push(Chosen {
             term: at.term,
+            at: self.now,
             what,
             revision: self.model.revision(),
             digest: None,
@@ -162,20 +178,6 @@ impl Oracle {
         match request {
             Request::Grant { lease, ttl } => self.promised(lease, ttl, started_at),
             Request::Revoke(id) => self.leases.entry(id).or_default().ended = Some((self.now, false)),
-            Request::Expire(id, _) => {
-                let lease = self.leases.entry(id).or_default();
-                assert!(
-                    self.now >= lease.promised_until,
-                    "lease {id} expires before {}",
-                    lease.promised_until
-                );
-                lease.ended = Some((self.now, true));
-            }
-            Request::Checkpoint { left, .. } => {
-                for (id, seconds) in left {
-                    self.leases.entry(id).or_default().seconds_left = Some(seconds.max(0));
-                }
-            }
             _ => {}
         }
     }
@@ -189,13 +191,6 @@ impl Oracle {
                 ended >= if expired { lease.promised_until } else { started_at },
                 "lease {id} is back from the dead"
             );
-        }
-    }
-
-    /// Checks the current leader's remaining TTL of a lease that is never renewed.
-    pub(super) fn counted(&self, id: i64, seconds: i64) {
-        if let Some(before) = self.leases.get(&id).and_then(|lease| lease.seconds_left) {
-            assert!(seconds <= before + LEASE_SLACK, "lease {id} had {before} s left, and has {seconds} s");
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use replication::{Apply as _, Bootstrap, Membership};
 
-use super::clients::ReadIndexCall;
+use super::clients::Read;
 use super::durability::DurableState;
 use super::operator::Goal;
 use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Millis, TICK};
@@ -78,13 +78,13 @@ impl World {
     /// Waits for the leases to expire, then writes and reads on every member.
     fn converge(&mut self) {
         self.within(60 * ELECTION, "convergence", |world| {
-            world.oracle.model.leases.is_empty() && world.is_quiescent()
+            world.oracle.model.leases.is_empty() && world.is_quiescent() && world.have_tasks_finished()
         });
         self.within(20 * ELECTION, "a write at each member", |world| {
             let rejections = world.oracle.rejections;
             for member in world.running() {
                 world.write(member);
-                world.read_index(member, ReadIndexCall::Read { key: b'a', floor: world.oracle.acknowledged });
+                world.read_index(member, Read { key: b'a', floor: world.oracle.acknowledged });
             }
             world.within(20 * ELECTION, "responses", World::is_quiescent);
             world.oracle.rejections == rejections
@@ -97,18 +97,19 @@ impl World {
     }
 
     fn write(&mut self, member: u64) {
-        self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 }, None);
+        self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 });
     }
 
     fn end(&mut self) {
         let (leader, voters) = (self.leader().unwrap(), self.oracle.membership.voters.clone());
         let follower = voters.iter().copied().find(|member| *member != leader && voters.len() >= 3);
-        match (self.rng.random_range(0..6), follower) {
+        match (self.rng.random_range(0..7), follower) {
             (0, Some(follower)) => self.wipe(follower),
             (1, Some(follower)) => self.roll_back(follower),
             (2, Some(follower)) => self.transfer_leadership(leader, follower),
             (3, Some(follower)) => self.fail_over(leader, follower),
             (4, Some(follower)) => self.catch_up_under_load(leader, follower),
+            (5 | 6, Some(follower)) if self.settings.hash_check_interval > 0 => self.diverge(follower),
             _ => self.force_new_cluster(),
         }
     }
@@ -174,6 +175,12 @@ impl World {
         }
         self.converge();
         assert!(sent(self) <= before + 1, "one snapshot is not enough");
+    }
+
+    fn diverge(&mut self, member: u64) {
+        self.count("end: diverged");
+        self.oracle.diverged = Some(member);
+        self.within(4 * self.settings.hash_check_interval, "the alarm CORRUPT", World::has_alarm);
     }
 
     fn force_new_cluster(&mut self) {

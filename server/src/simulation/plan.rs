@@ -128,6 +128,12 @@ pub(super) struct Settings {
     pub(super) latency: Millis,
     /// Overrides the dirty bytes at which memory is full.
     pub(super) memory_bytes: Option<usize>,
+    /// The history that auto-compaction keeps, if it is on.
+    pub(super) retention: Option<Millis>,
+    /// The interval of both corruption checks; 0 turns them off.
+    pub(super) hash_check_interval: Millis,
+    /// A member that reports an older version until its first restart; 0 for none.
+    pub(super) outdated_member: u64,
 }
 
 /// Each run uses only some kinds of faults, so that those often coincide.
@@ -145,6 +151,9 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         overlaps: one_of(&[0, 1]) == 1,
         latency: one_of(&[2, 10, 30]),
         memory_bytes: None,
+        retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),
+        hash_check_interval: one_of(&[0, 7000]),
+        outdated_member: one_of(&[0, 1]),
     };
     let kinds: Vec<Kind> =
         KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();

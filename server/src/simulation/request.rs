@@ -1,4 +1,4 @@
-//! The requests of clients and tasks, in the model's form and as log entries.
+//! The requests of clients, in the model's form and as log entries.
 
 use std::ops::Range;
 
@@ -47,13 +47,6 @@ pub(super) enum Request {
         ttl: i64,
     },
     Revoke(i64),
-    /// The leader of this term found the lease expired.
-    Expire(i64, u64),
-    /// `left` has the leader's remaining TTLs of the leases that are never renewed.
-    Checkpoint {
-        checkpoints: Vec<pb::LeaseCheckpoint>,
-        left: Vec<(i64, i64)>,
-    },
     ListAlarms,
     AddUser(&'static str),
     AddGuestRole,
@@ -90,12 +83,7 @@ impl Request {
             Request::Grant { lease, ttl } => {
                 (Operation::LeaseGrant, pb::LeaseGrantRequest { id: lease, ttl }.encode_to_vec())
             }
-            Request::Revoke(id) | Request::Expire(id, _) => {
-                (Operation::LeaseRevoke, pb::LeaseRevokeRequest { id }.encode_to_vec())
-            }
-            Request::Checkpoint { checkpoints, .. } => {
-                (Operation::LeaseCheckpoint, pb::LeaseCheckpointRequest { checkpoints }.encode_to_vec())
-            }
+            Request::Revoke(id) => (Operation::LeaseRevoke, pb::LeaseRevokeRequest { id }.encode_to_vec()),
             Request::ListAlarms => (Operation::Alarm, Vec::new()),
             Request::AddUser(name) => {
                 let options = Some(UserAddOptions { no_password: true });

@@ -48,6 +48,7 @@ impl Scenario {
             segment_bytes: 256 << 10,
             applied_bytes_per_turn: 4 << 20,
             memory_bytes: Some(MEMORY_BYTES),
+            retention: None,
             ..plan(Case::of(seed, None)).0
         };
         Scenario { world: World::idle(seed, settings), endpoint: 1, commits: VecDeque::new() }
@@ -79,7 +80,7 @@ impl Scenario {
     fn call(&mut self, request: Request) -> Result<(), RejectReason> {
         self.endpoint = self.endpoint % self.world.settings.voters + 1;
         let id = self.world.oracle.next_id();
-        self.world.propose(self.endpoint, request, None);
+        self.world.propose(self.endpoint, request);
         self.wait_for(MAX_OUTAGE, "a response", |it| it.world.oracle.outcomes.contains_key(&id));
         self.world.oracle.outcomes[&id]
     }
@@ -95,7 +96,7 @@ impl Scenario {
         let member = self.world.rng.random_range(1..=self.world.settings.voters);
         for _ in 0..[0, 2, 6, 20][self.world.rng.random_range(0..4)] {
             let put = self.random_put(MAX_VALUE_BYTES / 2);
-            self.world.propose(member, put, None);
+            self.world.propose(member, put);
         }
     }
 

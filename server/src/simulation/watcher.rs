@@ -25,7 +25,7 @@ use crate::watch::{Hub, WatchOptions, WatchStream};
 
 pub(super) struct Watcher {
     stream: Option<(WatchStream, FakeStreamClient)>,
-    hub: Arc<Hub>,
+    pub(super) hub: Arc<Hub>,
     clock: Clock,
     first_key: Key,
     filter: Option<FilterType>,

@@ -17,6 +17,7 @@ use super::operator::{Goal, context_of};
 use super::oracle::Oracle;
 use super::plan::{Case, Fault, Kind, Millis, Settings, plan};
 use super::process::Process;
+use super::tasks::PeerCall;
 use crate::metrics::Metrics;
 
 pub(super) enum Event {
@@ -29,6 +30,9 @@ pub(super) enum Event {
         term: u64,
         snapshot: Sent,
     },
+    /// With the sender.
+    PeerRequest(u64, Box<PeerCall<peers::Request>>),
+    PeerResponse(u64, Box<PeerCall<peers::Response>>),
     Clients,
     Operator,
     Fault(Fault),
@@ -88,7 +92,7 @@ impl World {
             network: Network::default(),
             lasting: Vec::new(),
             goals: VecDeque::new(),
-            oracle: Oracle::default(),
+            oracle: Oracle::new(&settings),
             counts: Counts::new(),
             trace: 0,
             is_verbose: false,
@@ -121,6 +125,8 @@ impl World {
                 Event::Snapshot { from, to, term, snapshot } => {
                     self.deliver_snapshot(from, to, term, &snapshot)
                 }
+                Event::PeerRequest(from, call) => self.deliver_request(from, *call),
+                Event::PeerResponse(from, call) => self.deliver_response(from, *call),
                 Event::Clients => self.run_clients(),
                 Event::Operator => self.operate(),
                 Event::Fault(fault) => self.inject(fault),

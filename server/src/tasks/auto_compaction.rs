@@ -26,7 +26,7 @@ impl AutoCompactor {
     }
 
     /// Proposes a compaction if one is due, and returns the time until the next check.
-    pub(super) fn tick(&mut self, member: &Member, now: Instant) -> Duration {
+    pub(super) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader.view().revision();
         if let Some(outcome) = member.compactions.take() {

@@ -2,13 +2,14 @@
 //! compactions. `crate::cluster` decides which member is corrupt.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use front::grpc::{self, Status};
 use peers::Request;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use crate::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
 use crate::kv::{Operation, hash_kv};
@@ -69,20 +70,21 @@ impl HashKvBody {
 impl Member {
     /// Hashes the history up to `revision` (0 for the current one) on a blocking thread.
     pub(crate) async fn local_hash(self: &Arc<Self>, revision: i64) -> Result<HashKvBody, Status> {
-        let member = Arc::clone(self);
-        let hashing = tokio::task::spawn_blocking(move || {
-            let current = member.reader.view().revision();
-            let made = hash_kv(&member.reader, &member.hashes, revision)
-                .map_err(|failure| member.status_of(failure))?;
-            let header = RevisionBody { revision: current.max(made.hash_revision) };
-            Ok(HashKvBody {
-                header,
-                hash: made.hash,
-                compact_revision: made.compact_revision,
-                hash_revision: made.hash_revision,
-            })
-        });
-        hashing.await.unwrap_or(Err(grpc::STOPPED))
+        let (member, (sender, hash)) = (Arc::clone(self), oneshot::channel());
+        self.environment().run_blocking(Box::new(move || _ = sender.send(member.hash_history(revision))));
+        hash.await.unwrap_or(Err(grpc::STOPPED))
+    }
+
+    fn hash_history(&self, revision: i64) -> Result<HashKvBody, Status> {
+        let current = self.reader.view().revision();
+        let made =
+            hash_kv(&self.reader, &self.hashes, revision).map_err(|failure| self.status_of(failure))?;
+        Ok(HashKvBody {
+            header: RevisionBody { revision: current.max(made.hash_revision) },
+            hash: made.hash,
+            compact_revision: made.compact_revision,
+            hash_revision: made.hash_revision,
+        })
     }
 
     async fn hashes_of_peers(&self, revision: i64, limit: Duration) -> Vec<Option<MemberHash>> {
@@ -106,12 +108,10 @@ impl Member {
         self: &Arc<Self>,
         timeout: Duration,
     ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
-        let started = Instant::now();
+        let started = self.environment().now();
         let own = self.local_hash(0).await?;
-        Ok((
-            own.of(self.member_id),
-            self.hashes_of_peers(own.hash_revision, started.elapsed() + timeout).await,
-        ))
+        let limit = self.environment().now() - started + timeout;
+        Ok((own.of(self.member_id), self.hashes_of_peers(own.hash_revision, limit).await))
     }
 
     /// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash

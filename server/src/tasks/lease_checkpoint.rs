@@ -24,7 +24,10 @@ impl Member {
                 continue;
             }
             (last, before) = (now, Some(wanted));
-            for ids in self.lessor.outdated(wanted).chunks(batch_size) {
+            // In the order of the store, and the same in every run.
+            let mut outdated = self.lessor.outdated(wanted);
+            outdated.sort_unstable();
+            for ids in outdated.chunks(batch_size) {
                 // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
                 let outcome = self.checkpoint(self.lessor.begin_checkpoints(ids, wanted), term).await;
                 self.lessor.end_checkpoints(ids);

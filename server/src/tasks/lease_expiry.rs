@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::LeaseRevokeRequest;
 use prost::Message;
 
-use super::auto_compaction::AutoCompactor;
 use crate::apply::{InternalProposal, Ticket, rejection};
 use crate::kv::{Operation, Proposal};
 use crate::lease::{ExpiredLease, RevocationPacer};
@@ -20,31 +19,34 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) fn run(member: &Member, mut compactions: AutoCompactor) {
-    let (mut next_scan, mut limit) = (member.lessor.now(), Duration::ZERO);
-    let (mut pacer, mut has_backlog) = (RevocationPacer::default(), false);
-    while member.lessor.wait(limit) {
-        let now = member.lessor.now();
-        if now >= next_scan {
-            next_scan = now + SCAN_INTERVAL;
+pub(super) struct LeaseExpiry {
+    next_scan: Instant,
+    pacer: RevocationPacer,
+    has_backlog: bool,
+}
+
+impl LeaseExpiry {
+    pub(super) fn new(now: Instant) -> LeaseExpiry {
+        LeaseExpiry { next_scan: now, pacer: RevocationPacer::default(), has_backlog: false }
+    }
+
+    /// Proposes the revocations that are due, and returns the time until the next step. Each scan also removes expired
+    /// tokens.
+    pub(super) fn step(&mut self, member: &Member, now: Instant) -> Duration {
+        if now >= self.next_scan {
+            self.next_scan = now + SCAN_INTERVAL;
             member.rights.sweep();
-            has_backlog = true;
+            self.has_backlog = true;
         }
-        has_backlog = has_backlog && revoke_expired(member, &mut pacer);
-        if member.quota.take_exceeded() {
-            member.raise_no_space();
-        }
-        let next_compaction_check = compactions.tick(member, now);
-        let next_revocation =
-            if has_backlog { PACE_INTERVAL } else { next_scan.saturating_duration_since(now) };
-        limit = next_revocation.min(next_compaction_check);
+        self.has_backlog = self.has_backlog && revoke_expired(member, &mut self.pacer);
+        if self.has_backlog { PACE_INTERVAL } else { self.next_scan.saturating_duration_since(now) }
     }
 }
 
 /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
 fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
     // The pace shares the driver's real time, whatever the lessor's clock says.
-    let now = Instant::now();
+    let now = member.environment().now();
     while pacer.admits(now, member.lessor.revocations_in_flight()) {
         let Some(expired) = member.lessor.next_expired() else {
             pacer.idle();

@@ -1,11 +1,14 @@
 //! A member's background tasks, on two threads.
 //!
-//! - `graven-leases` revokes expired leases (`lease_expiry`). The same loop drives `auto_compaction`, the NOSPACE alarm
-//!   and token cleanup.
+//! - `graven-leases` runs the tasks that never wait (`LocalTasks`): `lease_expiry` with token cleanup,
+//!   `auto_compaction` and the NOSPACE alarm.
 //!
-//! - `graven-cluster` runs the tasks that wait for peers: `publish`, `versions`, `lease_checkpoint`,
-//!   `corruption_check`, leader-loss detection, and the futures that requests spawn through
-//!   [`Peering`](crate::member::Peering).
+//! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
+//!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, and the futures that requests spawn
+//!   through [`Peering`](crate::member::Peering).
+//!
+//! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
+//! simulation steps the first and polls the second in its own time.
 
 mod auto_compaction;
 mod corruption_check;
@@ -17,11 +20,10 @@ mod versions;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
 
 use crate::config::AutoCompaction;
 use crate::lease::Lessor;
@@ -29,6 +31,7 @@ use crate::member::Member;
 use auto_compaction::AutoCompactor;
 pub(crate) use corruption_check::RevisionBody;
 pub use corruption_check::StartupCheckError;
+use lease_expiry::LeaseExpiry;
 use versions::PeerKinds;
 
 /// The running background tasks. Dropping this stops them.
@@ -46,10 +49,13 @@ impl BackgroundTasks {
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
         let lessor = Arc::clone(&member.lessor);
-        let compactions = AutoCompactor::new(&member, retention, lessor.now());
+        let mut local_tasks = LocalTasks::new(&member, retention, lessor.now());
         let cluster_thread = ClusterThread::start(Arc::clone(&member), attributes)?;
         let thread = thread::Builder::new().name("graven-leases".into()).spawn(move || {
-            lease_expiry::run(&member, compactions);
+            let mut pause = Duration::ZERO;
+            while member.lessor.wait(pause) {
+                pause = local_tasks.step(&member, member.lessor.now());
+            }
         })?;
         Ok(BackgroundTasks { lessor, thread: Some(thread), _cluster_thread: cluster_thread })
     }
@@ -62,6 +68,27 @@ impl Drop for BackgroundTasks {
             // The thread has already reported its panic.
             let _ = thread.join();
         }
+    }
+}
+
+/// The tasks that need no response from a peer, and do not wait for their proposals.
+pub(crate) struct LocalTasks {
+    expiry: LeaseExpiry,
+    compactor: AutoCompactor,
+}
+
+impl LocalTasks {
+    pub(crate) fn new(member: &Member, retention: AutoCompaction, now: Instant) -> LocalTasks {
+        LocalTasks { expiry: LeaseExpiry::new(now), compactor: AutoCompactor::new(member, retention, now) }
+    }
+
+    /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
+    pub(crate) fn step(&mut self, member: &Member, now: Instant) -> Duration {
+        let next_revocation = self.expiry.step(member, now);
+        if member.quota.take_exceeded() {
+            member.raise_no_space();
+        }
+        next_revocation.min(self.compactor.step(member, now))
     }
 }
 
@@ -94,6 +121,16 @@ impl ClusterThread {
 }
 
 async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
+    tokio::join!(
+        run_cluster_tasks(member, attributes),
+        member.monitor_leader(),
+        member.monitor_availability(),
+        descriptor_usage::monitor(),
+    );
+}
+
+/// The tasks that wait for the log or for peers. Never returns.
+pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attributes) {
     let peer_kinds = PeerKinds::default();
     tokio::join!(
         async {
@@ -105,9 +142,6 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         member.checkpoint_leases(&peer_kinds),
         member.monitor_hashes(),
         member.monitor_compaction_hashes(),
-        member.monitor_leader(),
-        member.monitor_availability(),
-        descriptor_usage::monitor(),
     );
 }
 
@@ -127,9 +161,9 @@ impl Member {
         if interval.is_zero() {
             return std::future::pending().await;
         }
-        sleep(interval).await;
+        self.sleep(interval).await;
         while !self.status.is_leader() {
-            sleep(interval).await;
+            self.sleep(interval).await;
         }
     }
 }

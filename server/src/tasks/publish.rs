@@ -2,7 +2,6 @@
 
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
-use tokio::time::sleep;
 
 use crate::kv::Operation;
 use crate::member::Member;
@@ -37,7 +36,7 @@ impl Member {
                     tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
                 }
             }
-            sleep(self.members.options().election / 2).await;
+            self.sleep(self.members.options().election / 2).await;
         }
     }
 
@@ -47,12 +46,12 @@ impl Member {
         let options = self.members.options();
         let is_learner = || self.members.get().member(self.member_id).is_some_and(|own| own.is_learner);
         while options.auto_promote && is_learner() {
-            if let Ok(Ok(())) = tokio::time::timeout(options.election, self.catch_up()).await
+            if let Some(Ok(())) = self.within(options.election, self.catch_up()).await
                 && let Err(status) = self.propose_promotion(self.member_id).await
             {
                 tracing::warn!(error = %status.message, "failed to promote the local member");
             }
-            sleep(options.election).await;
+            self.sleep(options.election).await;
         }
     }
 }

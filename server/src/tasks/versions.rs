@@ -7,7 +7,6 @@ use std::time::Duration;
 use api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use front::grpc::Status;
 use peers::Request;
-use tokio::time::timeout;
 
 use super::StartupCheckError;
 use crate::cluster::{EtcdRelease, GRAVEN_HEADER, Version};
@@ -54,7 +53,7 @@ impl Member {
                 tracing::warn!(error = %status.message, "failed to update cluster version");
             }
             let is_decided = self.members.get().version() > Some(Version::PROVISIONAL);
-            _ = timeout(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
+            self.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
         }
     }
 
