@@ -174,6 +174,7 @@ impl World {
 
     /// After a step: passes what the member did, and its responses, to the oracle.
     pub(super) fn collect_outputs(&mut self, member: u64) {
+        let before = self.oracle.last();
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
             self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
@@ -189,6 +190,14 @@ impl World {
             }
             self.oracle.see(member, seen);
         }
+        // The only voter applies entries while it writes them.
+        let last = self.oracle.last();
+        if last != before
+            && self.oracle.membership.voters.len() == 1
+            && !self.process(member).stepper.is_idle()
+        {
+            self.audit(last);
+        }
         for (call, respond) in front::testing::take_completions(&self.process(member).shared.loops) {
             if let Some(id) = self.end_call(member, call) {
                 // Every response starts with its header.
@@ -197,7 +206,7 @@ impl World {
                     .and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
                 let at = self.oracle.check_response(id, header.map(|header| header.revision));
                 if id % AUDIT_EVERY == 0 || self.host(member).has_disk_fault() {
-                    self.audit(at);
+                    self.audit_response(member, at);
                 }
             }
         }

@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use super::database::DATABASE;
 use super::disk_faults::Disk;
 use super::durability::DurableState;
-use super::plan::{Fault, Kind};
+use super::plan::{ELECTION, Fault, Kind, Millis};
 use super::world::{Event, World};
 
 /// A follower's disk at the time when it started to ignore syncs.
@@ -21,7 +21,18 @@ pub(super) struct DiskSnapshot {
 
 impl World {
     pub(super) fn has_fault(&self, member: u64, kind: Kind) -> bool {
-        self.lasting.iter().any(|(who, what, until)| (*who, *what) == (member, kind) && *until > self.now)
+        self.fault_end(member, kind) > self.now
+    }
+
+    /// When the member's faults of this kind end, or have ended.
+    pub(super) fn fault_end(&self, member: u64, kind: Kind) -> Millis {
+        let own = self.lasting.iter().filter(|(who, what, _)| (*who, *what) == (member, kind));
+        own.map(|(.., until)| *until).max().unwrap_or(0)
+    }
+
+    pub(super) fn begin_fault(&mut self, member: u64, kind: Kind, until: Millis) {
+        self.lasting.retain(|(.., until)| *until > self.now);
+        self.lasting.push((member, kind, until));
     }
 
     pub(super) fn inject(&mut self, fault: Fault) {
@@ -36,9 +47,11 @@ impl World {
             self.is_stable() && self.oracle.membership.voters.len() >= 3,
         );
         match kind {
-            Kind::Crash => self.crash(member, lasts),
-            Kind::PowerCut => {
-                all.into_iter().for_each(|member| self.crash(member, rng.random_range(0..=lasts / 4)))
+            Kind::Crash | Kind::PowerCut => {
+                // The crash comes during the member's next log write, if it makes one soon.
+                self.host(member).next_crash = Some(fault);
+                self.after(if runs { ELECTION / 2 } else { 0 }, Event::Crash(member));
+                (0..rng.random_range(1..4)).filter(|_| runs).for_each(|_| _ = self.write(member));
             }
             Kind::FailingDisk => {
                 self.host(member).disk.faults().syncs_until_failure = Some(rng.random_range(0..20))
@@ -57,9 +70,16 @@ impl World {
                     DiskSnapshot { member: random_member, disk, term, changed_at: self.oracle.changed_at };
                 return self.after(lasts / 4, Event::RollBack(past));
             }
-            Kind::FullDisk | Kind::SlowDisk | Kind::FastTicks | Kind::BadNetwork => {
-                self.lasting.retain(|(.., until)| *until > self.now);
-                self.lasting.push((member, kind, until));
+            Kind::FullDisk
+            | Kind::SlowDisk
+            | Kind::StalledDisk
+            | Kind::StuckApply
+            | Kind::FastTicks
+            | Kind::BadNetwork => self.begin_fault(member, kind, until),
+            Kind::StalledAndIsolated if runs => {
+                self.begin_fault(member, Kind::StalledDisk, until + rng.random_range(0..ELECTION));
+                self.cut_links(until, |from, to| from == member || to == member);
+                (0..rng.random_range(1..16)).for_each(|_| _ = self.write(member));
             }
             Kind::BitFlip if can_spare => {
                 let ending = if rng.random() { DATABASE } else { ".wal" };
@@ -77,17 +97,8 @@ impl World {
                 self.host(member).jumped.fetch_add(lasts, Ordering::Relaxed);
                 self.oracle.now += lasts;
             }
-            Kind::Isolation | Kind::Cuts => {
-                for link in all.iter().flat_map(|from| all.iter().map(|to| (*from, *to))) {
-                    if if kind == Kind::Cuts {
-                        rng.random_ratio(1, 3)
-                    } else {
-                        link.0 == member || link.1 == member
-                    } {
-                        self.network.cut_until.insert(link, until);
-                    }
-                }
-            }
+            Kind::Isolation => self.cut_links(until, |from, to| from == member || to == member),
+            Kind::Cuts => self.cut_links(until, |_, _| rng.random_ratio(1, 3)),
             Kind::MoveLeader if runs => self.process(member).stepper.proposer.transfer_leader(random_member),
             Kind::Replacement if can_spare => self.replace(member),
             Kind::MemberChange
@@ -98,6 +109,24 @@ impl World {
             _ => return,
         }
         self.count(&format!("fault {kind:?}"));
+    }
+
+    fn cut_links(&mut self, until: Millis, mut is_cut: impl FnMut(u64, u64) -> bool) {
+        let links = self.hosts.keys().flat_map(|from| self.hosts.keys().map(|to| (*from, *to)));
+        self.network
+            .cut_until
+            .extend(links.filter(|(from, to)| is_cut(*from, *to)).map(|link| (link, until)));
+    }
+
+    pub(super) fn carry_out_crash(&mut self, member: u64) {
+        let Some(fault) = self.hosts.get_mut(&member).and_then(|host| host.next_crash.take()) else { return };
+        if fault.kind == Kind::Crash {
+            return self.crash(member, fault.lasts);
+        }
+        for member in self.hosts.keys().copied().collect::<Vec<_>>() {
+            let down = self.rng.random_range(0..=fault.lasts / 4);
+            self.crash(member, down);
+        }
     }
 
     /// Rolls a disk back, unless that would lose a vote or an entry that the quorum needs: raft cannot detect those

@@ -1,4 +1,4 @@
-//! A simulated machine with its disk and clock, and the starts, steps and crashes of its member.
+//! A simulated machine with its disk and clock, and the starts and crashes of its member.
 
 use std::mem;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use replication::{Bootstrap, Status};
 use super::database::DATABASE;
 use super::disk_faults::Disk;
 use super::durability::DurableState;
-use super::plan::{ELECTION, Kind, Millis, TICK};
+use super::plan::{ELECTION, Fault, Kind, Millis, TICK};
 use super::process::Process;
+use super::stages::Schedule;
 use super::world::{Event, World};
 use crate::lease::Clock;
 use crate::metrics::Metrics;
@@ -47,7 +48,10 @@ pub(super) struct Host {
     pub(super) predecessor: u64,
     /// The revision at which its watcher resumes after a restart.
     watched: i64,
-    has_turn: bool,
+    /// By `Stage`.
+    pub(super) schedules: [Schedule; 3],
+    /// A crash or power cut that waits for a log write.
+    pub(super) next_crash: Option<Fault>,
 }
 
 impl Host {
@@ -108,7 +112,8 @@ impl World {
             wiped_rejections: None,
             predecessor: 0,
             watched: 0,
-            has_turn: false,
+            schedules: Default::default(),
+            next_crash: None,
         };
         self.hosts.insert(id, host);
         let phase = self.rng.random_range(0..TICK);
@@ -125,7 +130,7 @@ impl World {
             None => self.start(id),
             Some(_) => {
                 self.check_remaining_ttls(id);
-                self.take_turn(id, true);
+                self.step_raft(id, true);
             }
         }
         self.after(if self.has_fault(id, Kind::FastTicks) { TICK / 4 } else { TICK }, Event::Tick(id));
@@ -141,7 +146,7 @@ impl World {
                 process.shared.watcher.watch_from(host.watched);
                 host.process = Some(process);
                 self.count("starts");
-                self.take_turn(id, false);
+                self.step_raft(id, false);
             }
             (Err(_), Some(ending)) if !host.has_disk_fault() => {
                 host.disk.fake.remove_files(|name| name != DATABASE || ending == DATABASE);
@@ -152,63 +157,43 @@ impl World {
         }
     }
 
-    /// Schedules a step. Events that arrive before it share that step.
-    pub(super) fn wake(&mut self, id: u64) {
-        let now = self.now;
-        let host = self.host(id);
-        if !mem::replace(&mut host.has_turn, true) {
-            let wait = host.busy_until.saturating_sub(now).max(1);
-            self.after(wait, Event::Turn(id));
+    /// After a step of any stage: checks and delivers what the member has produced. `None` if it has stopped.
+    pub(super) fn end_step<T>(&mut self, id: u64, result: Result<T, replication::Error>) -> Option<T> {
+        let host = self.hosts.get_mut(&id).unwrap();
+        let process = host.process.as_mut().unwrap();
+        let (outbox, status) = (mem::take(&mut *process.shared.port.outbox()), &process.stepper.status);
+        let is_recovering = status.is_recovering();
+        if status.is_leader() {
+            self.oracle.leads(id, status.term());
         }
-    }
-
-    pub(super) fn turn(&mut self, id: u64) {
-        let Some(host) = self.hosts.get_mut(&id) else { return };
-        host.has_turn = false;
-        match host.process {
-            None => {}
-            Some(_) if host.busy_until > self.now => self.wake(id),
-            Some(_) => self.take_turn(id, false),
-        }
-    }
-
-    fn take_turn(&mut self, id: u64, ticked: bool) {
-        let (now, sync_time) = (self.now, if self.has_fault(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
-        let host = self.host(id);
-        let (syncs, process) = (host.disk.faults().syncs, host.process.as_mut().unwrap());
-        if ticked {
-            process.tasks.tick();
-        }
-        process.tasks.run(&process.member);
-        let more = if ticked { process.stepper.tick() } else { process.stepper.step() };
-        let is_recovering = process.stepper.status.is_recovering();
-        let outbox = mem::take(&mut *process.shared.port.outbox());
-        outbox.messages.iter().for_each(|message| host.durable.sent(message));
-        if more.is_ok() {
-            host.disk.faults().flipped.iter_mut().filter(|_| ticked).for_each(|flipped| flipped.ticked(now));
-            host.durable.check(process);
+        if result.is_ok() {
+            host.durable.check_term(status);
             process.check_limits();
-            host.missing_index.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
+            host.missing_index.take_if(|index| !is_recovering && status.applied() >= *index);
+            host.corrupted.take_if(|_| !is_recovering);
         }
-        host.busy_until = now + (host.disk.faults().syncs - syncs) * sync_time;
-        host.corrupted.take_if(|_| !is_recovering && more.is_ok());
         self.collect_outputs(id);
         outbox.renewals.into_iter().for_each(|(lease, ttl, at)| self.oracle.promised(lease, ttl, at));
         self.send_peer_calls(id, outbox.requests, outbox.responses);
         for message in outbox.messages {
-            self.oracle.sent(&message, is_recovering && more.is_ok());
+            self.oracle.sent(&message, is_recovering && result.is_ok());
+            self.check_promise(id, &message);
             self.send(id, message);
         }
         for (to, term, snapshot) in outbox.snapshots {
             self.send_snapshot(id, to, term, snapshot);
         }
-        match (outbox.stopped, more) {
+        match (outbox.stopped, result) {
             (Some(why), _) => self.stopped(id, &anyhow::anyhow!(why)),
             (None, Err(error)) => self.stopped(id, &error.into()),
-            (None, Ok(true)) => self.wake(id),
-            (None, Ok(false)) if self.process(id).tasks.is_woken() => self.wake(id),
-            (None, Ok(false)) => {}
+            (None, Ok(value)) => {
+                if self.process(id).tasks.is_woken() {
+                    self.wake(id);
+                }
+                return Some(value);
+            }
         }
+        None
     }
 
     /// A member may stop only because of an injected fault. A full disk must not stop a running member.
@@ -227,7 +212,9 @@ impl World {
     }
 
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
+        self.interrupt_writes(id);
         let host = self.hosts.get_mut(&id).unwrap();
+        host.schedules.iter_mut().for_each(|schedule| schedule.busy_until = 0);
         host.disk.crash(&mut self.rng);
         if host.disk.faults().flipped.take().is_some() {
             (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());

@@ -1,13 +1,14 @@
 //! Deterministic simulation of whole clusters in one thread, driven by one seed.
 //!
 //! ```text
-//!  clients, operator -> replication driver -> Applier -> engine, lessor, auth, watch hub      production code
-//!                          |          |                    |
-//!                       network      wal ------------->  disk       faults are injected here, and in clocks and processes
+//!  clients, operator -> raft -> apply -> engine, lessor, auth, watch hub, tasks      production code
+//!                       |  |               |
+//!                 network  log --------> disk       faults are injected here, and in clocks and processes
 //! ```
 //!
-//! `oracle`, `durability` and `watcher` check invariants at every step; `phases` checks the final state. A failing run
-//! is shrunk to fewer faults, and printed as a command that repeats it with a trace. For a long search:
+//! `stages` decides when raft, the log and apply run. `oracle`, `durability`, `task_checks` and `watcher` check
+//! invariants at every step; `phases` checks the final state. A failing run is shrunk to fewer faults, and printed as a
+//! command that repeats it with a trace. For a long search:
 //!
 //! ```text
 //! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
@@ -33,6 +34,7 @@ mod phases;
 mod plan;
 mod process;
 mod request;
+mod stages;
 mod task_checks;
 mod tasks;
 mod unequal_disks;
@@ -50,6 +52,31 @@ use world::{Counts, World};
 const SEEDS: u64 = 12;
 /// Each mutant must be found within this many seeds.
 const MUTANT_SEEDS: u64 = 60;
+
+/// What the usual seeds must contain, or their checks would prove little.
+const SITUATIONS: &[&str] = &[
+    "crashes that lose a write",
+    "crashes that tear a write",
+    "crashes with a write that has run",
+    "writes run out of order",
+    "writes completed out of order",
+    "writes truncated before they complete",
+    "responses before the member's own write",
+    "checkpoints checked",
+    "votes checked",
+    "acknowledgments checked",
+    "fault StalledDisk",
+    "fault StuckApply",
+    "leaders with a stalled disk",
+    "leaders with a stuck apply",
+    "task: auto-compaction",
+    "task: cluster version",
+    "task: corruption alarm",
+    "task: lease checkpoint",
+    "task: lease checkpoint cleared",
+    "task: lease expiry",
+    "task: publish",
+];
 
 /// Returns the final world, or the failure.
 fn run(case: Case) -> Result<World, String> {
@@ -118,6 +145,8 @@ fn clusters_keep_their_promises() {
         panic!("{}", command(if number("GRAVEN_SIM_SHRINK", 1) == 1 { shrink(*case) } else { *case }));
     }
     assert!(totals["responses"] > 100 * count, "the clusters do little");
+    let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
+    assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
 }
 
 #[test]

@@ -47,10 +47,13 @@ pub(super) struct Observed {
     pub(super) seen: Vec<Seen>,
     /// Acts as if scrubbing had found corruption in the log.
     pub(super) reports_log_corruption: bool,
+    /// Set when it publishes, maintains or installs, which raft may have to hear of.
+    pub(super) has_worked: bool,
+    /// The index of the state that it was started with, or that a snapshot brought. The log need not have it.
+    pub(super) given_index: u64,
     authorizer: Arc<Authorizer>,
     port: Port,
     disk: Disk,
-    leads: bool,
     /// An entry applied during its log write counts only once it is published.
     unpublished: Vec<Seen>,
 }
@@ -59,13 +62,14 @@ impl Observed {
     pub(super) fn new(machine: Applier, authorizer: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
         let mut observed = Observed {
+            has_worked: false,
+            given_index: machine.last_applied().index,
             machine,
             seen,
             reports_log_corruption: false,
             authorizer,
             port,
             disk,
-            leads: false,
             unpublished,
         };
         observed.show();
@@ -186,7 +190,6 @@ impl Apply for Observed {
     }
 
     fn leadership_changed(&mut self, leadership: Leadership) {
-        self.leads = leadership.is_leader;
         if leadership.is_leader {
             self.unpublished.push(Seen::Leads(leadership.term));
         }
@@ -194,15 +197,12 @@ impl Apply for Observed {
     }
 
     fn publish_batch(&mut self, progress: Progress) {
+        self.has_worked = true;
         self.machine.publish_batch(progress);
         if self.port.has_stopped() {
             return;
         }
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
-        if self.leads && self.disk.fake.is_writing() && self.disk.faults().flipped.is_none() {
-            let voters = Membership::decode(&self.stored_conf_state()).unwrap().voters;
-            assert!(voters.len() > 1, "a sole voter responds during its log write");
-        }
         if !self.unpublished.is_empty() {
             self.seen.append(&mut self.unpublished);
             self.show();
@@ -237,6 +237,7 @@ impl Snapshots for Observed {
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
+        (self.has_worked, self.given_index) = (true, snapshot.at.index);
         self.machine.install_snapshot(snapshot);
         self.check_members();
         self.seen.push(Seen::Installed);
@@ -246,6 +247,7 @@ impl Snapshots for Observed {
 
 impl Maintain for Observed {
     fn run_maintenance(&mut self) -> Maintenance {
+        self.has_worked = true;
         let maintenance = self.machine.run_maintenance();
         if !self.reports_log_corruption {
             return maintenance;
@@ -264,6 +266,10 @@ impl Maintain for Observed {
 
     fn memory_left_on_full_disk(&self) -> Option<u64> {
         self.machine.memory_left_on_full_disk()
+    }
+
+    fn log_durable(&mut self, index: u64) {
+        self.machine.log_durable(index);
     }
 
     fn log_restarted(&mut self) {

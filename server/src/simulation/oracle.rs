@@ -61,6 +61,8 @@ pub(super) struct Oracle {
     pub(super) former_membership: Membership,
     pub(super) changed_at: u64,
     pub(super) leaders: BTreeMap<u64, u64>,
+    /// The term of the last entry of each append, by the leader's term and that entry's index.
+    pub(super) appended: BTreeMap<(u64, u64), u64>,
     /// By voter and term.
     votes: BTreeMap<(u64, u64), u64>,
     pub(super) leases: BTreeMap<i64, Lease>,

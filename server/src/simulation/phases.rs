@@ -1,4 +1,4 @@
-//! The phases of a run: no faults, faults, convergence, and a final scenario with a known outcome.
+//! The phases of a run: no faults, faults, convergence, and final scenarios with known outcomes.
 
 use bytes::Bytes;
 use rand::RngExt as _;
@@ -7,7 +7,7 @@ use replication::{Apply as _, Bootstrap, Membership};
 use super::clients::Read;
 use super::durability::DurableState;
 use super::operator::Goal;
-use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Millis, TICK};
+use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Kind, Millis, TICK};
 use super::request::Request;
 use super::world::World;
 
@@ -32,6 +32,9 @@ impl World {
         self.run_until(FAULTS_END + 5 * ELECTION);
         self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
         self.converge();
+        self.block_leaders_apply();
+        self.stall_leaders_disk();
+        self.disturb();
         self.end();
     }
 
@@ -96,22 +99,74 @@ impl World {
         }
     }
 
-    fn write(&mut self, member: u64) {
+    /// Returns the request's id.
+    pub(super) fn write(&mut self, member: u64) -> u64 {
         self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 });
+        self.oracle.next_id() - 1
     }
 
+    /// The leader, and another voter if the cluster can spare one.
+    fn roles(&mut self) -> (u64, Option<u64>) {
+        let (leader, voters) = (self.leader().unwrap(), &self.oracle.membership.voters);
+        (leader, voters.iter().copied().find(|member| *member != leader && voters.len() >= 3))
+    }
+
+    /// One scenario that the cluster survives.
+    fn disturb(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        match self.rng.random_range(0..4) {
+            0 => self.roll_back(follower),
+            1 => self.transfer_leadership(leader, follower),
+            2 => self.fail_over(leader, follower),
+            _ => self.catch_up_under_load(leader, follower),
+        }
+    }
+
+    /// One scenario after which the cluster is not the same.
     fn end(&mut self) {
-        let (leader, voters) = (self.leader().unwrap(), self.oracle.membership.voters.clone());
-        let follower = voters.iter().copied().find(|member| *member != leader && voters.len() >= 3);
-        match (self.rng.random_range(0..7), follower) {
-            (0, Some(follower)) => self.wipe(follower),
-            (1, Some(follower)) => self.roll_back(follower),
-            (2, Some(follower)) => self.transfer_leadership(leader, follower),
-            (3, Some(follower)) => self.fail_over(leader, follower),
-            (4, Some(follower)) => self.catch_up_under_load(leader, follower),
-            (5 | 6, Some(follower)) if self.settings.hash_check_interval > 0 => self.diverge(follower),
+        match (self.rng.random_range(0..3), self.roles().1) {
+            (0, Some(follower)) if self.oracle.membership.learners.is_empty() => self.wipe(follower),
+            (1 | 2, Some(follower)) if self.settings.hash_check_interval > 0 => self.diverge(follower),
             _ => self.force_new_cluster(),
         }
+    }
+
+    /// The followers serve without the leader's apply, and it stays their leader.
+    fn block_leaders_apply(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        self.count("leaders with a stuck apply");
+        let (term, end) = (self.process(leader).stepper.status.term(), self.now + 3 * ELECTION);
+        self.begin_fault(leader, Kind::StuckApply, end);
+        self.serve(follower, "the leader's apply");
+        self.run_until(end);
+        let terms = self.hosts.values().map(|host| host.status().unwrap().term());
+        assert_eq!(
+            (self.leader(), terms.max()),
+            (Some(leader), Some(term)),
+            "a stuck apply costs the leadership"
+        );
+        self.converge();
+    }
+
+    /// The followers commit without the leader's disk, and then one of them takes over.
+    fn stall_leaders_disk(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        self.count("leaders with a stalled disk");
+        self.begin_fault(leader, Kind::StalledDisk, self.now + 5 * ELECTION);
+        self.serve(follower, "the leader's disk");
+        self.within(3 * ELECTION, "a hand-over", |world| world.leader().is_some_and(|next| next != leader));
+        self.lasting.clear();
+        self.converge();
+    }
+
+    /// A write and a read at this member succeed before anything can time out.
+    fn serve(&mut self, member: u64, despite: &str) {
+        let (id, rejections) = (self.write(member), self.oracle.rejections);
+        self.read_index(member, Read { key: b'a', floor: self.oracle.acknowledged });
+        self.within(ELECTION, &format!("responses that need not wait for {despite}"), |world| {
+            world.oracle.outcomes.contains_key(&id) && world.process(member).read_calls.is_empty()
+        });
+        assert_eq!(self.oracle.rejections, rejections, "requests fail because of {despite}");
     }
 
     fn wipe(&mut self, member: u64) {
@@ -141,7 +196,7 @@ impl World {
         let rejections = self.oracle.rejections;
         self.process(leader).stepper.proposer.transfer_leader(follower);
         for _ in 0..20 {
-            self.running().into_iter().for_each(|member| self.write(member));
+            self.running().into_iter().for_each(|member| _ = self.write(member));
             self.run_until(self.now + self.settings.latency / 2);
         }
         self.converge();
@@ -161,6 +216,8 @@ impl World {
         self.within(ELECTION / 2, "word of a forwarded write", |world| {
             world.process(follower).calls.is_empty()
         });
+        self.host(leader).busy_until = 0;
+        self.converge();
     }
 
     /// More entries are written during the snapshot transfer than the leader normally keeps.
@@ -170,7 +227,7 @@ impl World {
         let before = sent(self);
         self.crash(follower, ELECTION);
         for _ in 0..60 {
-            (0..2).for_each(|_| self.write(leader));
+            (0..2).for_each(|_| _ = self.write(leader));
             self.run_until(self.now + TICK);
         }
         self.converge();

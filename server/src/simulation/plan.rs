@@ -61,6 +61,12 @@ pub(super) enum Kind {
     RollBack,
     FullDisk,
     SlowDisk,
+    /// No log write ends.
+    StalledDisk,
+    /// A member is cut off while its log writes stall, and hears from the next leader before they end.
+    StalledAndIsolated,
+    /// The apply stage does not run, as during a long transaction.
+    StuckApply,
     /// A flipped bit in the log or the database of a member that is down.
     BitFlip,
     /// A flipped bit in the database of a running member, in a page that it has read. See `live_corruption`.
@@ -81,7 +87,7 @@ pub(super) enum Kind {
     MemberChange,
 }
 
-const KINDS: [Kind; 20] = [
+const KINDS: [Kind; 23] = [
     Kind::Crash,
     Kind::PowerCut,
     Kind::FailingDisk,
@@ -91,6 +97,9 @@ const KINDS: [Kind; 20] = [
     Kind::RollBack,
     Kind::FullDisk,
     Kind::SlowDisk,
+    Kind::StalledDisk,
+    Kind::StalledAndIsolated,
+    Kind::StuckApply,
     Kind::BitFlip,
     Kind::LogCorruptionReported,
     Kind::Pause,
@@ -124,6 +133,15 @@ pub(super) struct Settings {
     /// The maintenance iterations that a checkpoint takes.
     pub(super) checkpoint_turns: u32,
     pub(super) overlaps: bool,
+    /// The maximum number of log writes in flight.
+    pub(super) write_depth: usize,
+    /// The longest sync of a healthy disk.
+    pub(super) sync_time: Millis,
+    /// A member whose disk is always much slower; 0 for none.
+    pub(super) slow_member: u64,
+    /// The longest time between a step of raft and the next step of the log stage, and of apply.
+    pub(super) log_delay: Millis,
+    pub(super) apply_delay: Millis,
     /// The maximum message delay in a healthy network.
     pub(super) latency: Millis,
     /// Overrides the dirty bytes at which memory is full.
@@ -149,6 +167,11 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         applied_bytes_per_turn: one_of(&[300, 4 << 20]),
         checkpoint_turns: one_of(&[0, 5]) as u32,
         overlaps: one_of(&[0, 1]) == 1,
+        write_depth: one_of(&[1, 2, 4]) as usize,
+        sync_time: one_of(&[1, 4, 12]),
+        slow_member: one_of(&[0, 1, 2, 3]),
+        log_delay: one_of(&[0, 5]),
+        apply_delay: one_of(&[0, 10, 100]),
         latency: one_of(&[2, 10, 30]),
         memory_bytes: None,
         retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),
@@ -166,6 +189,8 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             Kind::FullDisk => 40,
             Kind::BadNetwork => 20,
             Kind::Pause => 8,
+            Kind::StalledAndIsolated => 5,
+            Kind::StalledDisk | Kind::StuckApply => [1, 3, 14][rng.random_range(0..3)],
             _ => [1, 4, 10][rng.random_range(0..3)],
         };
         let lasts = rng.random_range(1..longest * ELECTION);

@@ -17,6 +17,7 @@ use super::database;
 use super::host::Host;
 use super::observed::Observed;
 use super::plan::{ELECTION, Millis, Settings};
+use super::stages::Writes;
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
 use crate::alarm::Alarms;
@@ -85,6 +86,9 @@ pub(super) struct Process {
     pub(super) stepper: Stepper<Observed>,
     pub(super) member: Arc<Member>,
     pub(super) tasks: Tasks,
+    pub(super) writes: Writes,
+    /// Raft has ticked since the last step of apply.
+    pub(super) has_ticked: bool,
     pub(super) shared: Shared,
     pub(super) staging: StagingDir,
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
@@ -116,13 +120,16 @@ impl Process {
         let mut state = shared.machine(host, settings, store)?;
         let (config, io) = (config(host, settings, seed), Arc::new(host.disk.fake.clone()));
         let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
-        let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
+        let mut stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
+        stepper.set_write_depth(settings.write_depth);
         let member = Arc::new(shared.member(host, &stepper, now));
         let tasks = Tasks::start(&member, settings);
         Ok(Process {
             stepper,
             member,
             tasks,
+            writes: Writes::default(),
+            has_ticked: false,
             shared,
             staging,
             calls: BTreeMap::new(),

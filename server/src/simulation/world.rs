@@ -17,12 +17,17 @@ use super::operator::{Goal, context_of};
 use super::oracle::Oracle;
 use super::plan::{Case, Fault, Kind, Millis, Settings, plan};
 use super::process::Process;
+use super::stages::Stage;
 use super::tasks::PeerCall;
 use crate::metrics::Metrics;
 
 pub(super) enum Event {
     Tick(u64),
-    Turn(u64),
+    Turn(u64, Stage),
+    /// The next step of this member's log write with this number.
+    Write(u64, u64),
+    /// Carries out the member's `next_crash`.
+    Crash(u64),
     Message(Message),
     Snapshot {
         from: u64,
@@ -102,9 +107,14 @@ impl World {
         world
     }
 
-    pub(super) fn after(&mut self, wait: Millis, event: Event) {
+    pub(super) fn next_number(&mut self) -> u64 {
         self.made += 1;
-        self.events.insert((self.now + wait, self.made), event);
+        self.made
+    }
+
+    pub(super) fn after(&mut self, wait: Millis, event: Event) {
+        let number = self.next_number();
+        self.events.insert((self.now + wait, number), event);
     }
 
     pub(super) fn run_until(&mut self, end: Millis) {
@@ -115,7 +125,9 @@ impl World {
                 .wrapping_mul(0x100_0000_01b3);
             match event {
                 Event::Tick(member) => self.tick(member),
-                Event::Turn(member) => self.turn(member),
+                Event::Turn(member, stage) => self.turn(member, stage),
+                Event::Write(member, number) => self.advance_write(member, number),
+                Event::Crash(member) => self.carry_out_crash(member),
                 Event::Message(message) => {
                     let Message { from, to, kind, term, index, commit, reject, ref entries, .. } = message;
                     let count = entries.len();
