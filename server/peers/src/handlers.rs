@@ -10,10 +10,11 @@ use crate::codec::SnapshotHeader;
 
 /// Receives input from peers (etcd: `rafthttp.Raft`).
 pub trait Raft: Send + Sync {
-    /// Delivers valid messages addressed to this member. Must not block. Returns how many were dropped.
+    /// Delivers valid messages addressed to this member, all those of one read together. Must not block, but may send.
+    /// Returns how many were dropped.
     fn deliver(&self, messages: Vec<Message>) -> usize;
 
-    /// Reports that messages to `member` were lost. Must not block.
+    /// Reports that messages to `member` were lost, possibly inside [`Peers::send`](crate::Peers::send). Must not block.
     fn unreachable(&self, member: u64);
 
     /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading

@@ -6,7 +6,7 @@ use engine::Store;
 use replication::MembershipChange;
 
 use super::errors::{decode, undecodable};
-use crate::cluster::{self, LearnerLimits, Members, Membership, Version};
+use crate::cluster::{self, LearnerLimits, Members, Membership};
 use crate::kv::{Failure, Operation};
 use crate::logging::events;
 
@@ -26,11 +26,6 @@ impl MembershipApplier {
 
     pub(super) fn members(&self) -> &Members {
         &self.shared
-    }
-
-    /// Whether the cluster may have members that propose requests of the v2 API.
-    pub(super) fn allows_v2_requests(&self) -> bool {
-        self.shared.get().version() <= Some(Version::OLDEST)
     }
 
     /// Applies a version, attribute or downgrade request.
