@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::apply_stage::ApplyStage;
 use crate::config::Config;
 use crate::error::Error;
 use crate::queue::Inputs;
@@ -26,6 +27,8 @@ const STEP_TIME: Duration = Duration::from_micros(700);
 pub struct Stepper<S: ReplicatedState> {
     pub(crate) core: RaftCore<S>,
     taken: Inputs<S::Ticket>,
+    /// The apply stage, from `start_apply` to `finish_apply`.
+    applying: Option<Box<ApplyStage<S>>>,
     now: Duration,
     /// The handle for submitting proposals.
     pub proposer: Proposer<S::Ticket>,
@@ -54,6 +57,7 @@ impl<S: ReplicatedState> Stepper<S> {
             status: core.status.clone(),
             core,
             taken: Inputs::default(),
+            applying: None,
             now: Duration::ZERO,
         })
     }
@@ -118,10 +122,31 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Runs one batch of the state machine, or installs a snapshot. Returns whether it has more to do. Call `step_raft`
     /// next.
     pub fn step_apply(&mut self) -> Result<bool, Error> {
+        if self.start_apply()? {
+            self.run_apply();
+        }
+        self.finish_apply()
+    }
+
+    /// The first part of `step_apply`: installs a snapshot, and takes the next batch. If it returns true, `run_apply` and
+    /// `finish_apply` must follow. Raft and the log may step between the three, as they do beside a worker thread.
+    pub fn start_apply(&mut self) -> Result<bool, Error> {
+        assert!(self.applying.is_none(), "one batch is applied at a time");
         if self.core.can_install() {
             self.core.install_snapshot()?;
         }
-        self.core.apply_now()?;
+        self.applying = self.core.take_apply(None)?;
+        Ok(self.applying.is_some())
+    }
+
+    /// Applies and publishes the batch that `start_apply` took.
+    pub fn run_apply(&mut self) {
+        self.applying.as_mut().expect("a batch was started").run(&mut || {});
+    }
+
+    /// Reports the batch to raft. Returns whether the stage has more to do.
+    pub fn finish_apply(&mut self) -> Result<bool, Error> {
+        self.applying.take().map_or(Ok(()), |stage| self.core.complete_apply(stage))?;
         Ok(self.core.can_install() || self.core.apply_demand().is_some())
     }
 
@@ -132,7 +157,10 @@ impl<S: ReplicatedState> Stepper<S> {
 
     /// The state machine.
     pub fn state(&mut self) -> &mut S {
-        self.core.state.machine()
+        match &mut self.applying {
+            Some(stage) => &mut stage.state,
+            None => self.core.state.machine(),
+        }
     }
 }
 

@@ -42,6 +42,11 @@ pub(crate) struct NewLog {
 }
 
 impl LogWrite {
+    /// The index of the last entry that it writes.
+    pub fn last_index(&self) -> Option<u64> {
+        self.last_index
+    }
+
     /// Does the work, and returns when the disk has finished.
     pub fn run(&mut self) {
         match &mut self.job {
@@ -51,7 +56,7 @@ impl LogWrite {
     }
 
     /// Starts the write if that is possible without waiting. `run` follows on the same thread.
-    pub(crate) fn start(&mut self) -> bool {
+    pub fn start(&mut self) -> bool {
         match &mut self.job {
             Job::Write(write) => write.start(),
             Job::Exclusive { .. } => false,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::{SystemBucket, View};
 use front::grpc::CallId;
 use replication::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 
@@ -47,8 +47,6 @@ pub(super) struct Observed {
     pub(super) seen: Vec<Seen>,
     /// Acts as if scrubbing had found corruption in the log.
     pub(super) reports_log_corruption: bool,
-    /// Set when it publishes, maintains or installs, which raft may have to hear of.
-    pub(super) has_worked: bool,
     /// The index of the state that it was started with, or that a snapshot brought. The log need not have it.
     pub(super) given_index: u64,
     authorizer: Arc<Authorizer>,
@@ -62,7 +60,6 @@ impl Observed {
     pub(super) fn new(machine: Applier, authorizer: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
         let mut observed = Observed {
-            has_worked: false,
             given_index: machine.last_applied().index,
             machine,
             seen,
@@ -189,6 +186,10 @@ impl Apply for Observed {
         self.machine.caller_id(waiter)
     }
 
+    fn detach(&self) -> Option<Box<dyn Detached<Waiter>>> {
+        self.machine.detach()
+    }
+
     fn leadership_changed(&mut self, leadership: Leadership) {
         if leadership.is_leader {
             self.unpublished.push(Seen::Leads(leadership.term));
@@ -197,7 +198,6 @@ impl Apply for Observed {
     }
 
     fn publish_batch(&mut self, progress: Progress) {
-        self.has_worked = true;
         self.machine.publish_batch(progress);
         if self.port.has_stopped() {
             return;
@@ -237,7 +237,7 @@ impl Snapshots for Observed {
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
-        (self.has_worked, self.given_index) = (true, snapshot.at.index);
+        self.given_index = snapshot.at.index;
         self.machine.install_snapshot(snapshot);
         self.check_members();
         self.seen.push(Seen::Installed);
@@ -247,7 +247,6 @@ impl Snapshots for Observed {
 
 impl Maintain for Observed {
     fn run_maintenance(&mut self) -> Maintenance {
-        self.has_worked = true;
         let maintenance = self.machine.run_maintenance();
         if !self.reports_log_corruption {
             return maintenance;

@@ -139,7 +139,7 @@ pub(super) struct Settings {
     pub(super) sync_time: Millis,
     /// A member whose disk is always much slower; 0 for none.
     pub(super) slow_member: u64,
-    /// The longest time between a step of raft and the next step of the log stage, and of apply.
+    /// The longest wait before a step of the log stage, and before each of the three steps of apply.
     pub(super) log_delay: Millis,
     pub(super) apply_delay: Millis,
     /// The maximum message delay in a healthy network.
@@ -163,7 +163,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         learners: one_of(&[0, 0, 1, 2]),
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
-        catch_up_entries: one_of(&[0, 10, 100]),
+        catch_up_entries: one_of(&[0, 10, 50]),
         applied_bytes_per_turn: one_of(&[300, 4 << 20]),
         checkpoint_turns: one_of(&[0, 5]) as u32,
         overlaps: one_of(&[0, 1]) == 1,
@@ -171,7 +171,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         sync_time: one_of(&[1, 4, 12]),
         slow_member: one_of(&[0, 1, 2, 3]),
         log_delay: one_of(&[0, 5]),
-        apply_delay: one_of(&[0, 10, 100]),
+        apply_delay: one_of(&[0, 10, 50]),
         latency: one_of(&[2, 10, 30]),
         memory_bytes: None,
         retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),

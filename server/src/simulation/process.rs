@@ -17,7 +17,7 @@ use super::database;
 use super::host::Host;
 use super::observed::Observed;
 use super::plan::{ELECTION, Millis, Settings};
-use super::stages::Writes;
+use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
 use crate::alarm::Alarms;
@@ -87,7 +87,8 @@ pub(super) struct Process {
     pub(super) member: Arc<Member>,
     pub(super) tasks: Tasks,
     pub(super) writes: Writes,
-    /// Raft has ticked since the last step of apply.
+    pub(super) apply_phase: ApplyPhase,
+    /// Raft has ticked since apply last took a batch.
     pub(super) has_ticked: bool,
     pub(super) shared: Shared,
     pub(super) staging: StagingDir,
@@ -129,6 +130,7 @@ impl Process {
             member,
             tasks,
             writes: Writes::default(),
+            apply_phase: ApplyPhase::Idle,
             has_ticked: false,
             shared,
             staging,

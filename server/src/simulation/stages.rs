@@ -3,7 +3,7 @@
 //! ```text
 //!  raft    steps when an input arrives, and at each tick
 //!  log     starts a write ... the disk runs it ... raft learns of it       several at a time, each with its own delays
-//!  apply   steps some time after raft
+//!  apply   takes a batch ... applies and publishes it ... raft learns of it
 //! ```
 //!
 //! A sync outside a log write, such as a checkpoint's, blocks only the stage that waits for it.
@@ -13,7 +13,7 @@ use std::mem;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use replication::{LogWrite, Position};
+use replication::LogWrite;
 
 use super::plan::{Kind, Millis, TICK};
 use super::world::{Event, World};
@@ -28,6 +28,16 @@ pub(super) enum Stage {
     Apply,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ApplyPhase {
+    #[default]
+    Idle,
+    /// With `has_ticked`, the batch includes the maintenance of a tick.
+    Started { has_ticked: bool },
+    /// Raft does not know yet.
+    Applied,
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct Schedule {
     has_turn: bool,
@@ -40,7 +50,10 @@ pub(super) struct Writes(BTreeMap<u64, StartedWrite>);
 
 struct StartedWrite {
     write: LogWrite,
+    /// It is asynchronous, so a power cut can tear it before it has run.
+    is_submitted: bool,
     has_run: bool,
+    is_truncated: bool,
 }
 
 impl World {
@@ -90,9 +103,15 @@ impl World {
             process.tasks.tick();
         }
         process.tasks.run(&process.member);
-        let operations = host.disk.fake.operations();
+        let (operations, was_recovering) = (host.disk.fake.operations(), process.stepper.status.is_recovering());
         let more = if ticked { process.stepper.tick_raft() } else { process.stepper.step_raft() };
-        assert_eq!(host.disk.fake.operations(), operations, "raft uses the disk of member {id}");
+        // The end of a recovery removes a marker, and a tick does the work of the log's maintenance thread.
+        let may_use_disk = was_recovering || ticked;
+        assert!(may_use_disk || host.disk.fake.operations() == operations, "raft uses the disk of member {id}");
+        let last_index = process.stepper.status.last_index();
+        for started in process.writes.0.values_mut() {
+            started.is_truncated |= started.write.last_index() > Some(last_index);
+        }
         process.has_ticked |= ticked;
         let Some(more) = self.end_step(id, more) else { return };
         if more {
@@ -138,9 +157,10 @@ impl World {
         if disk.fake.operations() != operations {
             self.wake(id);
         }
-        if let Some(write) = started {
+        if let Some(mut write) = started {
+            let is_submitted = write.start();
             let (number, wait) = (self.next_number(), self.sync_time(id));
-            self.process(id).writes.0.insert(number, StartedWrite { write, has_run: false });
+            self.process(id).writes.0.insert(number, StartedWrite { write, is_submitted, has_run: false, is_truncated: false });
             if self.host(id).next_crash.is_some() {
                 let wait = self.rng.random_range(0..=wait + wait / 8);
                 self.after(wait, Event::Crash(id));
@@ -178,8 +198,11 @@ impl World {
 
     fn complete_write(&mut self, id: u64, number: u64) {
         let process = self.process(id);
-        let write = process.writes.0.remove(&number).unwrap().write;
+        let StartedWrite { write, is_truncated, .. } = process.writes.0.remove(&number).unwrap();
         let result = process.stepper.finish_write(write);
+        if is_truncated {
+            self.count("writes truncated before they complete");
+        }
         if self.end_step(id, result).is_some() {
             self.wake(id);
         }
@@ -190,39 +213,60 @@ impl World {
     pub(super) fn interrupt_writes(&mut self, id: u64) {
         let host = self.host(id);
         let (disk, Some(process)) = (host.disk.clone(), &mut host.process) else { return };
-        let (stored, mut pending): (Vec<_>, Vec<_>) =
-            mem::take(&mut process.writes.0).into_values().partition(|started| started.has_run);
-        stored.iter().for_each(|_| self.count("crashes with a write that has run"));
-        pending.shuffle(&mut self.rng);
-        for StartedWrite { mut write, .. } in pending {
-            match self.rng.random_range(0..4) {
-                0 => self.count("crashes that lose a write"),
-                1 if disk.faults().syncs_until_failure != Some(0) => {
+        let mut writes = mem::take(&mut process.writes);
+        let mut in_any_order: Vec<_> = writes.0.values_mut().collect();
+        in_any_order.shuffle(&mut self.rng);
+        for StartedWrite { write, is_submitted, has_run, .. } in in_any_order {
+            let syncs_fail = disk.faults().syncs_until_failure == Some(0);
+            let outcome = match self.rng.random_range(0..4) {
+                _ if *has_run => "crashes with a write that has run",
+                0 if !syncs_fail => {
                     write.run();
-                    self.count("crashes with a write that has run");
+                    "crashes with a write that has run"
                 }
+                _ if *is_submitted => "crashes that tear a write",
+                1 => "crashes that lose a write",
                 _ => {
                     disk.faults().syncs_until_failure = Some(0);
                     write.run();
-                    self.count("crashes that tear a write");
+                    "crashes that tear a write"
                 }
-            }
+            };
+            self.count(outcome);
         }
+        // Dropping a submitted write before the power cut would complete it.
+        self.process(id).writes = writes;
     }
 
+    /// Takes a batch, runs it, or reports it to raft.
     fn step_apply(&mut self, id: u64) {
         let (now, host) = (self.now, self.host(id));
         let (syncs, process) = (host.disk.faults().syncs, host.process.as_mut().unwrap());
-        let more = process.stepper.step_apply();
-        let has_worked = mem::take(&mut process.stepper.state().has_worked);
-        if mem::take(&mut process.has_ticked) && more.is_ok() {
-            host.disk.faults().flipped.iter_mut().for_each(|flipped| flipped.ticked(now));
-        }
+        let (phase, given_index) = (mem::take(&mut process.apply_phase), process.stepper.state().given_index);
+        let more = match phase {
+            ApplyPhase::Idle => process.stepper.start_apply().inspect(|has_batch| {
+                if *has_batch {
+                    process.apply_phase = ApplyPhase::Started { has_ticked: mem::take(&mut process.has_ticked) };
+                }
+            }),
+            ApplyPhase::Started { has_ticked } => {
+                process.stepper.run_apply();
+                process.apply_phase = ApplyPhase::Applied;
+                host.disk.faults().flipped.iter_mut().filter(|_| has_ticked).for_each(|flipped| flipped.ticked(now));
+                Ok(true)
+            }
+            ApplyPhase::Applied => process.stepper.finish_apply(),
+        };
+        let has_installed = process.stepper.state().given_index != given_index;
         self.wait_for_syncs(id, Stage::Apply, syncs);
         let Some(more) = self.end_step(id, more) else { return };
         self.check_stored_state(id);
-        if more || has_worked {
+        if phase == ApplyPhase::Applied || has_installed || self.host(id).disk.faults().syncs != syncs {
             self.wake(id);
+        }
+        if more {
+            let wait = self.delay(self.settings.apply_delay);
+            self.schedule(id, Stage::Apply, wait);
         }
     }
 }
