@@ -193,6 +193,7 @@ impl World {
         // The only voter applies entries while it writes them.
         let last = self.oracle.last();
         if last != before
+            && last.index > self.oracle.changed_at
             && self.oracle.membership.voters.len() == 1
             && !self.process(member).stepper.is_idle()
         {

@@ -40,7 +40,10 @@ impl World {
         let (mut rng, until) = (ChaCha8Rng::seed_from_u64(seed), self.now + lasts);
         let all: Vec<u64> = self.hosts.keys().copied().collect();
         let random_member = all[rng.random_range(0..all.len())];
-        let member = self.leader().filter(|_| rng.random()).unwrap_or(random_member);
+        let member = self
+            .leader()
+            .filter(|_| rng.random() || kind == Kind::StalledAndIsolated)
+            .unwrap_or(random_member);
         self.trace_line(format_args!("it strikes {member}"));
         let (runs, can_spare) = (
             self.hosts[&member].process.is_some(),

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use engine::{SystemBucket, View};
 use front::grpc::CallId;
 use replication::{
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
-    RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position,
+    Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 
 use super::disk_faults::Disk;

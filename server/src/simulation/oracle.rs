@@ -84,6 +84,10 @@ impl Oracle {
         Oracle { retention: settings.retention, ..Oracle::default() }
     }
 
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        self.log.get(index as usize - 1).map(|chosen| chosen.term)
+    }
+
     /// When the store first had this revision.
     pub(super) fn time_of(&self, revision: i64) -> Millis {
         let first = self.log.partition_point(|chosen| chosen.revision < revision);

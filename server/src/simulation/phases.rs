@@ -114,7 +114,7 @@ impl World {
     /// One scenario that the cluster survives.
     fn disturb(&mut self) {
         let (leader, Some(follower)) = self.roles() else { return };
-        match self.rng.random_range(0..4) {
+        match self.settings.scenario % 4 {
             0 => self.roll_back(follower),
             1 => self.transfer_leadership(leader, follower),
             2 => self.fail_over(leader, follower),
@@ -124,9 +124,9 @@ impl World {
 
     /// One scenario after which the cluster is not the same.
     fn end(&mut self) {
-        match (self.rng.random_range(0..3), self.roles().1) {
-            (0, Some(follower)) if self.oracle.membership.learners.is_empty() => self.wipe(follower),
-            (1 | 2, Some(follower)) if self.settings.hash_check_interval > 0 => self.diverge(follower),
+        match self.roles().1 {
+            Some(follower) if self.settings.hash_check_interval > 0 => self.diverge(follower),
+            Some(follower) if self.settings.scenario % 3 == 1 => self.wipe(follower),
             _ => self.force_new_cluster(),
         }
     }

@@ -63,7 +63,7 @@ pub(super) enum Kind {
     SlowDisk,
     /// No log write ends.
     StalledDisk,
-    /// A member is cut off while its log writes stall, and hears from the next leader before they end.
+    /// The leader is cut off while its log writes stall, and hears from the next leader before they end.
     StalledAndIsolated,
     /// The apply stage does not run, as during a long transaction.
     StuckApply,
@@ -152,6 +152,8 @@ pub(super) struct Settings {
     pub(super) hash_check_interval: Millis,
     /// A member that reports an older version until its first restart; 0 for none.
     pub(super) outdated_member: u64,
+    /// Selects the scenarios after convergence.
+    pub(super) scenario: u64,
 }
 
 /// Each run uses only some kinds of faults, so that those often coincide.
@@ -175,11 +177,14 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         latency: one_of(&[2, 10, 30]),
         memory_bytes: None,
         retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),
-        hash_check_interval: one_of(&[0, 7000]),
+        hash_check_interval: if case.seed % 3 == 2 { 7000 } else { 0 },
+        scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };
-    let kinds: Vec<Kind> =
-        KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();
+    let kinds: Vec<Kind> = KINDS
+        .into_iter()
+        .filter(|kind| matches!(kind, Kind::Crash | Kind::StalledAndIsolated) || rng.random_ratio(2, 3))
+        .collect();
     let mut faults = Vec::new();
     for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];
@@ -189,11 +194,13 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             Kind::FullDisk => 40,
             Kind::BadNetwork => 20,
             Kind::Pause => 8,
-            Kind::StalledAndIsolated => 5,
+            Kind::StalledAndIsolated => 4,
             Kind::StalledDisk | Kind::StuckApply => [1, 3, 14][rng.random_range(0..3)],
             _ => [1, 4, 10][rng.random_range(0..3)],
         };
-        let lasts = rng.random_range(1..longest * ELECTION);
+        // The others need time to elect a leader.
+        let shortest = if kind == Kind::StalledAndIsolated { 2 * ELECTION } else { 1 };
+        let lasts = rng.random_range(shortest..longest * ELECTION);
         let fault =
             Fault { kind, at: rng.random_range(FAULTS_START..FAULTS_END - lasts), lasts, seed: rng.random() };
         faults.extend((case.faults >> number & 1 == 1).then_some(fault));

@@ -50,6 +50,8 @@ pub(super) struct Writes(BTreeMap<u64, StartedWrite>);
 
 struct StartedWrite {
     write: LogWrite,
+    /// The member's term at the start.
+    term: u64,
     /// It is asynchronous, so a power cut can tear it before it has run.
     is_submitted: bool,
     has_run: bool,
@@ -97,20 +99,28 @@ impl World {
     }
 
     pub(super) fn step_raft(&mut self, id: u64, ticked: bool) {
-        let host = self.host(id);
+        let host = self.hosts.get_mut(&id).unwrap();
         let process = host.process.as_mut().unwrap();
         if ticked {
             process.tasks.tick();
         }
         process.tasks.run(&process.member);
-        let (operations, was_recovering) = (host.disk.fake.operations(), process.stepper.status.is_recovering());
+        let (operations, was_recovering) =
+            (host.disk.fake.operations(), process.stepper.status.is_recovering());
         let more = if ticked { process.stepper.tick_raft() } else { process.stepper.step_raft() };
-        // The end of a recovery removes a marker, and a tick does the work of the log's maintenance thread.
-        let may_use_disk = was_recovering || ticked;
-        assert!(may_use_disk || host.disk.fake.operations() == operations, "raft uses the disk of member {id}");
-        let last_index = process.stepper.status.last_index();
+        // Raft itself writes the markers of lost data, and a tick does the work of the log's maintenance thread.
+        let may_use_disk =
+            was_recovering || process.stepper.status.is_recovering() || more.is_err() || ticked;
+        assert!(
+            may_use_disk || host.disk.fake.operations() == operations,
+            "raft uses the disk of member {id}"
+        );
+        let status = &process.stepper.status;
         for started in process.writes.0.values_mut() {
-            started.is_truncated |= started.write.last_index() > Some(last_index);
+            let is_replaced =
+                |index| index <= status.commit() && self.oracle.term_at(index) > Some(started.term);
+            let is_gone = |index| index > status.last_index() || is_replaced(index);
+            started.is_truncated |= started.write.last_index().is_some_and(is_gone);
         }
         process.has_ticked |= ticked;
         let Some(more) = self.end_step(id, more) else { return };
@@ -158,9 +168,12 @@ impl World {
             self.wake(id);
         }
         if let Some(mut write) = started {
-            let is_submitted = write.start();
+            let (is_submitted, term) = (write.start(), self.process(id).stepper.status.term());
             let (number, wait) = (self.next_number(), self.sync_time(id));
-            self.process(id).writes.0.insert(number, StartedWrite { write, is_submitted, has_run: false, is_truncated: false });
+            self.process(id).writes.0.insert(
+                number,
+                StartedWrite { write, term, is_submitted, has_run: false, is_truncated: false },
+            );
             if self.host(id).next_crash.is_some() {
                 let wait = self.rng.random_range(0..=wait + wait / 8);
                 self.after(wait, Event::Crash(id));
@@ -246,13 +259,19 @@ impl World {
         let more = match phase {
             ApplyPhase::Idle => process.stepper.start_apply().inspect(|has_batch| {
                 if *has_batch {
-                    process.apply_phase = ApplyPhase::Started { has_ticked: mem::take(&mut process.has_ticked) };
+                    process.apply_phase =
+                        ApplyPhase::Started { has_ticked: mem::take(&mut process.has_ticked) };
                 }
             }),
             ApplyPhase::Started { has_ticked } => {
                 process.stepper.run_apply();
                 process.apply_phase = ApplyPhase::Applied;
-                host.disk.faults().flipped.iter_mut().filter(|_| has_ticked).for_each(|flipped| flipped.ticked(now));
+                host.disk
+                    .faults()
+                    .flipped
+                    .iter_mut()
+                    .filter(|_| has_ticked)
+                    .for_each(|flipped| flipped.ticked(now));
                 Ok(true)
             }
             ApplyPhase::Applied => process.stepper.finish_apply(),

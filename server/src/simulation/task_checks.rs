@@ -90,8 +90,12 @@ impl Oracle {
                 self.model.apply(Request::Compact(revision));
             }
             TaskRequest::Publish(member) => assert_eq!(Some(member), proposer_of(id)),
+            // 0 is the whole cluster, if too few hashes are comparable for a majority.
             TaskRequest::Alarm(member) => {
-                assert_eq!(Some(member), self.diverged, "an intact member is called corrupt")
+                assert!(
+                    self.diverged.is_some_and(|id| [id, 0].contains(&member)),
+                    "member {member} is called corrupt"
+                )
             }
             TaskRequest::Expire { .. } | TaskRequest::Version(_) => {}
         }
