@@ -82,7 +82,7 @@ impl<S: ReplicatedState> Stepper<S> {
             self.step_raft()?;
         }
         self.step_apply()?;
-        Ok(self.step_raft()? || !self.is_idle() || self.core.apply_demand().is_some())
+        Ok(self.step_raft()? || !self.is_idle() || self.core.has_apply_job())
     }
 
     /// Steps raft alone, with the queued inputs and the results of the other stages. Returns whether it has more to do
@@ -149,7 +149,7 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Reports the batch to raft. Returns whether the stage has more to do.
     pub fn finish_apply(&mut self) -> Result<bool, Error> {
         self.applying.take().map_or(Ok(()), |stage| self.core.complete_apply(stage))?;
-        Ok(self.core.can_install() || self.core.apply_demand().is_some())
+        Ok(self.core.can_install() || self.core.has_apply_job())
     }
 
     /// Whether no stage has work, apart from maintenance and the queued inputs.

@@ -80,7 +80,7 @@ impl World {
             | Kind::FastTicks
             | Kind::BadNetwork => self.begin_fault(member, kind, until),
             Kind::StalledAndIsolated if runs => {
-                self.begin_fault(member, Kind::StalledDisk, until + rng.random_range(0..ELECTION));
+                self.begin_fault(member, Kind::StalledDisk, until + rng.random_range(0..2 * ELECTION));
                 self.cut_links(until, |from, to| from == member || to == member);
                 (0..rng.random_range(1..16)).for_each(|_| _ = self.write(member));
             }
@@ -114,7 +114,7 @@ impl World {
         self.count(&format!("fault {kind:?}"));
     }
 
-    fn cut_links(&mut self, until: Millis, mut is_cut: impl FnMut(u64, u64) -> bool) {
+    pub(super) fn cut_links(&mut self, until: Millis, mut is_cut: impl FnMut(u64, u64) -> bool) {
         let links = self.hosts.keys().flat_map(|from| self.hosts.keys().map(|to| (*from, *to)));
         self.network
             .cut_until

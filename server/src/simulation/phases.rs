@@ -34,6 +34,7 @@ impl World {
         self.converge();
         self.block_leaders_apply();
         self.stall_leaders_disk();
+        self.truncate_stalled_write();
         self.disturb();
         self.end();
     }
@@ -155,6 +156,22 @@ impl World {
         self.begin_fault(leader, Kind::StalledDisk, self.now + 5 * ELECTION);
         self.serve(follower, "the leader's disk");
         self.within(3 * ELECTION, "a hand-over", |world| world.leader().is_some_and(|next| next != leader));
+        self.lasting.clear();
+        self.converge();
+    }
+
+    /// A new leader replaces an entry while its predecessor is still writing it.
+    fn truncate_stalled_write(&mut self) {
+        // Let the log seal itself, so that the write that stalls is the entry's.
+        self.run_until(self.now + 5 * TICK);
+        let (leader, Some(_)) = self.roles() else { return };
+        let (term, end) = (self.oracle.last().term, self.now + 30 * ELECTION);
+        self.begin_fault(leader, Kind::StalledDisk, end);
+        self.cut_links(end, |from, to| from == leader || to == leader);
+        self.write(leader);
+        self.within(20 * ELECTION, "a new leader", |world| world.oracle.last().term > term);
+        self.network.cut_until.clear();
+        self.run_until(self.now + ELECTION);
         self.lasting.clear();
         self.converge();
     }

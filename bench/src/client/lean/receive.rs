@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use http2::frame::{
+    self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting,
+};
+
 use super::super::Failure;
 use super::super::events::Events;
 use super::close_reason::CloseReason;
-use super::connection::{CONNECTION_WINDOW, Connection, STREAM_WINDOW};
-use super::frame::{self, Frame, TooLong, flag, kind, setting};
+use super::connection::{CONNECTION_WINDOW, Connection, MAX_HEADER_BYTES, STREAM_WINDOW};
 use super::stream::ResponseHeaders;
-
-/// The limit on an encoded header block that spans CONTINUATION frames. The decoded size has the same limit.
-const MAX_BLOCK_BYTES: usize = 64 << 10;
-const FRAME_SIZES: std::ops::RangeInclusive<u32> = 16_384..=16_777_215;
 
 impl Connection {
     /// Processes received bytes and appends the resulting events.
@@ -22,16 +21,20 @@ impl Connection {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), CloseReason> {
-        if self.partial_frame.is_empty() {
-            let left = self.frames(bytes, at, events)?;
-            self.partial_frame.extend_from_slice(&bytes[bytes.len() - left..]);
-            return Ok(());
+        let mut rest = bytes;
+        // Only the frame that spans two reads is copied: first its header, then its payload.
+        while !self.partial_frame.is_empty() && !rest.is_empty() {
+            let mut partial = std::mem::take(&mut self.partial_frame);
+            let length = partial.first_chunk().map_or(0, |header| Header::decode(header).length);
+            let (part, after) = rest.split_at(rest.len().min(HEADER_BYTES + length - partial.len()));
+            partial.extend_from_slice(part);
+            if self.frames(&partial, at, events)? == 0 {
+                partial.clear();
+            }
+            (self.partial_frame, rest) = (partial, after);
         }
-        let mut all = std::mem::take(&mut self.partial_frame);
-        all.extend_from_slice(bytes);
-        let left = self.frames(&all, at, events)?;
-        all.drain(..all.len() - left);
-        self.partial_frame = all;
+        let left = self.frames(rest, at, events)?;
+        self.partial_frame.extend_from_slice(&rest[rest.len() - left..]);
         Ok(())
     }
 
@@ -41,7 +44,7 @@ impl Connection {
         if !self.has_settings && bytes.starts_with(b"HTTP/1.") {
             return Err(CloseReason::Http1);
         }
-        while let Some(frame) = Frame::take(&mut rest)
+        while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES)
             .map_err(|TooLong| CloseReason::Protocol("a frame is larger than was allowed"))?
         {
             self.frame(&frame, at, events)?;
@@ -84,7 +87,8 @@ impl Connection {
     }
 
     fn has_begun(&self, id: u32) -> bool {
-        id % 2 == 1 && id < self.next && self.streams.get(&id).is_none_or(|stream| !stream.is_queued)
+        // Streams start in id order, so all from the first queued one on are unknown to the server.
+        id % 2 == 1 && id < self.waiting.front().copied().unwrap_or(self.next)
     }
 
     fn data(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
@@ -149,7 +153,7 @@ impl Connection {
         };
         block.extend_from_slice(frame.payload);
         // Empty frames do not count against the size limit, so they could continue forever.
-        if block.len() > MAX_BLOCK_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
+        if block.len() > MAX_HEADER_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
             return Err(CloseReason::Protocol("a header block without end"));
         }
         if frame.has(flag::END_HEADERS) {
@@ -170,7 +174,9 @@ impl Connection {
         events: &mut Events,
     ) -> Result<(), CloseReason> {
         let mut head = ResponseHeaders::default();
-        self.decoder.decode(block, |name, value| head.field(name, value))?;
+        if self.decoder.decode(block, |name, value| head.field(name, value))?.is_too_large {
+            return Err(CloseReason::Protocol("headers are larger than 65536 bytes"));
+        }
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         if !stream.has_headers {
             if head.status.is_some_and(|status| (100..200).contains(&status)) && !end_stream {
@@ -208,8 +214,7 @@ impl Connection {
     }
 
     fn reset(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
-        let code =
-            read_u32(frame.payload).ok_or(CloseReason::Protocol("an RST_STREAM frame of wrong length"))?;
+        let code = frame.u32().ok_or(CloseReason::Protocol("an RST_STREAM frame of wrong length"))?;
         if let Some(stream) = self.streams.get_mut(&frame.stream) {
             // A reset closes both directions.
             stream.end_sent = true;
@@ -226,12 +231,8 @@ impl Connection {
                 Err(CloseReason::Protocol("an answer to SETTINGS says more"))
             };
         }
-        let (settings, []) = frame.payload.as_chunks::<6>() else {
-            return Err(CloseReason::Protocol("a SETTINGS frame of wrong length"));
-        };
-        for setting in settings {
-            let name = u16::from_be_bytes([setting[0], setting[1]]);
-            let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
+        let settings = frame.settings().ok_or(CloseReason::Protocol("a SETTINGS frame of wrong length"))?;
+        for (name, value) in settings {
             match name {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit(value as usize),
                 setting::ENABLE_PUSH if value != 0 => {
@@ -310,8 +311,7 @@ impl Connection {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), CloseReason> {
-        let more =
-            read_u32(frame.payload).ok_or(CloseReason::Protocol("a WINDOW_UPDATE frame of wrong length"))?;
+        let more = frame.u32().ok_or(CloseReason::Protocol("a WINDOW_UPDATE frame of wrong length"))?;
         let more = i64::from(more & 0x7fff_ffff);
         if frame.stream == 0 {
             self.send_window += more;
@@ -329,9 +329,4 @@ impl Connection {
         self.send_blocked();
         Ok(())
     }
-}
-
-/// Parses a payload that is exactly one 32-bit integer.
-fn read_u32(payload: &[u8]) -> Option<u32> {
-    payload.try_into().ok().map(u32::from_be_bytes)
 }
