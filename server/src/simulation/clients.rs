@@ -174,7 +174,7 @@ impl World {
 
     /// After a step: passes what the member did, and its responses, to the oracle.
     pub(super) fn collect_outputs(&mut self, member: u64) {
-        let before = self.oracle.last();
+        let (before, has_news) = (self.oracle.last(), !self.process(member).stepper.state().seen.is_empty());
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
             self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
@@ -218,6 +218,13 @@ impl World {
                 Err(_) => self.process(member).read_calls.push((read, result)),
             }
         }
+        // A busy event loop finds its timers due together with new events.
+        if has_news || self.now >= FAULTS_END || self.rng.random_ratio(1, 16) {
+            self.run_watcher(member);
+        }
+    }
+
+    fn run_watcher(&mut self, member: u64) {
         let host = self.hosts.get_mut(&member).unwrap();
         let (may_be_wrong, process) = (host.may_read_wrongly(), host.process.as_mut().unwrap());
         if !may_be_wrong && let Err(status) = process.shared.watcher.run(&self.oracle.model) {

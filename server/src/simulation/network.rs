@@ -79,6 +79,7 @@ impl World {
             let own = process.stepper.state().machine.store().reader();
             match database::receive(&process.staging, snapshot, &own) {
                 Ok(snapshot) => {
+                    process.has_new_snapshot = true;
                     host.arm_sync_failure();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);
                     self.wake(to);

@@ -5,6 +5,7 @@ use rand::RngExt as _;
 use replication::{Apply as _, Bootstrap, Membership};
 
 use super::clients::Read;
+use super::database::DATABASE;
 use super::durability::DurableState;
 use super::operator::Goal;
 use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Kind, Millis, TICK};
@@ -35,6 +36,7 @@ impl World {
         self.block_leaders_apply();
         self.stall_leaders_disk();
         self.truncate_stalled_write();
+        self.corrupt_a_database();
         self.disturb();
         self.end();
     }
@@ -176,6 +178,16 @@ impl World {
         self.converge();
     }
 
+    /// A follower replaces its corrupt database. During the faults, a cluster is rarely stable enough for that.
+    fn corrupt_a_database(&mut self) {
+        let (_, Some(follower)) = self.roles() else { return };
+        self.crash(follower, 0);
+        let host = self.hosts.get_mut(&follower).unwrap();
+        (0..20).for_each(|_| host.disk.flip_bit(DATABASE, &mut self.rng));
+        (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());
+        self.converge();
+    }
+
     /// A write and a read at this member succeed before anything can time out.
     fn serve(&mut self, member: u64, despite: &str) {
         let (id, rejections) = (self.write(member), self.oracle.rejections);
@@ -259,7 +271,17 @@ impl World {
 
     fn force_new_cluster(&mut self) {
         self.count("end: forced");
-        let survivor = self.running()[self.rng.random_range(0..self.hosts.len())];
+        if self.oracle.membership.learners.is_empty() {
+            self.join(Goal::Learner);
+            self.converge();
+        }
+        let Membership { voters, learners } = &self.oracle.membership;
+        let candidates = if self.settings.scenario % 4 == 3 { learners } else { voters };
+        let survivor = candidates[self.rng.random_range(0..candidates.len())];
+        // The new cluster has only what the survivor has written, which may be less than it has applied.
+        self.within(20 * ELECTION, "an idle survivor", |world| {
+            world.is_quiescent() && world.process(survivor).stepper.is_idle()
+        });
         self.hosts.retain(|member, _| *member == survivor);
         self.crash(survivor, 0);
         self.host(survivor).is_forced = true;

@@ -90,6 +90,8 @@ pub(super) struct Process {
     pub(super) apply_phase: ApplyPhase,
     /// Raft has ticked since apply last took a batch.
     pub(super) has_ticked: bool,
+    /// A snapshot has arrived since raft's last step.
+    pub(super) has_new_snapshot: bool,
     pub(super) shared: Shared,
     pub(super) staging: StagingDir,
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
@@ -132,6 +134,7 @@ impl Process {
             writes: Writes::default(),
             apply_phase: ApplyPhase::Idle,
             has_ticked: false,
+            has_new_snapshot: false,
             shared,
             staging,
             calls: BTreeMap::new(),

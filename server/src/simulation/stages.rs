@@ -108,9 +108,10 @@ impl World {
         let (operations, was_recovering) =
             (host.disk.fake.operations(), process.stepper.status.is_recovering());
         let more = if ticked { process.stepper.tick_raft() } else { process.stepper.step_raft() };
-        // Raft itself writes the markers of lost data, and a tick does the work of the log's maintenance thread.
-        let may_use_disk =
-            was_recovering || process.stepper.status.is_recovering() || more.is_err() || ticked;
+        // Raft itself writes the markers of lost data, and deletes a snapshot that a newer one replaces. A tick does the
+        // work of the log's maintenance thread.
+        let has_lost_data = was_recovering || process.stepper.status.is_recovering() || more.is_err();
+        let may_use_disk = mem::take(&mut process.has_new_snapshot) || has_lost_data || ticked;
         assert!(
             may_use_disk || host.disk.fake.operations() == operations,
             "raft uses the disk of member {id}"
