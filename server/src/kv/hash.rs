@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::{HashKvResponse, HashResponse};
-use engine::{HashKv, HashProgress, Reader, RevisionError, View};
+use engine::{HashKv, HashProgress, KeyRange, Reader, RevisionError, View};
 use front::grpc::{self, Status};
 
 use super::Failure;
@@ -17,17 +17,37 @@ const EMPTY_HASH: u32 = 1_084_519_789;
 /// The hashes computed at recent compactions. `HashKV` at exactly such a revision returns the cached hash, so members
 /// are comparable regardless of how many records they have removed.
 #[derive(Debug, Default)]
-pub struct CompactionHashes(Mutex<Vec<HashKv>>);
+pub struct CompactionHashes {
+    kept: Mutex<Vec<HashKv>>,
+    /// See [`CompactionHashes::before_compaction`].
+    of_empty_store: Mutex<Vec<HashKv>>,
+}
 
 impl CompactionHashes {
     fn kept(&self) -> MutexGuard<'_, Vec<HashKv>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn of_empty_store(&self) -> MutexGuard<'_, Vec<HashKv>> {
+        self.of_empty_store.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The hash of a member that has not yet applied the compaction at `revision`, if it may differ from the cached one.
+    /// As in etcd, it does if that revision deleted the last key.
+    pub(crate) fn before_compaction(&self, revision: i64) -> Option<HashKv> {
+        self.of_empty_store().iter().rfind(|hash| hash.revision == revision).copied()
     }
 
     /// Computes and caches the hash for a compaction at `revision`. `before` is the state before the compaction, and no
     /// record is removed meanwhile. Gives up if a snapshot replaces the store.
     pub(crate) fn compute(&self, before: View, reader: &Reader, revision: i64) -> Result<(), engine::Error> {
         let mut walk = before.hash_begin_at_compaction(revision)?;
+        if is_empty_at(&before, revision)? {
+            let (hash, mut hashes) = (before.hash_kv(revision)?, self.of_empty_store());
+            hashes.push(hash);
+            let surplus = hashes.len().saturating_sub(MAX_HASHES);
+            hashes.drain(..surplus);
+        }
         let mut view = before;
         let hash = loop {
             match view.hash_slice(&mut walk, SLICE_RECORDS)? {
@@ -64,6 +84,17 @@ impl CompactionHashes {
     pub(crate) fn at(&self, revision: i64) -> Option<HashKv> {
         self.kept().iter().find(|hash| hash.revision == revision).copied()
     }
+}
+
+fn is_empty_at(view: &View, revision: i64) -> Result<bool, engine::Error> {
+    Ok(view.contents().count(&KeyRange::all(), revision)? == 0)
+}
+
+/// The hash of a member that has since compacted at the view's revision, if it may differ from the view's own. See
+/// [`CompactionHashes::before_compaction`].
+pub(crate) fn hash_after_compaction(view: &View) -> Result<Option<HashKv>, engine::Error> {
+    let revision = view.revision();
+    is_empty_at(view, revision)?.then(|| view.contents().hash_at_compaction(revision)).transpose()
 }
 
 /// The records hashed before switching to a newer view: a few milliseconds.

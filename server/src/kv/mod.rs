@@ -39,7 +39,7 @@ pub(crate) use failure::Failure;
 pub(crate) use flat_txn::Op;
 pub use flat_txn::Txn;
 pub use hash::CompactionHashes;
-pub(crate) use hash::{hash_all, hash_kv};
+pub(crate) use hash::{hash_after_compaction, hash_all, hash_kv};
 pub(crate) use long_range::{LongRange, SortedKeys};
 pub(crate) use overlap::check_kept_keys;
 pub(crate) use piece_sender::{PieceMemory, PieceSender, SENDER_BYTES};

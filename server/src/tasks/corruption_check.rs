@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
+use engine::HashKv;
 use front::grpc::{self, Status};
 use peers::Request;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
-use crate::kv::{Operation, hash_kv};
+use crate::kv::{Operation, hash_after_compaction, hash_kv};
 use crate::logging::events;
 use crate::member::Member;
 
@@ -67,12 +68,28 @@ impl HashKvBody {
     }
 }
 
+/// A history whose last revision deleted the last key has two valid hashes: one before a compaction at that revision,
+/// and one after it. Replaces the `other` one with the member's `own` in the peers' hashes.
+fn accept_other_hash(own: &MemberHash, other: Option<HashKv>, peers: &mut [Option<MemberHash>]) {
+    let Some(other) = other.filter(|other| other.compact_revision == own.compact_revision) else { return };
+    for peer in peers.iter_mut().flatten().filter(|peer| peer.hash == other.hash) {
+        peer.hash = own.hash;
+    }
+}
+
 impl Member {
     /// Hashes the history up to `revision` (0 for the current one) on a blocking thread.
     pub(crate) async fn local_hash(self: &Arc<Self>, revision: i64) -> Result<HashKvBody, Status> {
-        let (member, (sender, hash)) = (Arc::clone(self), oneshot::channel());
-        self.environment().run_blocking(Box::new(move || _ = sender.send(member.hash_history(revision))));
-        hash.await.unwrap_or(Err(grpc::STOPPED))
+        self.on_blocking_thread(move |member| member.hash_history(revision)).await
+    }
+
+    async fn on_blocking_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Member) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (member, (sender, result)) = (Arc::clone(self), oneshot::channel());
+        self.environment().run_blocking(Box::new(move || _ = sender.send(work(&member))));
+        result.await.unwrap_or(Err(grpc::STOPPED))
     }
 
     fn hash_history(&self, revision: i64) -> Result<HashKvBody, Status> {
@@ -109,9 +126,17 @@ impl Member {
         timeout: Duration,
     ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
         let started = self.environment().now();
-        let own = self.local_hash(0).await?;
+        let hash_both = |member: &Member| {
+            let other = hash_after_compaction(&member.reader.view());
+            Ok((other.map_err(|error| member.status_of(error.into()))?, member.hash_history(0)?))
+        };
+        let (other, own) = self.on_blocking_thread(hash_both).await?;
         let limit = self.environment().now() - started + timeout;
-        Ok((own.of(self.member_id), self.hashes_of_peers(own.hash_revision, limit).await))
+        let mut peers = self.hashes_of_peers(own.hash_revision, limit).await;
+        let other = other.filter(|other| other.revision == own.hash_revision);
+        let own = own.of(self.member_id);
+        accept_other_hash(&own, other, &mut peers);
+        Ok((own, peers))
     }
 
     /// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash
@@ -186,10 +211,11 @@ impl Member {
             self.next_leader_tick(self.members.options().compact_hash_check).await;
             events::storage::compaction_check_starting(self.limits.request_timeout);
             let mut checked = 0;
-            for engine::HashKv { hash, revision, compact_revision } in self.hashes.after(verified_revision) {
+            for HashKv { hash, revision, compact_revision } in self.hashes.after(verified_revision) {
                 checked += 1;
                 let own = MemberHash { member: self.member_id, hash, compact_revision, revision };
-                let peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
+                let mut peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
+                accept_other_hash(&own, self.hashes.before_compaction(revision), &mut peers);
                 let comparable =
                     peers.iter().flatten().filter(|peer| peer.compact_revision == compact_revision).count();
                 let log = || {
@@ -235,6 +261,48 @@ impl Member {
         if let Err(status) = self.with_timeout(self.propose_and_wait(Operation::Alarm, &request, None)).await
         {
             tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::Store;
+
+    use super::*;
+    use crate::kv::CompactionHashes;
+    use crate::transport::FAKE_DISK_OPTIONS;
+
+    #[test]
+    fn a_peer_on_the_other_side_of_the_compaction_of_an_empty_store_is_not_corrupt() {
+        let file = fake_disk::Disk::new(Default::default()).file("db");
+        let mut store = Store::open(Arc::new(file), FAKE_DISK_OPTIONS).unwrap();
+        let mut write = store.begin();
+        write.put(b"key", b"value", 0).unwrap();
+        write.finish_into(&mut Vec::new()).unwrap();
+        store.compact(2).unwrap();
+        let mut write = store.begin();
+        write.delete(b"key").unwrap();
+        write.finish_into(&mut Vec::new()).unwrap();
+        store.publish();
+        let (reader, hashes) = (store.reader(), CompactionHashes::default());
+        hashes.compute(reader.view(), &reader, 3).unwrap();
+        let of = |HashKv { hash, revision, compact_revision }| MemberHash {
+            member: 1,
+            hash,
+            compact_revision,
+            revision,
+        };
+        let (before, after) = (of(reader.view().hash_kv(3).unwrap()), of(hashes.at(3).unwrap()));
+        assert!(before.contradicts(&after));
+        let corrupt = MemberHash { hash: 7, ..before };
+        for (own, other, peer) in [
+            (after, hashes.before_compaction(3), before),
+            (before, hash_after_compaction(&reader.view()).unwrap(), after),
+        ] {
+            let mut peers = [Some(peer), Some(corrupt)];
+            accept_other_hash(&own, other, &mut peers);
+            assert_eq!(peers, [Some(own), Some(corrupt)]);
         }
     }
 }
