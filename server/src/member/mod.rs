@@ -2,6 +2,7 @@
 
 mod availability;
 mod continuation;
+mod environment;
 mod hub_sink;
 #[cfg(test)]
 mod install_tests;
@@ -41,6 +42,8 @@ use crate::watch::Hub;
 
 pub use crate::deprecated::member::*;
 pub(crate) use availability::NOT_PROPOSED;
+#[cfg(test)]
+pub(crate) use environment::{BoxFuture, Environment};
 pub use hub_sink::HubSink;
 pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
