@@ -1,6 +1,6 @@
 //! The time budget of maintenance between two batches.
 //!
-//! Maintenance runs in slices on the driver's thread, which also serves requests. While the member is idle, steps of up
+//! Maintenance runs in slices on the thread that also applies the requests. While the member is idle, steps of up
 //! to [`IDLE_BUDGET`] run back to back. Under load a step is shorter and is followed by a pause three times as long. So
 //! maintenance gets a quarter of the thread, and neither it nor the requests starve. The kinds of slices run
 //! round-robin, and each kind adapts its size to the measured time.
