@@ -31,6 +31,11 @@ impl Allowance {
         Allowance { may_scan: false, ..Allowance::new(LOOP_BYTES, LOOP_KEYS) }
     }
 
+    /// For a read thread: a response as small as on a loop, which may take longer to find.
+    pub(crate) fn without_reservation(keys: usize) -> Allowance {
+        Allowance::new(LOOP_BYTES, keys)
+    }
+
     pub(crate) fn is_exceeded(&self) -> bool {
         self.is_exceeded
     }

@@ -1,7 +1,7 @@
 //! Ranges of any size, read in two passes over one view: the first computes the length, and the second sends the bytes.
 //!
 //! These futures run on the read threads, and let other reads run after each slice. A range in key order needs no
-//! memory besides its pieces. Any other order needs a row for each key, which the caller reserves first.
+//! memory besides its pieces. Any other order needs a row for each key that it sorts, which the caller reserves first.
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
@@ -14,7 +14,7 @@ use super::piece_sender::PieceSender;
 use super::range::{HEADER, KVS, RangeSummary, effective_revision};
 use super::record::Projection;
 use super::sorted::{
-    Collector, Row, Sorted, is_in_key_order, keys_to_visit, limit_of, passes_filters, range_of,
+    Collector, Row, Sorted, is_in_key_order, keys_to_visit, limit_of, passes_filters, range_of, rows_to_keep,
 };
 use crate::wire;
 
@@ -98,17 +98,21 @@ impl<'r, 'v> LongRange<'r, 'v> {
         projection: Projection,
     ) -> Result<Self, Failure> {
         let at = effective_revision(view, request.revision)?;
-        let (mut rows, mut sort_bytes) = (0, 0);
+        let (mut rows, mut sort_bytes, mut largest_row) = (0, 0, 0);
         if !request.count_only && !is_in_key_order(request) {
             let (mut keys, mut slice) = (view.range(&range_of(request), at).heads_only(), Slice::default());
             for _ in 0..keys_to_visit(request) {
                 let Some(item) = keys.try_next()? else { break };
                 if passes_filters(request, &item.head) {
                     rows += 1;
-                    sort_bytes += Row::bytes(projection, item.key);
+                    let bytes = Row::bytes(projection, item.key);
+                    sort_bytes += bytes;
+                    largest_row = largest_row.max(bytes);
                 }
                 slice.visit(0).await;
             }
+            rows = rows_to_keep(request).min(rows);
+            sort_bytes = sort_bytes.min(largest_row.saturating_mul(rows));
         }
         Ok(LongRange {
             view,

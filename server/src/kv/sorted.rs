@@ -1,6 +1,7 @@
 //! Collects the keys of a range that is filtered or not in key order. A record is decoded only to sort by value.
 
 use std::cmp::Ordering;
+use std::collections::VecDeque;
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -44,7 +45,7 @@ pub(super) struct Collector<'r, 'v> {
     projection: Projection,
     keys: engine::Range<'v>,
     visited: usize,
-    rows: Vec<Row<'v>>,
+    rows: VecDeque<Row<'v>>,
     /// The memory of `rows`.
     pub(super) bytes: usize,
 }
@@ -58,7 +59,7 @@ impl<'r, 'v> Collector<'r, 'v> {
     ) -> Self {
         let range = range_of(request);
         let keys = projection.keys(view, &range, at);
-        Collector { view, request, range, at, projection, keys, visited: 0, rows: Vec::new(), bytes: 0 }
+        Collector { view, request, range, at, projection, keys, visited: 0, rows: VecDeque::new(), bytes: 0 }
     }
 
     pub(super) fn reserve(&mut self, rows: usize) {
@@ -77,15 +78,21 @@ impl<'r, 'v> Collector<'r, 'v> {
             let record = self.projection.record_of(&item)?;
             let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
             let value = if sorts_by_value { item.value()? } else { &[] };
+            if self.rows.len() == rows_to_keep(self.request)
+                && let Some(dropped) = self.rows.pop_front()
+            {
+                self.bytes -= Row::bytes(self.projection, &dropped.key);
+            }
             self.bytes += Row::bytes(self.projection, item.key);
-            self.rows.push(Row { key, head: item.head, record, value });
+            self.rows.push_back(Row { key, head: item.head, record, value });
         }
         Ok(true)
     }
 
     /// Sorts, and applies the limit.
     pub(super) fn finish(self) -> Result<Sorted<'v>, engine::Error> {
-        let Collector { view, request, range, at, visited, mut rows, .. } = self;
+        let Collector { view, request, range, at, visited, rows, .. } = self;
+        let mut rows = Vec::from(rows);
         let count = match visited == keys_to_visit(request) {
             true => view.count(&range, at)?.cast_signed(),
             false => visited as i64,
@@ -109,6 +116,14 @@ pub(crate) fn limit_of(request: &RangeRequest) -> usize {
 /// With order NONE, etcd fetches limit + 1 keys in key order and sorts only those.
 pub(super) fn keys_to_visit(request: &RangeRequest) -> usize {
     match is_default_order(request) && !has_revision_filters(request) {
+        true => limit_of(request).saturating_add(1),
+        false => usize::MAX,
+    }
+}
+
+/// In descending key order only the last keys matter. Other orders need all rows, which decide the order of ties.
+pub(super) fn rows_to_keep(request: &RangeRequest) -> usize {
+    match request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Descend as i32 {
         true => limit_of(request).saturating_add(1),
         false => usize::MAX,
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   on its event loop    a few keys and a small response. No memory is reserved
-//!   on a read thread     one pass, within a reservation of a few MiB
+//!   on a read thread     one pass, for a small response or else within a reservation of a few MiB
 //!   on a read thread     two passes over one view: one for the length, one to send the message in pieces
 //! ```
 //!
@@ -25,7 +25,7 @@ use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 use crate::metrics::{Operations, ReadTimes, Request};
 use crate::wire::build;
 
-/// A get of one large value stays on the loop up to this size, if the budget has room.
+/// A get of one large value stays on the loop up to this size, unless the budget is overdrawn too far.
 const LOOP_VALUE_BYTES: usize = 2 << 20;
 /// All reads of one ReadIndex request are built before any is sent, so the budget counts them from this size.
 const PARKED_RESPONSE_BYTES: usize = 4 << 10;
@@ -121,11 +121,10 @@ impl Member {
         read: &Read<Q>,
         buffer: &mut BytesMut,
     ) -> Option<Result<Frame, Status>> {
-        let budget = self.metrics.budget();
-        if !read.request.is_single_key() || !budget.has_room(LOOP_VALUE_BYTES) {
+        if !read.request.is_single_key() {
             return None;
         }
-        let reservation = budget.charge(LOOP_VALUE_BYTES);
+        let reservation = self.metrics.budget().overdraw(LOOP_VALUE_BYTES)?;
         let response = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
         Some(response.map(|frame| frame.with_reservation(reservation)))
     }
@@ -150,6 +149,13 @@ impl Member {
     }
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
+        let started = Instant::now();
+        let without_waiting = self
+            .read_in_one_pass(&read, Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new())
+            .or_else(|| self.read_large_value(&read, &mut BytesMut::new()));
+        if let Some(response) = without_waiting {
+            return self.respond(&read, response, None, started);
+        }
         let budget = self.metrics.budget();
         let bytes = ONE_PASS_BYTES.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
@@ -174,22 +180,34 @@ impl Member {
         read: &Arc<Read<Q>>,
         started: Instant,
     ) -> Result<(), Failure> {
-        let (view, budget) = (self.reader.view(), self.metrics.budget());
-        self.rights.confirm(&read.caller)?;
-        let mut counted = Operations::default();
-        let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
-        counted.report(&self.metrics);
-        let mut response = LongResponse::new(view.contents(), layout?).await?;
-        let (_rows, memory) = match response.sort_bytes() {
-            0 => (None, PieceMemory::Claimed),
-            bytes => (Some(budget.reserve(bytes + SENDER_BYTES).await?), PieceMemory::Reserved),
-        };
-        let (sender, frame) = PieceSender::new(budget, memory, response.measure().await?);
-        self.respond(read, Ok(frame), Some(response.outline()), started);
-        let write =
-            async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
-        sender.run(UNREAD_RESPONSE_TIMEOUT, write).await;
-        Ok(())
+        let (budget, mut rows) = (self.metrics.budget(), None);
+        loop {
+            let view = self.reader.view();
+            self.rights.confirm(&read.caller)?;
+            let mut counted = Operations::default();
+            let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
+            if rows.is_none() {
+                counted.report(&self.metrics);
+            }
+            let mut response = LongResponse::new(view.contents(), layout?).await?;
+            if response.sort_bytes() > 0 {
+                let bytes = response.sort_bytes() + SENDER_BYTES;
+                rows = budget.try_reserve_with_overdraft(rows, bytes)?;
+                if rows.is_none() {
+                    drop(response);
+                    drop(view);
+                    rows = Some(budget.reserve_with_overdraft(bytes).await?);
+                    continue;
+                }
+            }
+            let memory = if rows.is_some() { PieceMemory::Reserved } else { PieceMemory::Claimed };
+            let (sender, frame) = PieceSender::new(budget, memory, response.measure().await?);
+            self.respond(read, Ok(frame), Some(response.outline()), started);
+            let write =
+                async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
+            sender.run(UNREAD_RESPONSE_TIMEOUT, write).await;
+            return Ok(());
+        }
     }
 
     /// The metrics of a read belong to its event loop.

@@ -57,18 +57,29 @@ impl Member {
 
     async fn reserve_for_write(&self, request: impl WriteReads) -> Result<Reservation, Failure> {
         let budget = self.metrics.budget();
-        let bytes = {
+        let mut rows = None;
+        let bytes = loop {
             let view = self.reader.view();
             let mut reads = request.expected_reads(view.contents())?;
             // Apply reports an invalid revision, and this member may not have reached a valid one yet.
             reads.retain(|read| effective_revision(view.contents(), read.revision).is_ok());
             let mut response = LongResponse::new(view.contents(), Layout::of_ranges(&reads)).await?;
             let sort_bytes = response.sort_bytes();
-            let _rows = budget.reserve(sort_bytes).await?;
-            let length = response.measure().await?;
-            drop(response);
-            sort_bytes + COPIES * length
+            if sort_bytes > budget.limit() {
+                return Err(budget.too_large().into());
+            }
+            if sort_bytes > 0 {
+                rows = budget.try_reserve_with_overdraft(rows, sort_bytes)?;
+                if rows.is_none() {
+                    drop(response);
+                    drop(view);
+                    rows = Some(budget.reserve_with_overdraft(sort_bytes).await?);
+                    continue;
+                }
+            }
+            break sort_bytes + COPIES * response.measure().await?;
         };
+        drop(rows);
         Ok(budget.reserve(bytes).await?)
     }
 }

@@ -190,11 +190,20 @@ impl Cursor {
         let budget = member.metrics.budget();
         let max_bytes = (MAX_CHUNK_FACTOR * member.limits.max_request_bytes).min(budget.limit() / 4);
         let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
-        if is_sorted && self.sorted.is_none() {
+        let mut granted = None;
+        while is_sorted && self.sorted.is_none() {
             let view = member.reader.view();
+            // Nothing was sent yet, so the revision may change after a wait.
+            self.pinned = None;
             self.pin(view.contents())?;
             let range = LongRange::of_keys(view.contents(), &self.request).await?;
-            let reservation = budget.reserve(range.sort_bytes + max_bytes).await?;
+            let bytes = range.sort_bytes + max_bytes;
+            let Some(reservation) = budget.try_reserve_with_overdraft(granted.take(), bytes)? else {
+                drop(range);
+                drop(view);
+                granted = Some(budget.reserve_with_overdraft(bytes).await?);
+                continue;
+            };
             self.sorted = Some((range.into_sorted_keys().await?, reservation));
         }
         // The reservation for sorted keys includes one chunk.

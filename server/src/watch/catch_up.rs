@@ -6,7 +6,7 @@ use std::task::Poll;
 use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use engine::{ChangeKind, View};
-use front::grpc::{Claim, LARGE_RESPONSE_BYTES, StreamOut};
+use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use mutants::fault;
 
 use super::events::StoredEvent;
@@ -61,7 +61,7 @@ pub(super) fn slice(
     number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
-    claim: Option<Claim>,
+    claim: Option<(Claim, usize)>,
     out: &mut StreamOut<'_>,
 ) -> Result<CaughtUp, engine::Error> {
     let view = hub.reader.view();
@@ -70,13 +70,21 @@ pub(super) fn slice(
         return Ok(CaughtUp { done: false, canceled });
     }
     let current = view.revision();
-    let selection = select(&view, stream, hub.budget.limit())?;
-    let mut reservation = None;
-    if selection.bytes >= LARGE_RESPONSE_BYTES {
-        // The second copy exists only briefly, and is no reason to cancel a watcher.
-        let bytes = (COPIES * selection.bytes).min(hub.budget.limit()).max(selection.bytes);
-        let mut claim = claim.unwrap_or_else(|| hub.budget.claim());
-        match claim.poll(bytes, &stream.waker.clone().into()) {
+    // Selecting a large revision is expensive, so a stream that waits does not repeat it at each wake.
+    let mut earlier = None;
+    if let Some((mut claim, bytes)) = claim {
+        let Poll::Ready(result) = claim.poll_with_overdraft(bytes, &stream.waker.clone().into()) else {
+            stream.claim = Some((claim, bytes));
+            return Ok(CaughtUp { done: false, canceled });
+        };
+        earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
+    }
+    let selection = select(&view, stream, &hub.budget)?;
+    // The watchers may have changed during the wait.
+    let mut reservation = earlier.and_then(|(granted, bytes)| (selection.bytes <= bytes).then_some(granted));
+    if reservation.is_none() && selection.bytes >= LARGE_RESPONSE_BYTES {
+        let mut claim = hub.budget.claim();
+        match claim.poll_with_overdraft(selection.bytes, &stream.waker.clone().into()) {
             Poll::Ready(Ok(granted)) => reservation = Some(granted),
             Poll::Ready(Err(status)) => {
                 let (watch_id, cancel_reason) =
@@ -94,12 +102,17 @@ pub(super) fn slice(
                 return Ok(CaughtUp { done: false, canceled: canceled + 1 });
             }
             Poll::Pending => {
-                stream.claim = Some(claim);
+                stream.claim = Some((claim, selection.bytes));
                 return Ok(CaughtUp { done: false, canceled });
             }
         }
     }
-    send(hub, &selection, current, stream, out);
+    let is_oversized = selection.bytes > max_slice_bytes(&hub.budget);
+    if let Some(reservation) = reservation.as_mut().filter(|_| !is_oversized) {
+        // The second copy exists only briefly, so it is counted without waiting.
+        reservation.resize(COPIES * selection.bytes);
+    }
+    send(hub, &selection, is_oversized, current, stream, out);
     // From here on the connection counts the responses as unsent.
     drop(reservation);
     let mut done = true;
@@ -114,11 +127,15 @@ pub(super) fn slice(
     Ok(CaughtUp { done, canceled })
 }
 
-/// Finds the events of the next slice. If they exceed the budget, there is only one receiver.
+fn max_slice_bytes(budget: &MemoryBudget) -> usize {
+    SLICE_TOTAL_BYTES.min(budget.limit() / 4)
+}
+
+/// Finds the events of the next slice. If they exceed `max_slice_bytes`, they are one revision for one receiver.
 fn select<'v>(
     view: &'v View,
     stream: &StreamState,
-    budget_bytes: usize,
+    budget: &MemoryBudget,
 ) -> Result<Selection<'v>, engine::Error> {
     let is_behind = |(_, watcher): &(&i64, &Watcher)| !watcher.synced && watcher.next <= view.revision();
     let receiver =
@@ -130,9 +147,11 @@ fn select<'v>(
     let mut selection =
         Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached: view.revision() };
     let Some(from) = behind.first().map(|(_, watcher)| watcher.next) else { return Ok(selection) };
-    let max_bytes = SLICE_TOTAL_BYTES.min(budget_bytes / 4);
+    let max_bytes = max_slice_bytes(budget);
     let max_records = SLICE_RECORDS.min(SLICE_COMPARISONS.div_ceil(behind.len()));
     let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
+    // The revision before `last`, and the first receiver's events and bytes up to it.
+    let (mut previous, mut previous_events, mut previous_bytes) = (0, 0, 0);
     for change in view.changes(from) {
         let change = change?;
         if change.revision.main != last {
@@ -141,6 +160,7 @@ fn select<'v>(
                 selection.reached = last;
                 break;
             }
+            (previous, previous_events, previous_bytes) = (last, behind[0].0.events.len(), behind[0].0.bytes);
             last = change.revision.main;
             revisions += 1;
         }
@@ -170,7 +190,14 @@ fn select<'v>(
         while selection.bytes > max_bytes && behind.len() > 1 {
             selection.bytes -= behind.pop().map_or(0, |(receiver, _)| receiver.bytes);
         }
-        if selection.bytes > budget_bytes {
+        if selection.bytes > max_bytes && previous_bytes > 0 {
+            // The slice ends before this revision.
+            let (receiver, _) = &mut behind[0];
+            receiver.events.truncate(previous_events);
+            (receiver.bytes, selection.bytes, selection.reached) = (previous_bytes, previous_bytes, previous);
+            break;
+        }
+        if selection.bytes > budget.overdraft_limit() {
             break;
         }
     }
@@ -179,25 +206,32 @@ fn select<'v>(
     Ok(selection)
 }
 
-/// Sends the selected events, and advances the cursors. Each event is encoded once.
+/// Sends the selected events, and advances the cursors. Each event is encoded once. An oversized selection
+/// has one receiver, and gets no second copy.
 fn send(
     hub: &Hub,
     selection: &Selection<'_>,
+    is_oversized: bool,
     current: i64,
     stream: &mut StreamState,
     out: &mut StreamOut<'_>,
 ) {
     let header = (hub.header)(current);
     let mut encoded: Vec<Option<Bytes>> = vec![None; selection.events.len()];
-    for Receiver { watch_id, events, .. } in &selection.receivers {
+    for Receiver { watch_id, events, bytes } in &selection.receivers {
         let watcher = stream.watchers.get_mut(watch_id).expect("no watcher was removed since the selection");
         if !events.is_empty() {
-            let encode =
-                |at: &usize| encoded[*at].get_or_insert_with(|| selection.events[*at].encode()).clone();
-            let events: Vec<Bytes> = events.iter().map(encode).collect();
             let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
+            let parts: Vec<Bytes> = if is_oversized {
+                let events = events.iter().map(|at| selection.events[*at].encode());
+                response::join(&header, *watch_id, events, *bytes, limit)
+            } else {
+                let encode =
+                    |at: &usize| encoded[*at].get_or_insert_with(|| selection.events[*at].encode()).clone();
+                events.iter().map(encode).collect()
+            };
             stream.sent_revision = stream.sent_revision.max(current);
-            send_events(&header, *watch_id, &events, limit, out);
+            send_events(&header, *watch_id, &parts, limit, out);
             hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
             watcher.active = true;
         }

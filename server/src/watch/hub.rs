@@ -99,8 +99,8 @@ pub(super) struct StreamState {
     pub(super) sent_revision: i64,
     /// The store's revision at the pending progress request.
     pub(super) progress_requested_at: Option<i64>,
-    /// The stream's place in the queue for memory, while its next slice of history waits.
-    pub(super) claim: Option<Claim>,
+    /// The stream's place in the queue for memory and the size of its next slice of history, while that waits.
+    pub(super) claim: Option<(Claim, usize)>,
 }
 
 /// The events of one revision for one watcher, queued until its stream runs.

@@ -50,6 +50,33 @@ pub(super) fn with_events(
     }
 }
 
+/// Joins events of `total` bytes into the parts that `with_events` sends as its fragments, which it then shares instead
+/// of copying them. So a large revision is in memory only once.
+pub(super) fn join(
+    header: &ResponseHeader,
+    watch_id: i64,
+    events: impl Iterator<Item = Bytes>,
+    mut total: usize,
+    limit: Option<usize>,
+) -> Vec<Bytes> {
+    let head = WatchResponse { header: Some(*header), watch_id, fragment: true, ..WatchResponse::default() };
+    let room = limit.unwrap_or(usize::MAX).saturating_sub(head.encoded_len());
+    let mut parts: Vec<Vec<u8>> = Vec::new();
+    for event in events {
+        match parts.last_mut() {
+            Some(part) if part.len() + event.len() < room => part.extend_from_slice(&event),
+            full => {
+                full.into_iter().for_each(Vec::shrink_to_fit);
+                let mut part = Vec::with_capacity(total.min(room));
+                part.extend_from_slice(&event);
+                parts.push(part);
+            }
+        }
+        total = total.saturating_sub(event.len());
+    }
+    parts.into_iter().map(Bytes::from).collect()
+}
+
 fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffer: &mut BytesMut) -> Frame {
     let mut frame = Frame::build(buffer);
     head.encode_raw(frame.buffer());
@@ -100,6 +127,9 @@ mod tests {
         let (parsed, encoded): (Vec<_>, Vec<_>) = [100, 100, 500, 40, 40, 100].map(event).into_iter().unzip();
         for limit in [1, 120, 250, 300, 600, 900, 5000] {
             let responses = collect(&encoded, Some(limit));
+            let header = responses[0].header.unwrap();
+            let parts = join(&header, responses[0].watch_id, encoded.iter().cloned(), 1000, Some(limit));
+            assert_eq!(collect(&parts, Some(limit)), responses, "limit {limit}");
             let joined: Vec<_> = responses.iter().flat_map(|r| r.events.clone()).collect();
             assert_eq!(joined, parsed, "limit {limit}");
             for (at, response) in responses.iter().enumerate() {

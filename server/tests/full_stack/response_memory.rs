@@ -170,7 +170,7 @@ fn large_requests_wait_for_memory_and_small_ones_do_not() {
         let sorted = RangeRequest { sort_target: 3, sort_order: 2, limit: 1, ..get("k", "l") };
         let counted = RangeRequest { count_only: true, revision: 5, ..get("k", "l") };
         let filtered = RangeRequest { min_mod_revision: 1000, ..get("k", "l") };
-        for request in [get("k", "l"), sorted, counted, filtered] {
+        for request in [get("k", "l"), sorted] {
             let mut kv = kv.clone();
             waiting.spawn(async move { assert!(kv.range(request).await.unwrap().into_inner().count > 0) });
         }
@@ -184,8 +184,13 @@ fn large_requests_wait_for_memory_and_small_ones_do_not() {
             .spawn(async move { assert!(concatenated(&mut streaming, get("k", "l")).await.1.count >= 1000) });
         waiting.spawn(async move { assert!(json_range(address).await["kvs"].is_array()) });
         kv.put(put("k-large", &"v".repeat(100_000))).await.unwrap();
-        until("each waits", || metric(&member, "graven_response_memory_waiting") == 9.0).await;
+        until("each waits", || metric(&member, "graven_response_memory_waiting") == 7.0).await;
 
+        let continued = RangeRequest { limit: 10, revision: 5, ..get("k", "l") };
+        let last = RangeRequest { sort_order: 2, limit: 1, ..get("k", "k1") };
+        for request in [counted, filtered, continued, last, get("k-large", "")] {
+            assert!(kv.range(request).await.unwrap().into_inner().count > 0);
+        }
         assert_eq!(kv.range(get("written", "")).await.unwrap().into_inner().count, 0);
         let page = kv.range(RangeRequest { limit: 10, ..get("k0", "l") }).await.unwrap().into_inner();
         assert_eq!((page.kvs.len(), page.count), (10, 1000));
@@ -238,7 +243,6 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         budget(&member, MIB);
         let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576)";
         let expected = (Code::ResourceExhausted, text.to_owned());
-        assert_eq!(error_of(kv.range(RangeRequest { sort_order: 2, ..get("k", "l") }).await), expected);
         assert_eq!(error_of(kv.delete_range(delete_all()).await), expected);
         let writing = txn([Request::RequestPut(put("written", "")), Request::RequestRange(get("k", "l"))]);
         assert_eq!(error_of(kv.txn(writing).await), expected);
@@ -250,9 +254,50 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         assert_eq!(error_of(kv.txn(txn([own].into_iter().chain(reads))).await), expected);
         assert_eq!(kv.range(get("own", "")).await.unwrap().into_inner().count, 1);
 
+        // Sorts and watchers may use four times the budget.
+        budget(&member, MIB / 4);
+        let text = "etcdserver: request needs more memory than --response-memory-bytes (262144)";
+        let sorted = kv.range(RangeRequest { sort_order: 2, ..get("k", "l") }).await;
+        assert_eq!(error_of(sorted), (Code::ResourceExhausted, text.to_owned()));
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
         let canceled = events.message().await.unwrap().unwrap();
         assert_eq!((canceled.canceled, &*canceled.cancel_reason, canceled.events.len()), (true, text, 0));
+        member.stop();
+    });
+}
+
+#[test]
+fn a_sort_and_a_revision_larger_than_the_budget_are_served_beside_a_slow_reader() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = client(&member).await;
+        fill(&mut kv, 3000, 300).await;
+        let newest =
+            RangeRequest { sort_target: 3, sort_order: 2, limit: 1, keys_only: true, ..get("k", "l") };
+        let expected = kv.range(newest.clone()).await.unwrap().into_inner();
+        let mut events = watch(&member, 1).await;
+        let budget = budget(&member, MIB);
+        let _slow_reader = budget.charge(MIB / 4);
+        assert_eq!(kv.range(newest).await.unwrap().into_inner(), expected);
+        kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
+        assert_eq!(events.message().await.unwrap().unwrap().events.len(), 3000);
+        member.stop();
+    });
+}
+
+#[test]
+fn descending_key_order_keeps_only_the_last_keys() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = client(&member).await;
+        fill(&mut kv, 1000, 10).await;
+        let all = kv.range(get("k", "l")).await.unwrap().into_inner().kvs;
+        for (limit, more) in [(1, true), (7, true), (999, true), (1000, false)] {
+            let last =
+                kv.range(RangeRequest { sort_order: 2, limit, ..get("k", "l") }).await.unwrap().into_inner();
+            assert!(last.kvs.iter().eq(all.iter().rev().take(limit as usize)), "{limit}");
+            assert_eq!((last.more, last.count), (more, 1000));
+        }
         member.stop();
     });
 }

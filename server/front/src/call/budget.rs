@@ -23,6 +23,8 @@ use super::status::{Code, Status};
 
 /// A response of this size needs a reservation.
 pub const LARGE_RESPONSE_BYTES: usize = 64 << 10;
+/// A claim with an overdraft may be this many times the budget.
+const OVERDRAFT_FACTOR: usize = 4;
 
 /// Shared by all loops and threads of a server. See [`Counters::budget`](crate::Counters::budget).
 #[derive(Debug)]
@@ -92,6 +94,34 @@ impl MemoryBudget {
     pub async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Status> {
         let mut claim = self.claim();
         poll_fn(|cx| claim.poll(bytes, cx.waker())).await
+    }
+
+    /// Like `reserve`, but see [`Claim::poll_with_overdraft`].
+    pub async fn reserve_with_overdraft(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Status> {
+        let mut claim = self.claim();
+        poll_fn(|cx| claim.poll_with_overdraft(bytes, cx.waker())).await
+    }
+
+    /// For callers that must not wait while they have a view of the store. After `None` they drop the view, wait in
+    /// `reserve_with_overdraft`, compute the size again, and pass that reservation as `granted`.
+    pub fn try_reserve_with_overdraft(
+        self: &Arc<Self>,
+        granted: Option<Reservation>,
+        bytes: usize,
+    ) -> Result<Option<Reservation>, Status> {
+        if let Some(mut granted) = granted.filter(|_| bytes <= self.overdraft_limit()) {
+            granted.resize(bytes);
+            return Ok(Some(granted));
+        }
+        match self.claim().poll_with_overdraft(bytes, Waker::noop()) {
+            Poll::Ready(result) => result.map(Some),
+            Poll::Pending => Ok(None),
+        }
+    }
+
+    /// The largest claim with an overdraft.
+    pub fn overdraft_limit(&self) -> usize {
+        self.limit().saturating_mul(OVERDRAFT_FACTOR)
     }
 
     /// For callers that are not futures. The claim joins the queue when it is first polled.
@@ -208,18 +238,36 @@ pub struct Claim {
 impl Claim {
     /// Reserves `bytes`, or arranges a call of `waker` when that may succeed. The size may differ from poll to poll.
     pub fn poll(&mut self, bytes: usize, waker: &Waker) -> Poll<Result<Reservation, Status>> {
-        if bytes > self.budget.limit() {
+        self.poll_for_room(bytes, bytes, waker)
+    }
+
+    /// Like `poll`, for work that cannot be split. It waits for at most half of the budget, and overdraws the rest.
+    /// While the budget is overdrawn no other claim is granted, so there is one overdraft at a time.
+    pub fn poll_with_overdraft(&mut self, bytes: usize, waker: &Waker) -> Poll<Result<Reservation, Status>> {
+        let is_allowed = bytes <= self.budget.overdraft_limit();
+        let room = if is_allowed { bytes.min(self.budget.limit() / 2) } else { bytes };
+        self.poll_for_room(room, bytes, waker)
+    }
+
+    /// Reserves `bytes` once `room` bytes are free.
+    fn poll_for_room(
+        &mut self,
+        room: usize,
+        bytes: usize,
+        waker: &Waker,
+    ) -> Poll<Result<Reservation, Status>> {
+        if room > self.budget.limit() {
             self.leave();
             return Poll::Ready(Err(self.budget.too_large()));
         }
         let budget = &self.budget;
         let mut queue = lock(&budget.queue);
-        if !queue.claims.is_empty() || !budget.fits(bytes) {
+        if !queue.claims.is_empty() || !budget.fits(room) {
             let number = *self.number.get_or_insert(queue.next_number);
             queue.next_number += 1;
-            queue.claims.insert(number, (bytes, waker.clone()));
+            queue.claims.insert(number, (room, waker.clone()));
             budget.waiting.store(queue.claims.len(), SeqCst);
-            if queue.claims.keys().next() != Some(&number) || !budget.fits(bytes) {
+            if queue.claims.keys().next() != Some(&number) || !budget.fits(room) {
                 return Poll::Pending;
             }
         }
@@ -334,6 +382,19 @@ mod tests {
         assert!(matches!(budget.claim().poll(100, Waker::noop()), Poll::Ready(Ok(_))));
         let rejected = budget.claim().poll(101, Waker::noop());
         assert!(matches!(rejected, Poll::Ready(Err(status)) if status == budget.too_large()));
+    }
+
+    #[test]
+    fn overdrafts_run_one_at_a_time_and_do_not_need_an_idle_budget() {
+        let budget = budget(100);
+        let _slow_reader = budget.charge(10);
+        let first = budget.try_reserve_with_overdraft(None, 400).unwrap().unwrap();
+        let mut second = budget.claim();
+        assert!(second.poll_with_overdraft(101, Waker::noop()).is_pending());
+        drop(first);
+        assert!(matches!(second.poll_with_overdraft(101, Waker::noop()), Poll::Ready(Ok(_))));
+        let rejected = budget.try_reserve_with_overdraft(Some(budget.charge(1)), 401);
+        assert_eq!((rejected.unwrap_err(), budget.used_bytes()), (budget.too_large(), 10));
     }
 
     #[test]

@@ -214,6 +214,8 @@ impl<M> Handler<M> for MultiStepCall<M> {
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         if let Some((_, late)) = self.pending.take_if(|(due, _)| *due <= out.now()) {
+            // A transaction that still waits for memory must not be proposed after the cleanup.
+            self.context.router.abandoned(Method::Txn, self.context.id);
             self.client.put_response(Err(late));
         }
         if let Some(watch) = &mut self.watch {
