@@ -65,7 +65,7 @@ fn incomplete_requests_of_all_connections_share_a_memory_limit() {
     let server = Server::with(|options| options.max_receive_bytes = 0, front::loops::Protocols::GRPC);
     let mut socket = connect(&server);
     let (token, allowed) =
-        ("t".repeat(TOKEN_BYTES), (front::grpc::Options::default().unsent_bytes / TOKEN_BYTES) as u32);
+        ("t".repeat(TOKEN_BYTES), (front::loops::Options::default().unsent_bytes / TOKEN_BYTES) as u32);
     let (mut encoder, mut wire) = (Encoder::new(), Vec::new());
     let mut encode = || {
         let mut block = Vec::new();
