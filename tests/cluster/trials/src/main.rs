@@ -11,6 +11,7 @@ mod migration;
 mod mixed;
 mod program;
 mod traffic;
+mod upgrade;
 
 use clap::{Parser, Subcommand};
 use tests::SeededRng;
@@ -36,6 +37,8 @@ enum Trial {
     Mixed(mixed::Options),
     /// Migrates from one binary to another and back, member by member, under checked traffic
     Migration(migration::Options),
+    /// Restarts each member with a newer binary on the same directory, under checked traffic
+    Upgrade(upgrade::Options),
     /// Kills the leader repeatedly, and measures how long writes are unavailable
     Failover(drills::failover::Options),
     /// Pauses the leader for longer than a lease TTL, under checked traffic
@@ -56,6 +59,7 @@ impl Trial {
             Self::Faults(options) => faults::run(options, rng).await,
             Self::Mixed(options) => mixed::run(options, rng).await,
             Self::Migration(options) => migration::run(options, rng).await,
+            Self::Upgrade(options) => upgrade::run(options, rng).await,
             Self::Failover(options) => drills::failover::run(options).await,
             Self::Pause(options) => drills::pause::run(options, rng).await,
             Self::Damage(options) => drills::corruption::run(options, rng).await,

@@ -7,6 +7,9 @@ use std::str::FromStr;
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role};
 
+/// Graven logs this when it replaces corrupt files with the data of its peers.
+pub(crate) const REPAIRED: &str = "put the damaged files aside";
+
 /// Graven, or etcd 3.5 or later.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {

@@ -12,13 +12,12 @@ use bytes::Bytes;
 use cluster_tests::{Cluster, Member, Role, eventually};
 use tests::SeededRng;
 
-use crate::program::{Members, Program, close_checked};
+use crate::program::{Members, Program, REPAIRED, close_checked};
 
 const KEYS: usize = 200;
 /// Every value contains this text, and the flip turns its digit into a 9.
 const RIGHT: &[u8] = b"balance=1";
 const WRONG: &[u8] = b"balance=9";
-const REPAIRED: &str = "put the damaged files aside";
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
