@@ -71,7 +71,9 @@ async fn upgrade(cluster: &mut Cluster, n: usize, new: &Program, kill: bool) -> 
         member.terminate().await?;
     }
     member.program.clone_from(&new.path);
-    let source = if rejoin(member).await? { "a snapshot" } else { "the log" };
+    let before = installed_snapshots(member);
+    rejoin(member).await?;
+    let source = if installed_snapshots(member) > before { "a snapshot" } else { "the log" };
     println!("m{n} has caught up from {source}");
     Ok(())
 }
@@ -99,19 +101,27 @@ async fn catch_up_by_snapshot(cluster: &mut Cluster, traffic: &Traffic, n: usize
     while other.status().await?.raft_index < enough {
         traffic.wait_for_writes().await?;
     }
-    ensure!(rejoin(&mut cluster[n]).await?, "m{n} got no snapshot");
+    let before = installed_snapshots(&cluster[n]);
+    rejoin(&mut cluster[n]).await?;
+    eventually(&format!("m{n} installs a snapshot"), async || {
+        ensure!(installed_snapshots(&cluster[n]) > before, "it has logged none");
+        Ok(())
+    })
+    .await?;
     println!("m{n} ({}) has installed a snapshot of the other version", cluster[n].program.display());
     Ok(())
 }
 
-/// Starts a member and waits until it has caught up. Returns whether it needed a snapshot.
-async fn rejoin(member: &mut Member) -> anyhow::Result<bool> {
-    let snapshots = |member: &Member| member.log().matches("installed snapshot").count();
-    let before = snapshots(member);
+/// Starts a member and waits until it has caught up.
+async fn rejoin(member: &mut Member) -> anyhow::Result<()> {
     member.start()?;
     member.ready().await?;
     let client = member.client();
     let what = format!("{} serves a linearizable read", member.name());
     eventually(&what, async || Ok(client.get("nothing").await?)).await?;
-    Ok(snapshots(member) > before)
+    Ok(())
+}
+
+fn installed_snapshots(member: &Member) -> usize {
+    member.log().matches("installed snapshot").count()
 }
