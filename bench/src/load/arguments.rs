@@ -53,6 +53,9 @@ pub(crate) struct ReadArguments {
     /// Return keys without values.
     #[arg(long)]
     pub(crate) keys_only: bool,
+    /// Sort the keys by their last change, the newest first.
+    #[arg(long)]
+    pub(crate) newest_first: bool,
     /// Put every key of the key space once before the measurement.
     #[arg(long)]
     pub(crate) fill: bool,
@@ -159,7 +162,7 @@ const DATA: &str = "Keys and values";
 const RESULTS: &str = "Results";
 
 /// Parses a rate per second.
-pub(super) fn rate(text: &str) -> Result<f64, String> {
+pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| (1e-3..=1e8).contains(rate));
     rate.ok_or_else(|| "give a rate per second, as 5000".to_owned())
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use bytes::Bytes;
+use front::NetStream;
 use http::{HeaderMap, Method};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
@@ -65,6 +66,11 @@ impl Request {
         Request { body: body.into(), ..self }
     }
 
+    /// The method, the path and the body.
+    pub fn into_parts(self) -> (Method, String, Bytes) {
+        (self.method, self.path, self.body)
+    }
+
     /// Adds the headers that identify this member and its cluster.
     pub(crate) fn with_identity(self, options: &Options) -> Request {
         self.header(headers::FROM, &headers::hex(options.member_id))
@@ -89,7 +95,14 @@ pub struct Response {
     pub status: u16,
     /// The whole body.
     pub body: Bytes,
-    headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
+}
+
+impl From<http::Response<Bytes>> for Response {
+    fn from(response: http::Response<Bytes>) -> Response {
+        let (head, body) = response.into_parts();
+        Response { status: head.status.as_u16(), body, headers: head.headers }
+    }
 }
 
 impl Response {
@@ -106,7 +119,7 @@ impl Response {
     pub(crate) async fn read(response: http::Response<Incoming>, timeout: Duration) -> Result<Response> {
         let (head, body) = response.into_parts();
         let body = body::read_all(body, MAX_RESPONSE_BYTES, timeout).await?;
-        Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
+        Ok(http::Response::from_parts(head, body).into())
     }
 
     pub(crate) fn text(&self) -> String {
@@ -191,6 +204,11 @@ impl Client {
     /// Opens a connection outside the pool.
     pub(crate) async fn dial(&self, url: &Url) -> Result<Connection> {
         self.0.dialer.dial(url).await
+    }
+
+    /// Opens a connection on which the caller speaks HTTP itself.
+    pub(crate) async fn connect(&self, url: &Url) -> Result<NetStream> {
+        self.0.dialer.connect(url).await
     }
 
     async fn send_limited(self, url: Url, request: Request, timeout: Duration) -> Result<Response> {

@@ -127,11 +127,11 @@ impl Member {
 
     pub(crate) async fn wait_until_available(&self) {
         while self.unavailable().is_some() {
-            sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
+            self.sleep(self.members.options().election / SAMPLES_PER_ELECTION).await;
         }
     }
 
-    /// Detects a hung log disk, which blocks the driver, and wakes the streams after each change.
+    /// Detects a hung log disk, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
         let (availability, election) = (&self.peering.availability, self.members.options().election);
         let mut unavailable_since = None;

@@ -1,11 +1,13 @@
-//! The state and operations that all services share. Writes start in `propose.rs`, linearizable reads in
-//! `read_index.rs`.
+//! The state and operations that all services share. Writes start in `propose.rs`, and reads in `key_reads.rs`.
 
 mod availability;
 mod continuation;
+mod environment;
 mod hub_sink;
 #[cfg(test)]
 mod install_tests;
+mod key_reads;
+mod large_writes;
 mod leadership;
 mod lease_renewal;
 mod log_disk;
@@ -16,6 +18,7 @@ mod peering;
 mod propose;
 mod quota_alarm;
 mod read_index;
+mod read_threads;
 mod snapshot_slots;
 
 use std::sync::Arc;
@@ -39,12 +42,16 @@ use crate::watch::Hub;
 
 pub use crate::deprecated::member::*;
 pub(crate) use availability::NOT_PROPOSED;
+#[cfg(test)]
+pub(crate) use environment::{BoxFuture, Environment};
 pub use hub_sink::HubSink;
+pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;
 pub use peering::Peering;
 pub(crate) use read_index::{ReadCaller, read_rejection};
+pub(crate) use read_threads::Start;
 pub use snapshot_slots::SnapshotSlots;
 
 /// Limits on client requests.

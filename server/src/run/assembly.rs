@@ -1,4 +1,4 @@
-//! Assembles a member: the state machine for the driver thread, the services for the event loops, and the components
+//! Assembles a member: the state machine for the driver, the services for the event loops, and the components
 //! that they share.
 
 use std::sync::{Arc, OnceLock};
@@ -78,6 +78,7 @@ pub(super) fn assemble(
 ) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let links = PeerLinks::new(config, options, first, client, &metrics);
+    links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
@@ -200,7 +201,10 @@ impl Components {
             quota: Arc::new(quota),
             memory: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(loops.completions())),
-            hub: Arc::new(Hub::new(reader.clone(), loops.inbox(), Box::new(header), options)),
+            hub: Arc::new(
+                Hub::new(reader.clone(), loops.inbox(), Box::new(header), options)
+                    .with_budget(metrics.budget()),
+            ),
             loops,
             hooks,
             reader,

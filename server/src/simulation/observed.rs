@@ -6,14 +6,16 @@ use std::sync::Arc;
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
+use front::grpc::CallId;
 use replication::{
-    Apply, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
-    RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position,
+    Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 
 use super::disk_faults::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
+use super::task_checks::{TaskRequest, proposer_of};
 use crate::apply::{Applier, Received, Waiter};
 use crate::auth::{self, Access, Authorizer};
 use crate::cluster;
@@ -26,6 +28,8 @@ const HASH_EVERY: u64 = 32;
 pub(super) enum Applied {
     Nothing,
     Request(u64),
+    /// A proposal of a member's own task, with its id.
+    Task(u64, TaskRequest),
     Members(Membership),
 }
 
@@ -35,7 +39,7 @@ pub(super) enum Seen {
     Applied(Position, Applied),
     Installed,
     State { index: u64, revision: i64, digest: u64, readable: Vec<Key> },
-    Rejected(u64, RejectReason),
+    Rejected(CallId, RejectReason),
 }
 
 pub(super) struct Observed {
@@ -43,10 +47,11 @@ pub(super) struct Observed {
     pub(super) seen: Vec<Seen>,
     /// Acts as if scrubbing had found corruption in the log.
     pub(super) reports_log_corruption: bool,
+    /// The index of the state that it was started with, or that a snapshot brought. The log need not have it.
+    pub(super) given_index: u64,
     authorizer: Arc<Authorizer>,
     port: Port,
     disk: Disk,
-    leads: bool,
     /// An entry applied during its log write counts only once it is published.
     unpublished: Vec<Seen>,
 }
@@ -55,13 +60,13 @@ impl Observed {
     pub(super) fn new(machine: Applier, authorizer: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
         let mut observed = Observed {
+            given_index: machine.last_applied().index,
             machine,
             seen,
             reports_log_corruption: false,
             authorizer,
             port,
             disk,
-            leads: false,
             unpublished,
         };
         observed.show();
@@ -133,8 +138,7 @@ impl Observed {
 }
 
 impl Apply for Observed {
-    /// The request id and its waiter; `None` for a membership change.
-    type Ticket = Option<(u64, Waiter)>;
+    type Ticket = Waiter;
 
     fn last_applied(&self) -> Position {
         self.machine.last_applied()
@@ -144,11 +148,15 @@ impl Apply for Observed {
         self.machine.stored_conf_state()
     }
 
-    fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
         let id = self.request_id(&proposal).unwrap();
-        let (caller, waiter) = ticket.flatten().unzip();
-        assert_eq!(caller.unwrap_or(id), id, "a caller got the response of another entry");
-        self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
+        let (what, call) = match proposer_of(id) {
+            Some(_) => (Applied::Task(id, TaskRequest::decode(&proposal)), None),
+            None => (Applied::Request(id), Some(front::testing::call(id as u32))),
+        };
+        let is_own = |waiter: Waiter| waiter.ticket.caller() == call;
+        assert!(waiter.is_none_or(is_own), "a caller got the response of another entry");
+        self.unpublished.push(Seen::Applied(at, what));
         self.machine.apply_proposal(at, proposal, waiter);
     }
 
@@ -157,10 +165,10 @@ impl Apply for Observed {
         at: Position,
         change: MembershipChange,
         conf_state: Vec<u8>,
-        _: Option<Self::Ticket>,
+        waiter: Option<Waiter>,
     ) {
         self.unpublished.push(Seen::Applied(at, Applied::Members(Membership::decode(&conf_state).unwrap())));
-        self.machine.apply_conf_change(at, change, conf_state, None);
+        self.machine.apply_conf_change(at, change, conf_state, waiter);
         self.check_members();
     }
 
@@ -169,15 +177,20 @@ impl Apply for Observed {
         self.machine.apply_empty(at);
     }
 
-    fn reject(&mut self, ticket: Self::Ticket, why: RejectReason) {
-        if let Some((id, waiter)) = ticket {
-            self.seen.push(Seen::Rejected(id, why));
-            self.machine.reject(waiter, why);
-        }
+    fn reject(&mut self, waiter: Waiter, why: RejectReason) {
+        self.seen.extend(waiter.ticket.caller().map(|call| Seen::Rejected(call, why)));
+        self.machine.reject(waiter, why);
+    }
+
+    fn caller_id(&self, waiter: &Waiter) -> Option<u128> {
+        self.machine.caller_id(waiter)
+    }
+
+    fn detach(&self) -> Option<Box<dyn Detached<Waiter>>> {
+        self.machine.detach()
     }
 
     fn leadership_changed(&mut self, leadership: Leadership) {
-        self.leads = leadership.is_leader;
         if leadership.is_leader {
             self.unpublished.push(Seen::Leads(leadership.term));
         }
@@ -190,10 +203,6 @@ impl Apply for Observed {
             return;
         }
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
-        if self.leads && self.disk.fake.is_writing() && self.disk.faults().flipped.is_none() {
-            let voters = Membership::decode(&self.stored_conf_state()).unwrap().voters;
-            assert!(voters.len() > 1, "a sole voter responds during its log write");
-        }
         if !self.unpublished.is_empty() {
             self.seen.append(&mut self.unpublished);
             self.show();
@@ -228,6 +237,7 @@ impl Snapshots for Observed {
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
+        self.given_index = snapshot.at.index;
         self.machine.install_snapshot(snapshot);
         self.check_members();
         self.seen.push(Seen::Installed);
@@ -255,6 +265,10 @@ impl Maintain for Observed {
 
     fn memory_left_on_full_disk(&self) -> Option<u64> {
         self.machine.memory_left_on_full_disk()
+    }
+
+    fn log_durable(&mut self, index: u64) {
+        self.machine.log_durable(index);
     }
 
     fn log_restarted(&mut self) {

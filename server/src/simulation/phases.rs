@@ -1,13 +1,14 @@
-//! The phases of a run: no faults, faults, convergence, and a final scenario with a known outcome.
+//! The phases of a run: no faults, faults, convergence, and final scenarios with known outcomes.
 
 use bytes::Bytes;
 use rand::RngExt as _;
 use replication::{Apply as _, Bootstrap, Membership};
 
-use super::clients::ReadIndexCall;
+use super::clients::Read;
+use super::database::DATABASE;
 use super::durability::DurableState;
 use super::operator::Goal;
-use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Millis, TICK};
+use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Kind, Millis, TICK};
 use super::request::Request;
 use super::world::World;
 
@@ -32,6 +33,11 @@ impl World {
         self.run_until(FAULTS_END + 5 * ELECTION);
         self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
         self.converge();
+        self.block_leaders_apply();
+        self.stall_leaders_disk();
+        self.truncate_stalled_write();
+        self.corrupt_a_database();
+        self.disturb();
         self.end();
     }
 
@@ -78,13 +84,13 @@ impl World {
     /// Waits for the leases to expire, then writes and reads on every member.
     fn converge(&mut self) {
         self.within(60 * ELECTION, "convergence", |world| {
-            world.oracle.model.leases.is_empty() && world.is_quiescent()
+            world.oracle.model.leases.is_empty() && world.is_quiescent() && world.have_tasks_finished()
         });
         self.within(20 * ELECTION, "a write at each member", |world| {
             let rejections = world.oracle.rejections;
             for member in world.running() {
                 world.write(member);
-                world.read_index(member, ReadIndexCall::Read { key: b'a', floor: world.oracle.acknowledged });
+                world.read_index(member, Read { key: b'a', floor: world.oracle.acknowledged });
             }
             world.within(20 * ELECTION, "responses", World::is_quiescent);
             world.oracle.rejections == rejections
@@ -96,21 +102,100 @@ impl World {
         }
     }
 
-    fn write(&mut self, member: u64) {
-        self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 }, None);
+    /// Returns the request's id.
+    pub(super) fn write(&mut self, member: u64) -> u64 {
+        self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 });
+        self.oracle.next_id() - 1
     }
 
+    /// The leader, and another voter if the cluster can spare one.
+    fn roles(&mut self) -> (u64, Option<u64>) {
+        let (leader, voters) = (self.leader().unwrap(), &self.oracle.membership.voters);
+        (leader, voters.iter().copied().find(|member| *member != leader && voters.len() >= 3))
+    }
+
+    /// One scenario that the cluster survives.
+    fn disturb(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        match self.settings.scenario % 4 {
+            0 => self.roll_back(follower),
+            1 => self.transfer_leadership(leader, follower),
+            2 => self.fail_over(leader, follower),
+            _ => self.catch_up_under_load(leader, follower),
+        }
+    }
+
+    /// One scenario after which the cluster is not the same.
     fn end(&mut self) {
-        let (leader, voters) = (self.leader().unwrap(), self.oracle.membership.voters.clone());
-        let follower = voters.iter().copied().find(|member| *member != leader && voters.len() >= 3);
-        match (self.rng.random_range(0..6), follower) {
-            (0, Some(follower)) => self.wipe(follower),
-            (1, Some(follower)) => self.roll_back(follower),
-            (2, Some(follower)) => self.transfer_leadership(leader, follower),
-            (3, Some(follower)) => self.fail_over(leader, follower),
-            (4, Some(follower)) => self.catch_up_under_load(leader, follower),
+        match self.roles().1 {
+            Some(follower) if self.settings.hash_check_interval > 0 => self.diverge(follower),
+            Some(follower) if self.settings.scenario % 3 == 1 => self.wipe(follower),
             _ => self.force_new_cluster(),
         }
+    }
+
+    /// The followers serve without the leader's apply, and it stays their leader.
+    fn block_leaders_apply(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        self.count("leaders with a stuck apply");
+        let (term, end) = (self.process(leader).stepper.status.term(), self.now + 3 * ELECTION);
+        self.begin_fault(leader, Kind::StuckApply, end);
+        self.serve(follower, "the leader's apply");
+        self.run_until(end);
+        let terms = self.hosts.values().map(|host| host.status().unwrap().term());
+        assert_eq!(
+            (self.leader(), terms.max()),
+            (Some(leader), Some(term)),
+            "a stuck apply costs the leadership"
+        );
+        self.converge();
+    }
+
+    /// The followers commit without the leader's disk, and then one of them takes over.
+    fn stall_leaders_disk(&mut self) {
+        let (leader, Some(follower)) = self.roles() else { return };
+        self.count("leaders with a stalled disk");
+        self.begin_fault(leader, Kind::StalledDisk, self.now + 5 * ELECTION);
+        self.serve(follower, "the leader's disk");
+        self.within(3 * ELECTION, "a hand-over", |world| world.leader().is_some_and(|next| next != leader));
+        self.lasting.clear();
+        self.converge();
+    }
+
+    /// A new leader replaces an entry while its predecessor is still writing it.
+    fn truncate_stalled_write(&mut self) {
+        // Let the log seal itself, so that the write that stalls is the entry's.
+        self.run_until(self.now + 5 * TICK);
+        let (leader, Some(_)) = self.roles() else { return };
+        let (term, end) = (self.oracle.last().term, self.now + 30 * ELECTION);
+        self.begin_fault(leader, Kind::StalledDisk, end);
+        self.cut_links(end, |from, to| from == leader || to == leader);
+        self.write(leader);
+        self.within(20 * ELECTION, "a new leader", |world| world.oracle.last().term > term);
+        self.network.cut_until.clear();
+        self.run_until(self.now + ELECTION);
+        self.lasting.clear();
+        self.converge();
+    }
+
+    /// A follower replaces its corrupt database. During the faults, a cluster is rarely stable enough for that.
+    fn corrupt_a_database(&mut self) {
+        let (_, Some(follower)) = self.roles() else { return };
+        self.crash(follower, 0);
+        let host = self.hosts.get_mut(&follower).unwrap();
+        (0..20).for_each(|_| host.disk.flip_bit(DATABASE, &mut self.rng));
+        (host.corrupted, host.durable) = (Some(DATABASE), DurableState::default());
+        self.converge();
+    }
+
+    /// A write and a read at this member succeed before anything can time out.
+    fn serve(&mut self, member: u64, despite: &str) {
+        let (id, rejections) = (self.write(member), self.oracle.rejections);
+        self.read_index(member, Read { key: b'a', floor: self.oracle.acknowledged });
+        self.within(ELECTION, &format!("responses that need not wait for {despite}"), |world| {
+            world.oracle.outcomes.contains_key(&id) && world.process(member).read_calls.is_empty()
+        });
+        assert_eq!(self.oracle.rejections, rejections, "requests fail because of {despite}");
     }
 
     fn wipe(&mut self, member: u64) {
@@ -140,7 +225,7 @@ impl World {
         let rejections = self.oracle.rejections;
         self.process(leader).stepper.proposer.transfer_leader(follower);
         for _ in 0..20 {
-            self.running().into_iter().for_each(|member| self.write(member));
+            self.running().into_iter().for_each(|member| _ = self.write(member));
             self.run_until(self.now + self.settings.latency / 2);
         }
         self.converge();
@@ -160,6 +245,8 @@ impl World {
         self.within(ELECTION / 2, "word of a forwarded write", |world| {
             world.process(follower).calls.is_empty()
         });
+        self.host(leader).busy_until = 0;
+        self.converge();
     }
 
     /// More entries are written during the snapshot transfer than the leader normally keeps.
@@ -169,16 +256,32 @@ impl World {
         let before = sent(self);
         self.crash(follower, ELECTION);
         for _ in 0..60 {
-            (0..2).for_each(|_| self.write(leader));
+            (0..2).for_each(|_| _ = self.write(leader));
             self.run_until(self.now + TICK);
         }
         self.converge();
         assert!(sent(self) <= before + 1, "one snapshot is not enough");
     }
 
+    fn diverge(&mut self, member: u64) {
+        self.count("end: diverged");
+        self.oracle.diverged = Some(member);
+        self.within(4 * self.settings.hash_check_interval, "the alarm CORRUPT", World::has_alarm);
+    }
+
     fn force_new_cluster(&mut self) {
         self.count("end: forced");
-        let survivor = self.running()[self.rng.random_range(0..self.hosts.len())];
+        if self.oracle.membership.learners.is_empty() {
+            self.join(Goal::Learner);
+            self.converge();
+        }
+        let Membership { voters, learners } = &self.oracle.membership;
+        let candidates = if self.settings.scenario % 4 == 3 { learners } else { voters };
+        let survivor = candidates[self.rng.random_range(0..candidates.len())];
+        // The new cluster has only what the survivor has written, which may be less than it has applied.
+        self.within(20 * ELECTION, "an idle survivor", |world| {
+            world.is_quiescent() && world.process(survivor).stepper.is_idle()
+        });
         self.hosts.retain(|member, _| *member == survivor);
         self.crash(survivor, 0);
         self.host(survivor).is_forced = true;

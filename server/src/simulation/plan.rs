@@ -61,6 +61,12 @@ pub(super) enum Kind {
     RollBack,
     FullDisk,
     SlowDisk,
+    /// No log write ends.
+    StalledDisk,
+    /// The leader is cut off while its log writes stall, and hears from the next leader before they end.
+    StalledAndIsolated,
+    /// The apply stage does not run, as during a long transaction.
+    StuckApply,
     /// A flipped bit in the log or the database of a member that is down.
     BitFlip,
     /// A flipped bit in the database of a running member, in a page that it has read. See `live_corruption`.
@@ -81,7 +87,7 @@ pub(super) enum Kind {
     MemberChange,
 }
 
-const KINDS: [Kind; 20] = [
+const KINDS: [Kind; 23] = [
     Kind::Crash,
     Kind::PowerCut,
     Kind::FailingDisk,
@@ -91,6 +97,9 @@ const KINDS: [Kind; 20] = [
     Kind::RollBack,
     Kind::FullDisk,
     Kind::SlowDisk,
+    Kind::StalledDisk,
+    Kind::StalledAndIsolated,
+    Kind::StuckApply,
     Kind::BitFlip,
     Kind::LogCorruptionReported,
     Kind::Pause,
@@ -124,10 +133,27 @@ pub(super) struct Settings {
     /// The maintenance iterations that a checkpoint takes.
     pub(super) checkpoint_turns: u32,
     pub(super) overlaps: bool,
+    /// The maximum number of log writes in flight.
+    pub(super) write_depth: usize,
+    /// The longest sync of a healthy disk.
+    pub(super) sync_time: Millis,
+    /// A member whose disk is always much slower; 0 for none.
+    pub(super) slow_member: u64,
+    /// The longest wait before a step of the log stage, and before each of the three steps of apply.
+    pub(super) log_delay: Millis,
+    pub(super) apply_delay: Millis,
     /// The maximum message delay in a healthy network.
     pub(super) latency: Millis,
     /// Overrides the dirty bytes at which memory is full.
     pub(super) memory_bytes: Option<usize>,
+    /// The history that auto-compaction keeps, if it is on.
+    pub(super) retention: Option<Millis>,
+    /// The interval of both corruption checks; 0 turns them off.
+    pub(super) hash_check_interval: Millis,
+    /// A member that reports an older version until its first restart; 0 for none.
+    pub(super) outdated_member: u64,
+    /// Selects the scenarios after convergence.
+    pub(super) scenario: u64,
 }
 
 /// Each run uses only some kinds of faults, so that those often coincide.
@@ -139,15 +165,26 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         learners: one_of(&[0, 0, 1, 2]),
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
-        catch_up_entries: one_of(&[0, 10, 100]),
+        catch_up_entries: one_of(&[0, 10, 50]),
         applied_bytes_per_turn: one_of(&[300, 4 << 20]),
         checkpoint_turns: one_of(&[0, 5]) as u32,
         overlaps: one_of(&[0, 1]) == 1,
+        write_depth: one_of(&[1, 2, 4]) as usize,
+        sync_time: one_of(&[1, 4, 12]),
+        slow_member: one_of(&[0, 1, 2, 3]),
+        log_delay: one_of(&[0, 5]),
+        apply_delay: one_of(&[0, 10, 50]),
         latency: one_of(&[2, 10, 30]),
         memory_bytes: None,
+        retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),
+        hash_check_interval: if case.seed % 3 == 2 { 7000 } else { 0 },
+        scenario: case.seed,
+        outdated_member: one_of(&[0, 1]),
     };
-    let kinds: Vec<Kind> =
-        KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();
+    let kinds: Vec<Kind> = KINDS
+        .into_iter()
+        .filter(|kind| matches!(kind, Kind::Crash | Kind::StalledAndIsolated) || rng.random_ratio(2, 3))
+        .collect();
     let mut faults = Vec::new();
     for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];
@@ -157,9 +194,13 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             Kind::FullDisk => 40,
             Kind::BadNetwork => 20,
             Kind::Pause => 8,
+            Kind::StalledAndIsolated => 4,
+            Kind::StalledDisk | Kind::StuckApply => [1, 3, 14][rng.random_range(0..3)],
             _ => [1, 4, 10][rng.random_range(0..3)],
         };
-        let lasts = rng.random_range(1..longest * ELECTION);
+        // The others need time to elect a leader.
+        let shortest = if kind == Kind::StalledAndIsolated { 2 * ELECTION } else { 1 };
+        let lasts = rng.random_range(shortest..longest * ELECTION);
         let fault =
             Fault { kind, at: rng.random_range(FAULTS_START..FAULTS_END - lasts), lasts, seed: rng.random() };
         faults.extend((case.faults >> number & 1 == 1).then_some(fault));

@@ -3,7 +3,7 @@
 //! # How it works
 //!
 //! ```text
-//!  driver thread                    loop thread                                    client
+//!  apply stage                      loop thread                                    client
 //!  -------------                    -----------                                    ------
 //!  batch applied, published
 //!  Hub::publish(batch) ---post---> Hub::drain_posts: the index finds the watchers
@@ -21,13 +21,16 @@
 //! store. So a slow watcher uses no memory, blocks no other, and loses no events. Only a compaction can remove its
 //! history, and then it is canceled with the compact revision.
 //!
+//! A large response needs room in the memory budget. Without room a synced watcher becomes unsynced too, and `catch_up`
+//! waits for the memory before it builds the response.
+//!
 //! A loop's watchers are accessed only on that loop's thread. An event is encoded once, and shared by its watchers on
 //! all loops.
 //!
 //! # Why no event is lost or duplicated
 //!
 //! A new watcher first registers with its loop, and then reads the current revision R. Every batch after R is posted to
-//! the loop, because the driver thread checks for registered loops after it publishes. A batch up to R may arrive too,
+//! the loop, because the apply stage checks for registered loops after it publishes. A batch up to R may arrive too,
 //! and is skipped because its revision is below the cursor. The same comparison makes the switch from unsynced to
 //! synced safe: the watcher has read history up to some view's revision, and posts up to that revision are below its
 //! cursor.

@@ -5,14 +5,15 @@
 //! ```text
 //!   connection (one task on one loop)
 //!     request --> Services::unary --+--> Outcome::Ready(frame) --> appended to the connection's output
-//!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (driver thread)
+//!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (apply stage)
 //!     request --> Services::open_stream --> Box<dyn Stream>        StreamWaker::wake (any thread)
 //!                                             StreamOut: send, finish, ready, wake_at
-//!   end of the iteration: one flush
+//!   end of the turn: one write
 //! ```
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
+mod budget;
 mod client_addresses;
 mod counters;
 mod date;
@@ -24,12 +25,15 @@ mod gateway_codec;
 mod http_context;
 mod http_message;
 mod inbox;
+mod large_response;
 mod lifecycle;
 mod metadata;
 mod method;
 mod nested_stream;
 mod options;
+mod pieces;
 mod redirect;
+mod request_bytes;
 mod service;
 mod single_client;
 mod status;
@@ -38,6 +42,7 @@ mod timer;
 mod unsent;
 mod wakers;
 
+pub use budget::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, Reservation};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;
@@ -49,10 +54,10 @@ pub(crate) use gateway::{GatewayCall, ResponsePart};
 pub use gateway_codec::{GatewayCodec, GatewayRpc};
 pub(crate) use http_context::HttpContext;
 pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
-pub use inbox::LoopId;
-pub(crate) use inbox::{Completion, Inbox, InboxItem};
 #[cfg(feature = "testing")]
-pub(crate) use inbox::{InboxContents, WakeTarget};
+pub(crate) use inbox::InboxContents;
+pub use inbox::LoopId;
+pub(crate) use inbox::{Completion, Inbox, InboxItem, WakeTarget};
 pub(crate) use lifecycle::{
     ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler,
     UnaryOutcome, start_span,
@@ -61,9 +66,11 @@ pub use metadata::Metadata;
 pub use method::{Kind, Method};
 pub use nested_stream::NestedStream;
 pub use options::Options;
+pub use pieces::PieceSource;
+pub(crate) use pieces::Pieces;
+pub(crate) use request_bytes::RequestBytes;
 pub(crate) use service::StreamState;
 pub use service::{Call, CallId, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
 pub use status::{Code, Status};
 pub use timer::CallTimer;
 pub(crate) use unsent::{REPORT_STEP, UnsentBytes};
-pub(crate) use wakers::{ConnectionWaker, SlotWaker};

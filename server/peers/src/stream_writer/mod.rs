@@ -1,0 +1,184 @@
+//! Writes a stream that a peer has requested, as an endless chunked response.
+//!
+//! The messages of one call are encoded into one chunk. If nothing is queued, the caller's thread writes it with one
+//! non-blocking system call, without waking another thread. The connection's task writes the rest.
+//!
+//! Every write passes the task's waker to the socket. So while bytes are unsent, the task is either scheduled or waits
+//! for the socket, and later calls only add to the queue.
+
+mod unsent;
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
+
+use front::NetStream;
+use replication::Message;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop::unconstrained;
+use tokio::time;
+
+use self::unsent::{MIN_SHARED_BYTES, Unsent};
+use crate::codec::{Encoder, Output, StreamKind};
+use crate::error::Error;
+use crate::headers::{CLUSTER, VERSION};
+use crate::lock;
+use crate::options::Options;
+
+/// A third of the shortest read timeout.
+const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);
+
+/// Backpressure: beyond this many unsent bytes, messages are dropped.
+pub(crate) const MAX_UNSENT_BYTES: usize = 64 << 20;
+
+/// Bytes per write. Raft waits while its caller copies or encrypts them, or while the task does and holds the lock.
+const MAX_WRITE_BYTES: usize = 256 << 10;
+
+/// Enough for a write in which shared data and its framing alternate.
+const MAX_WRITE_SLICES: usize = 2 * (MAX_WRITE_BYTES / MIN_SHARED_BYTES) + 1;
+
+/// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compression {
+    None,
+    Zstd,
+}
+
+pub(crate) struct StreamWriter {
+    pub(crate) compression: Compression,
+    max_unsent_bytes: usize,
+    state: Mutex<State>,
+}
+
+struct State {
+    wire: NetStream,
+    encoder: Encoder,
+    unsent: Unsent,
+    /// When the socket last accepted bytes.
+    progress: Instant,
+    task: Waker,
+    ended: Option<Error>,
+}
+
+impl StreamWriter {
+    pub(crate) fn new(
+        wire: NetStream,
+        kind: StreamKind,
+        compression: Compression,
+        max_unsent_bytes: usize,
+        options: &Options,
+    ) -> StreamWriter {
+        let head = format!(
+            "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\nTransfer-Encoding: chunked\r\n\r\n",
+            options.cluster_id, options.version
+        );
+        let (encoder, mut unsent, task) = (Encoder::new(kind), Unsent::default(), Waker::noop().clone());
+        unsent.buffer().extend_from_slice(head.as_bytes());
+        StreamWriter {
+            compression,
+            max_unsent_bytes,
+            state: Mutex::new(State { wire, encoder, unsent, progress: Instant::now(), task, ended: None }),
+        }
+    }
+
+    /// Never blocks, and works on any thread. Returns the number of bytes accepted and of messages dropped.
+    pub(crate) fn send(&self, mut messages: impl Iterator<Item = Message>) -> (usize, usize) {
+        let mut state = lock(&self.state);
+        let State { encoder, unsent, .. } = &mut *state;
+        let before = unsent.len();
+        unsent.push_chunk(|out| {
+            while out.len() < self.max_unsent_bytes
+                && let Some(message) = messages.next()
+            {
+                encoder.encode_to(&message, out);
+            }
+        });
+        let bytes = unsent.len() - before;
+        if before == 0 {
+            state.write_for_task();
+        }
+        (bytes, messages.count())
+    }
+
+    pub(crate) fn close(&self) {
+        lock(&self.state).end(Error::Stopped);
+    }
+
+    /// Runs the stream until it ends, and returns the reason.
+    pub(crate) async fn run(&self, timeout: Duration) -> Error {
+        loop {
+            if let Ok(why) =
+                time::timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
+            {
+                return why;
+            }
+            let mut state = lock(&self.state);
+            if state.unsent.is_empty() {
+                // Release the memory of a burst.
+                let State { encoder, unsent, .. } = &mut *state;
+                *unsent = Unsent::default();
+                unsent.push_chunk(|out| encoder.link_heartbeat(out.buffer()));
+            } else if state.progress.elapsed() > timeout {
+                return Error::Timeout;
+            }
+        }
+    }
+}
+
+impl State {
+    /// Writes once, in place of the connection's task.
+    fn write_for_task(&mut self) {
+        let task = self.task.clone();
+        // The caller may be a task that has used up its budget, for which tokio would not even try the write.
+        let written =
+            pin!(unconstrained(poll_fn(|cx| self.poll_write(cx)))).poll(&mut Context::from_waker(&task));
+        if let Poll::Ready(Err(error)) = written {
+            self.end(error.into());
+        }
+    }
+
+    fn end(&mut self, why: Error) {
+        self.ended = Some(why);
+        self.task.wake_by_ref();
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.unsent.is_empty() {
+            let wire = Pin::new(&mut self.wire);
+            let written = match self.unsent.as_slice(MAX_WRITE_BYTES) {
+                Some(slice) => wire.poll_write(cx, slice),
+                None => {
+                    let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
+                    let count = self.unsent.fill(&mut slices, MAX_WRITE_BYTES);
+                    wire.poll_write_vectored(cx, &slices[..count])
+                }
+            };
+            match ready!(written)? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.unsent.advance(written),
+            }
+            self.progress = Instant::now();
+        }
+        if !self.unsent.is_empty() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.wire).poll_flush(cx)
+    }
+
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.task.clone_from(cx.waker());
+        if let Poll::Ready(Err(error)) = self.poll_write(cx) {
+            return Poll::Ready(error.into());
+        }
+        if let Some(why) = self.ended.take() {
+            return Poll::Ready(why);
+        }
+        // The peer sends nothing on this connection, so a completed read means that it is gone.
+        let gone = ready!(Pin::new(&mut self.wire).poll_read(cx, &mut ReadBuf::new(&mut [0])));
+        Poll::Ready(gone.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()).into())
+    }
+}
