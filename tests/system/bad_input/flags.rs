@@ -49,7 +49,6 @@ const CASES: &[Case] = &[
     flags(&["--election-timeout", "1s"], 2, "election-timeout"),
     flags(&["--initial-cluster-state", "old"], 2, "initial-cluster-state"),
     flags(&["--heartbeat-interval", "0"], 1, "--heartbeat-interval must be >0 (set to 0ms)"),
-    flags(&["--response-memory-bytes", "4096"], 1, "--response-memory-bytes must be 0 or at least 4194304"),
     flags(&["--election-timeout", "0"], 1, "--election-timeout must be >0 (set to 0ms)"),
     flags(
         &["--election-timeout", "499"],

@@ -278,3 +278,14 @@ async fn s16_many_watchers_on_one_stream_use_little_memory() {
     let _: RangeResponse =
         client.call(RANGE, &RangeRequest { key: "k".into(), ..RangeRequest::default() }).await.unwrap();
 }
+
+#[test]
+fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new(test_support::server_binary());
+    command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
+    let process = test_support::Process::spawn(&mut command).unwrap();
+    assert_eq!(process.wait().unwrap().code(), Some(1));
+    assert!(process.log().contains("--response-memory-bytes must be 0 or at least 4194304"));
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
