@@ -52,6 +52,8 @@ def ten_ranges(graven: Member, work: Path) -> bool:
         keys = int(graven.request("kv/range", key=b64("\0"), range_end=b64("\0"), count_only=True).get("count", 0))
         if keys >= RANGE_MB * 1000:
             break
+        # The load fails if all of its puts are rejected, which a short one must not risk.
+        time.sleep(1)
         graven.fill(RANGE_MB * 1000 - keys, 1000, f"--seed={seed}")
     (work / "request").write_bytes(ALL_KEYS)
 
