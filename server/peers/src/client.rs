@@ -54,6 +54,11 @@ impl Request {
         Request { method: Method::POST, ..Request::get(path) }
     }
 
+    /// A `PATCH`.
+    pub fn patch(path: impl Into<String>) -> Request {
+        Request { method: Method::PATCH, ..Request::get(path) }
+    }
+
     /// Sets a header, replacing any earlier one of that name.
     pub fn header(mut self, name: &'static str, value: &str) -> Request {
         self.headers.retain(|(known, _)| !known.eq_ignore_ascii_case(name));

@@ -35,6 +35,7 @@ mod headers;
 mod membership;
 mod metrics;
 mod options;
+mod page_server;
 mod peer;
 mod rejection;
 mod server;
@@ -59,6 +60,7 @@ pub use error::Error;
 pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
+pub use page_server::PageServer;
 pub use transport::Peers;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -296,6 +296,25 @@ pub const FLAGS: &[Flag] = &[
     own("allow-outdated-etcd", Bool, "false", "Join etcd members older than 3.5.36, 3.6.14 or 3.7.1."),
     own("learner-auto-promote", Bool, "false", "As a learner, request promotion once caught up."),
     own(
+        "auto-join",
+        Bool,
+        "false",
+        "Without data, join the members of --initial-cluster as a learner, or wait.",
+    ),
+    own(
+        "founding-record",
+        Text,
+        "",
+        "Empty file, or configmap:NAME, that lets the first member of --auto-join found a cluster once.",
+    ),
+    own(
+        "statefulset",
+        Text,
+        "",
+        "StatefulSet whose replicas say how many members of --auto-join are wanted.",
+    ),
+    own("users-file", Text, "", "JSON file of users to create at start; it enables authentication."),
+    own(
         "peer-cert-bind-member",
         Bool,
         "false",

@@ -58,7 +58,7 @@ pub(super) fn from_flags(
     Ok(ClusterOptions {
         strict_reconfig_check: flags.bool("strict-reconfig-check"),
         max_learners: usize::try_from(flags.int("max-learners")).unwrap_or(0),
-        auto_promote: flags.bool("learner-auto-promote"),
+        auto_promote: flags.bool("learner-auto-promote") || flags.bool("auto-join"),
         version: reported_version(flags.text("reported-version"))?,
         election,
         downgrade_check: flags.duration("downgrade-check-time"),

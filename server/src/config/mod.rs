@@ -9,6 +9,7 @@
 //! matter only to a new member are deferred until it is known to be new: see [`Bootstrap`].
 
 mod auth;
+mod auto_join;
 mod backup;
 mod bootstrap;
 mod clients;
@@ -36,6 +37,7 @@ mod values;
 use std::time::Duration;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
+pub(crate) use auto_join::{AutoJoinSettings, RecordLocation};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use clients::Clients;

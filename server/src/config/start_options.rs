@@ -1,6 +1,7 @@
 //! Settings beside `Config`, whose structs cannot get new fields without breaking the programs that construct them.
 
 use super::Flags;
+use super::auto_join::{AutoJoinFlags, static_text};
 
 /// Further settings for [`Server::start_with`](crate::Server::start_with).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -8,6 +9,8 @@ use super::Flags;
 pub struct StartOptions {
     /// Join etcd members of releases that apply some entries differently.
     pub allow_outdated_etcd: bool,
+    pub(crate) auto_join: AutoJoinFlags,
+    pub(crate) users_file: Option<&'static str>,
     /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
 }
@@ -17,6 +20,8 @@ impl StartOptions {
     pub fn from_flags(flags: &Flags) -> StartOptions {
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
+            auto_join: AutoJoinFlags::from_flags(flags),
+            users_file: static_text(flags, "users-file"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
         }
     }

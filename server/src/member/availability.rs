@@ -93,7 +93,7 @@ impl Availability {
         self.wake_listeners();
     }
 
-    pub(super) fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Relaxed)
     }
 }

@@ -146,7 +146,7 @@ impl Member {
         result.inspect_err(|status| events::cluster::change_rejected(what, id, status))
     }
 
-    fn connections(&self) -> Connections {
+    pub(crate) fn connections(&self) -> Connections {
         let age =
             |peer: &MemberRecord| Some((peer.id, self.peering.peers.get()?.active_since(peer.id)?.elapsed()));
         self.members

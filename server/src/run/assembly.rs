@@ -11,6 +11,7 @@ use front::loops::{Listener, Loops, PreparedLoops};
 use replication::{Apply as _, Driver, Identity, LogOpener};
 use tracing::info;
 
+use super::auto_join::{Admission, AutoJoin};
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, fail, since_epoch};
@@ -49,10 +50,13 @@ pub(super) struct Assembled {
 }
 
 impl Assembled {
-    pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
+    pub(super) fn serve_peers(&self, listeners: Vec<Listener>, join: Option<&Arc<AutoJoin>>) {
         readiness::finish_replay(&self.member);
-        let pages = PeerHttpHandler::new(&self.member);
-        self.links.peers.serve(listeners, Arc::new(self.transport.clone()), Arc::new(pages));
+        let mut pages: Arc<dyn peers::HttpHandler> = Arc::new(PeerHttpHandler::new(&self.member));
+        if let Some(join) = join {
+            pages = Arc::new(Admission::new(join, &self.member, self.links.peers.client(), pages));
+        }
+        self.links.peers.serve(listeners, Arc::new(self.transport.clone()), pages);
     }
 
     pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Starts a member in this order: storage, state machine and driver, peers, clients. Stops it in reverse order.
 
 mod assembly;
+mod auto_join;
 mod bootstrap;
 mod continuous_backup;
 mod listener_tls;
@@ -14,6 +15,7 @@ mod sockets;
 mod start_log;
 mod storage;
 mod tcp_bind;
+mod users;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,12 +37,14 @@ use crate::systemd::LivenessProbe;
 
 use assembly::Assembled;
 pub use assembly::{Components, Hooks};
+use auto_join::AutoJoin;
 use continuous_backup::BackupSetup;
 use listener_tls::ListenerTls;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
 pub use start_log::{is_failed_start_fatal, log_settings};
+use users::UsersFile;
 
 /// A running member.
 pub struct Server {
@@ -49,6 +53,7 @@ pub struct Server {
     backup: Option<backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
+    join: Option<Arc<AutoJoin>>,
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
 }
@@ -64,14 +69,19 @@ impl Server {
 
     /// Like [`Server::start`], with further settings.
     pub fn start_with(config: &Config, options: StartOptions) -> Result<Server> {
-        Server::try_start(config, options).inspect_err(|error| repair::attempt(error.as_ref()))
+        let join = AutoJoin::new(config, options)?;
+        Server::try_start(config, options, join.as_ref()).inspect_err(|error| match &join {
+            Some(join) if error.is::<Removed>() => join.restart_after_removal(),
+            _ => repair::attempt(error.as_ref()),
+        })
     }
 
-    fn try_start(config: &Config, options: StartOptions) -> Result<Server> {
+    fn try_start(config: &Config, options: StartOptions, join: Option<&Arc<AutoJoin>>) -> Result<Server> {
         // Bind first, so that an address in use fails before any file is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
+        let users = UsersFile::read(options)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
@@ -79,7 +89,10 @@ impl Server {
         metrics.budget().set_limit(response_memory_bytes(options.response_memory_bytes, memory::bytes()));
         let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
-        let mut opened = storage::open(config, options, &client, &metrics)?;
+        let entered =
+            join.map_or(Ok(None), |join| join.enter(config, options, &client, (&sockets, &listener_tls)))?;
+        let mut opened = storage::open(config, options, &client, &metrics, entered)?;
+        join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity))?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
@@ -87,10 +100,15 @@ impl Server {
         let (assembled, loops) =
             assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
-        server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
+        server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
         server.assembled.wait_until_ready(config)?;
+        if let Some(users) = users {
+            users.apply(&server.assembled.member);
+            server.assembled.links.removal.check()?;
+        }
+        server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();
         repair::remove_old_quarantines(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
@@ -123,6 +141,7 @@ impl Server {
             backup: None,
             assembled,
             exporter,
+            join: None,
             grace: config.cluster.request_timeout(),
             client_addresses,
         })
@@ -146,6 +165,12 @@ impl Server {
 
     /// Transfers leadership, drains requests in progress, then closes the log and the engine.
     pub fn stop(self) -> Result<()> {
+        if let Some(join) = &self.join {
+            join.shrink_before_stop(&self.assembled.member);
+            if self.assembled.links.removal.check().is_err() {
+                self.assembled.links.removal.wait();
+            }
+        }
         info!("closing etcd server");
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.

@@ -73,6 +73,18 @@ impl Sockets {
         of_clients.filter_map(|bound| bound.address.tcp()).collect()
     }
 
+    /// Duplicates the sockets of one audience, for a server that runs before the member does.
+    pub(super) fn share(&self, audience: Audience, tls: &ListenerTls) -> io::Result<Vec<loops::Listener>> {
+        let share = |bound: &BoundListener| {
+            let socket = match &bound.socket {
+                BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
+                BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
+            };
+            Ok(BoundListener { socket, address: bound.address.clone(), ..*bound }.open(tls))
+        };
+        self.0.iter().filter(|bound| bound.audience == audience).map(share).collect()
+    }
+
     /// Removes the sockets of one audience, and logs that they are served.
     pub(super) fn take(&mut self, audience: Audience, listener_tls: &ListenerTls) -> Vec<loops::Listener> {
         let taken = self.0.extract_if(.., |bound| bound.audience == audience);

@@ -30,16 +30,17 @@ pub(super) struct Opened {
     pub(super) first: InitialPeers,
 }
 
-/// Locks the data directory, and bootstraps a member if it is new.
+/// Locks the data directory, and bootstraps a member if it is new. `entered` is the result of `--auto-join`.
 pub(super) fn open(
     config: &Config,
     options: StartOptions,
     client: &peers::Client,
     metrics: &Metrics,
+    entered: Option<InitialPeers>,
 ) -> Result<Opened> {
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
-    let (data_dir, mut first) = lock_directory(config, options, client)?;
+    let (data_dir, mut first) = lock_directory(config, options, client, entered)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
     let stored = Stored::find(&data_dir, &*io)?;
@@ -93,6 +94,7 @@ fn lock_directory(
     config: &Config,
     options: StartOptions,
     client: &peers::Client,
+    entered: Option<InitialPeers>,
 ) -> Result<(DataDir, InitialPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
@@ -109,6 +111,7 @@ fn lock_directory(
     let first = taken
         .as_ref()
         .and_then(repair::in_progress)
+        .or(entered)
         .map_or_else(|| bootstrap::begin(config, options, client), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {

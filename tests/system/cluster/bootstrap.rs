@@ -18,7 +18,7 @@ pub(crate) fn etcd() -> Result<PathBuf> {
 }
 
 /// Starts the member with these flags and expects it to exit with this error.
-async fn expect_start_failure(member: &mut Member, flags: &[&str], error: &str) -> Result<()> {
+pub(super) async fn expect_start_failure(member: &mut Member, flags: &[&str], error: &str) -> Result<()> {
     flags.iter().for_each(|flag| member.set_flag(flag));
     let before = member.log().len();
     member.start()?;

@@ -1,6 +1,7 @@
 //! Tests that need several members, each in its own process.
 
 mod abandoned_calls;
+mod auto_join;
 mod backups;
 mod bootstrap;
 mod corruption;
@@ -19,4 +20,5 @@ mod repair;
 mod restore;
 mod retry;
 mod snapshots;
+mod users_file;
 mod versions;

@@ -132,7 +132,7 @@ impl Server {
     }
 }
 
-fn to_http(response: HttpResponse) -> http::Result<Response<Full<Bytes>>> {
+pub(crate) fn to_http(response: HttpResponse) -> http::Result<Response<Full<Bytes>>> {
     let mut head = Response::builder().status(response.status);
     if !response.content_type.is_empty() && !response.body.is_empty() {
         head = head.header("Content-Type", &*response.content_type);

@@ -45,6 +45,17 @@ pub(super) fn join(
     Ok(first)
 }
 
+/// Fails unless this member may join the members at `urls`.
+pub(in crate::run) fn check_versions(
+    config: &Config,
+    options: StartOptions,
+    client: &peers::Client,
+    urls: &[String],
+) -> Result<()> {
+    ensure!(is_compatible(config, client, urls), "the cluster version is undecided, or above this member's");
+    super::etcd_peers::reject_outdated(options, client, urls, config.cluster.request_timeout())
+}
+
 fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
     let logged =
         |Reply { url, response }| response.map_err(|error| warn!(address = url, error, "{failure}")).ok();

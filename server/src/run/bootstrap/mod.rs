@@ -10,12 +10,14 @@
 //! can tell the difference, because a member that has run has published client URLs. A joining member always reads
 //! their member list. A founder may find no peer running, so it starts, but sends no raft messages until a majority
 //! confirms that it is new ([`confirm`]).
+//!
+//! With `--auto-join`, `auto_join/` takes the place of these sources.
 
 mod etcd_peers;
 mod first_peers;
 mod join;
 mod new_cluster;
-mod peer_queries;
+pub(super) mod peer_queries;
 
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use discovery::Resolver;
 
 pub(super) use first_peers::{InitialPeers, Origin};
+pub(super) use join::check_versions;
 pub(super) use new_cluster::{confirm, single_member};
 
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};

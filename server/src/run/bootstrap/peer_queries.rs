@@ -9,27 +9,31 @@ use peers::{Client, Request, Response};
 /// How long to wait for the other peers after the first valid response.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) struct Reply<T> {
-    pub(super) url: String,
-    pub(super) response: Result<T, String>,
+pub(in crate::run) struct Reply<T> {
+    pub(in crate::run) url: String,
+    pub(in crate::run) response: Result<T, String>,
 }
 
-pub(super) struct RemoteCluster {
-    pub(super) cluster_id: u64,
-    pub(super) members: Vec<MemberRecord>,
+pub(in crate::run) struct RemoteCluster {
+    pub(in crate::run) cluster_id: u64,
+    pub(in crate::run) members: Vec<MemberRecord>,
 }
 
 impl RemoteCluster {
-    pub(super) fn member(&self, id: u64) -> Option<&MemberRecord> {
+    pub(in crate::run) fn member(&self, id: u64) -> Option<&MemberRecord> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    pub(super) fn has_seen_running(&self, id: u64) -> bool {
+    pub(in crate::run) fn has_seen_running(&self, id: u64) -> bool {
         self.member(id).is_some_and(|member| !member.client_urls.is_empty())
     }
 }
 
-pub(super) fn remotes(client: &Client, urls: &[String], limit: Duration) -> Vec<Reply<RemoteCluster>> {
+pub(in crate::run) fn remotes(
+    client: &Client,
+    urls: &[String],
+    limit: Duration,
+) -> Vec<Reply<RemoteCluster>> {
     all(client, urls, "/members", limit, |response| {
         let members = members_from_json(&response.body)?;
         Some(RemoteCluster { cluster_id: response.cluster_id()?, members })
@@ -37,13 +41,13 @@ pub(super) fn remotes(client: &Client, urls: &[String], limit: Duration) -> Vec<
 }
 
 /// Decodes a member list in etcd's JSON. `None` if it is empty or has an id of 0.
-pub(super) fn members_from_json(list: &[u8]) -> Option<Vec<MemberRecord>> {
+pub(in crate::run) fn members_from_json(list: &[u8]) -> Option<Vec<MemberRecord>> {
     crate::cluster::members_from_json(list)
         .filter(|all| !all.is_empty() && all.iter().all(|member| member.id != 0))
 }
 
 /// Queries all URLs concurrently, so that a peer that is down delays no other.
-pub(super) fn all<T>(
+pub(in crate::run) fn all<T>(
     client: &Client,
     urls: &[String],
     path: &'static str,

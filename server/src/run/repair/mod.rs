@@ -45,6 +45,7 @@ pub(super) use corruption::DataLost;
 use history::History;
 use quarantine::Quarantine;
 use reclaim::Reclaimer;
+pub(super) use restart::exec;
 
 const REPAIR_MARKER: &str = "repair";
 

@@ -11,7 +11,7 @@ use std::{env, io};
 const RUNNING_PROGRAM: &str = "/proc/self/exe";
 
 /// Returns only if the program cannot be executed by its path, through `/proc`, or by the name that started it.
-pub(super) fn exec() -> io::Error {
+pub(in crate::run) fn exec() -> io::Error {
     let name = env::args_os().next().unwrap_or_default();
     let run = |program: &Path| Command::new(program).arg0(&name).args(env::args_os().skip(1)).exec();
     if let Ok(path) = env::current_exe() {

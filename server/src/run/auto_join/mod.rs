@@ -1,0 +1,152 @@
+//! `--auto-join`: a member founds, joins, rejoins and leaves its cluster without an operator.
+//!
+//! ```text
+//!   has a log ────────────────────> starts as usual ── told that it is removed ──┐ marks its data, restarts
+//!   empty, or data marked removed ─> waits (waiting.rs) <────────────────────────┘
+//!        ├── a member with a quorum admits it (admission.rs) ──> learner ──> catches up ──> voter
+//!        └── it claims the founding record (record.rs) ──> a cluster of one, which admits the others
+//!   no longer among the StatefulSet's replicas ──> removed before it stops (shrink.rs)
+//! ```
+//!
+//! # Rules
+//!
+//! 1. **Silence proves nothing.** A member without data cannot tell a first start from the loss of every volume, or
+//!    from peers that it cannot reach. So it waits, for any length of time.
+//! 2. **Founding uses up a record** that lives outside the data: an empty file or ConfigMap. The founder writes the
+//!    cluster's random id into it, by a write that succeeds only once, before it creates a log. A missing or used
+//!    record permits nothing. In case the record was emptied by mistake, only the first listed member founds, and only
+//!    when every other wanted member responds that it is empty too; and a running member fills an empty record.
+//! 3. **An id belongs to one process until that process has a log.** A waiting process draws a random id and runs no
+//!    raft. The cluster removes the earlier member at its URLs and adds the new id as a learner. So no vote or
+//!    acknowledgment is ever given under an id whose promises were lost. Both changes need the quorum of the members
+//!    that still have their data: if a majority has lost its data, nothing happens.
+//! 4. **A request to join is only a hint.** The admitting member dials the URL from its own list or membership, and
+//!    takes the id from that response. A caller can neither add an address nor displace a member that has its data,
+//!    so the request needs no user, and gives nothing to a caller that the peer listener accepts.
+//! 5. **Data is deleted only after the same cluster has admitted its successor.** That cluster has then committed an
+//!    entry without the removed member, so it has everything that the member acknowledged.
+//! 6. **Only the wanted size removes a member**, never a signal or an absence. A member that is told to stop reads the
+//!    replicas of its StatefulSet. It keeps voting until the members beyond them are removed, one at a time and
+//!    subject to `--strict-reconfig-check`. If that fails, they stay members, and their data stays valid.
+//!
+//! # Crashes
+//!
+//! | after | the next start |
+//! |---|---|
+//! | the founder has noted the cluster's id in `member/founding` | claims the record with the same id |
+//! | it has claimed the record | finds its own id there, and continues. Without the note it waits |
+//! | it has created the log | starts as usual. The note is deleted before the member serves, so it works only once |
+//! | the earlier member was removed, or the learner added | draws another id, which replaces that learner |
+//! | the learner has created its log | starts as usual, and promotes itself |
+//! | the data was marked, or renamed for deletion | waits, and finishes the deletion |
+//! | some of the surplus members were removed | the leader removes those that are down, if it has a quorum |
+
+mod admission;
+mod kubernetes;
+mod local_state;
+mod record;
+mod shrink;
+mod waiting;
+
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context as _, Result};
+use replication::Identity;
+use tracing::{error, warn};
+
+use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation, StartOptions};
+use crate::logging::error_chain;
+use crate::member::Member;
+pub(super) use admission::Admission;
+use kubernetes::Kubernetes;
+use local_state::LocalState;
+use record::FoundingRecord;
+
+/// The path at which a member takes requests to join.
+const JOIN_PATH: &str = "/members/join";
+/// The path at which a waiting process describes itself.
+const CANDIDATE_PATH: &str = "/members/candidate";
+
+pub(super) struct AutoJoin {
+    listed: Vec<InitialMember>,
+    /// The position of this member in `listed`.
+    position: usize,
+    record: Option<FoundingRecord>,
+    stateful_set: Option<(Kubernetes, &'static str)>,
+    local: LocalState,
+    /// Set once the log is open.
+    cluster_id: OnceLock<u64>,
+}
+
+impl AutoJoin {
+    /// `None` without `--auto-join`. Sends no request, and writes nothing.
+    pub(super) fn new(config: &Config, options: StartOptions) -> Result<Option<Arc<AutoJoin>>> {
+        let Some(settings) = options.auto_join.validate(config)? else { return Ok(None) };
+        let AutoJoinSettings { listed, position, founding_record, stateful_set } = settings;
+        let stateful_set = match stateful_set {
+            Some(name) => Some((Kubernetes::of_pod().context("--statefulset")?, name)),
+            None => None,
+        };
+        let record = match (founding_record, &stateful_set) {
+            (None, _) => None,
+            (Some(RecordLocation::File(path)), _) => Some(FoundingRecord::File(path)),
+            (Some(RecordLocation::ConfigMap(name)), Some((api, _))) => {
+                Some(FoundingRecord::ConfigMap(api.clone(), name))
+            }
+            (Some(RecordLocation::ConfigMap(name)), None) => {
+                Some(FoundingRecord::ConfigMap(Kubernetes::of_pod().context("--founding-record")?, name))
+            }
+        };
+        let (local, cluster_id) = (LocalState::new(&config.storage.data_dir), OnceLock::new());
+        Ok(Some(Arc::new(AutoJoin { listed: listed.0, position, record, stateful_set, local, cluster_id })))
+    }
+
+    /// Call this when the log exists, before the member sends or serves anything.
+    pub(super) fn on_log_opened(&self, identity: Identity) -> Result<()> {
+        self.cluster_id.get_or_init(|| identity.cluster_id);
+        self.local.end_founding()
+    }
+
+    /// Starts the tasks of a member that is ready.
+    pub(super) fn on_ready(self: &Arc<Self>, member: &Arc<Member>) {
+        let (this, cluster_id) = (Arc::clone(self), member.cluster_id);
+        member.peering.spawn(async move {
+            // A cluster that was restored or reinstalled has not used the record yet.
+            if let Some(record) = &this.record
+                && let Err(error) = record.fill_if_empty(cluster_id).await
+            {
+                warn!(error = error_chain(error.as_ref()), "cannot check the founding record");
+            }
+        });
+        if self.stateful_set.is_some() {
+            member.peering.spawn(Arc::clone(self).remove_surplus_while_leader(Arc::clone(member)));
+        }
+    }
+
+    /// Marks the data as a removed member's, and restarts the process to join again. Returns only if that fails.
+    pub(super) fn restart_after_removal(&self) {
+        let Some(cluster_id) = self.cluster_id.get() else { return };
+        if let Err(error) = self.local.mark_removed(*cluster_id) {
+            return error!(error = error_chain(error.as_ref()), "cannot prepare to join the cluster again");
+        }
+        warn!("the member was removed, and restarts to join the cluster again under a new id");
+        let error = super::repair::exec();
+        error!(%error, "cannot restart; the next start joins the cluster");
+    }
+
+    /// How many of the listed members are wanted now, from the first on.
+    async fn wanted_count(&self) -> Result<usize> {
+        match &self.stateful_set {
+            Some((api, name)) => Ok(api.replicas(name).await?.min(self.listed.len())),
+            None => Ok(self.listed.len()),
+        }
+    }
+
+    fn position_of(&self, peer_urls: &[String]) -> Option<usize> {
+        self.listed.iter().position(|listed| is_same_set(&listed.peer_urls, peer_urls))
+    }
+}
+
+fn is_same_set(one: &[String], other: &[String]) -> bool {
+    one.len() == other.len() && one.iter().all(|url| other.contains(url))
+}

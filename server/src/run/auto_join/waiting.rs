@@ -1,0 +1,262 @@
+//! A process without a usable log waits until a cluster admits it, or until it may found one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use front::http::HttpResponse;
+use front::loops::Listener;
+use peers::{Client, PageServer, Request};
+use replication::Identity;
+use ring::rand::{self, SystemRandom};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::{self, Runtime};
+use tracing::{info, warn};
+
+use super::admission::{ID_IS_USED, JoinRequest};
+use super::{AutoJoin, CANDIDATE_PATH, JOIN_PATH, is_same_set};
+use crate::config::{Config, InitialMember, StartOptions};
+use crate::data_dir::{DataDir, DataDirError, has_wal};
+use crate::logging::error_chain;
+use crate::run::bootstrap::{self, InitialPeers, Origin, peer_queries};
+use crate::run::listener_tls::ListenerTls;
+use crate::run::repair;
+use crate::run::sockets::{Audience, Sockets};
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between attempts is a tenth of the time waited so far, within these bounds.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+
+/// An unchanged reason for waiting is logged this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a waiting process says about itself.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    pub(super) id: u64,
+    #[serde(rename = "peerURLs")]
+    pub(super) peer_urls: Vec<String>,
+    /// False if it has the data of a removed member.
+    #[serde(rename = "isEmpty")]
+    is_empty: bool,
+    /// The peer URLs of the first member in its list.
+    founder: Vec<String>,
+}
+
+/// What the listeners serve meanwhile.
+struct Published {
+    candidate: Candidate,
+    reason: String,
+}
+
+struct Waiting<'a> {
+    join: &'a AutoJoin,
+    config: &'a Config,
+    options: StartOptions,
+    client: &'a Client,
+    runtime: Runtime,
+    published: Arc<Mutex<Published>>,
+    removed_from: Option<u64>,
+    /// The directory is created only to found a cluster, so a process that waits in vain leaves nothing behind.
+    data_dir: Option<DataDir>,
+}
+
+impl AutoJoin {
+    /// Blocks until this process has an identity. `None` at once if it has one on disk.
+    pub(in crate::run) fn enter(
+        &self,
+        config: &Config,
+        options: StartOptions,
+        client: &Client,
+        (sockets, tls): (&Sockets, &ListenerTls),
+    ) -> Result<Option<InitialPeers>> {
+        let path = &config.storage.data_dir;
+        let removed_from = self.local.removed_from()?;
+        if removed_from.is_none() && has_wal(path, None) {
+            return Ok(None);
+        }
+        let data_dir = files::member(path).exists().then(|| DataDir::open(path, None)).transpose()?;
+        if let Some(data_dir) = data_dir.as_ref().filter(|_| removed_from.is_none()) {
+            if repair::in_progress(data_dir).is_some() {
+                return Ok(None);
+            }
+            let (engine, wal) = (data_dir.engine_file(), data_dir.wal_dir().to_owned());
+            ensure!(!engine.exists(), DataDirError::NoLog { engine, wal });
+        }
+        let candidate = Candidate {
+            id: random_id(),
+            peer_urls: config.cluster.peer_urls.clone(),
+            is_empty: removed_from.is_none(),
+            founder: self.listed[0].peer_urls.clone(),
+        };
+        let published = Arc::new(Mutex::new(Published { candidate, reason: "starting".to_owned() }));
+        let serve = |listeners: Vec<Listener>, page: fn(&Published, &str) -> HttpResponse| {
+            let published = Arc::clone(&published);
+            PageServer::start(client, listeners, move |path| page(&lock(&published), path))
+        };
+        let _peers = serve(sockets.share(Audience::Peers, tls)?, Published::peer_page);
+        let _probes = serve(sockets.share(Audience::Metrics, tls)?, Published::probe_page);
+        let runtime = runtime::Builder::new_current_thread().build()?;
+        let mut waiting =
+            Waiting { join: self, config, options, client, runtime, published, removed_from, data_dir };
+        let first = waiting.run();
+        self.local.delete_removed_data()?;
+        Ok(Some(first))
+    }
+}
+
+impl Waiting<'_> {
+    fn run(&mut self) -> InitialPeers {
+        let (started, mut logged) = (Instant::now(), Instant::now());
+        loop {
+            let reason = match self.attempt() {
+                Ok(first) => return first,
+                Err(error) => error_chain(error.as_ref()),
+            };
+            let previous = std::mem::replace(&mut lock(&self.published).reason, reason.clone());
+            if previous != reason || logged.elapsed() >= LOG_INTERVAL {
+                warn!(reason, "waiting to join a cluster");
+                logged = Instant::now();
+            }
+            std::thread::sleep((started.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE));
+        }
+    }
+
+    /// An error is the reason to wait.
+    fn attempt(&mut self) -> Result<InitialPeers> {
+        let urls = self.urls_of_others();
+        let mut rejection = None;
+        for reply in peer_queries::remotes(self.client, &urls, QUERY_TIMEOUT) {
+            let Ok(remote) = reply.response else { continue };
+            match self.join_through(&reply.url, remote.cluster_id) {
+                Ok(first) => return Ok(first),
+                Err(error) => _ = rejection.get_or_insert(error.context(reply.url)),
+            }
+        }
+        match rejection {
+            Some(rejection) => Err(rejection),
+            None => self.found().context("no member of a cluster responds"),
+        }
+    }
+
+    fn join_through(&self, url: &str, cluster_id: u64) -> Result<InitialPeers> {
+        if let Some(former) = self.removed_from.filter(|former| *former != cluster_id) {
+            bail!(
+                "it is a member of cluster {cluster_id:x}, and the data directory is that of a removed member of \
+                 cluster {former:x}: delete the directory to join"
+            );
+        }
+        bootstrap::check_versions(self.config, self.options, self.client, &[url.to_owned()])?;
+        let Candidate { id: member_id, peer_urls, .. } = lock(&self.published).candidate.clone();
+        let request = Request::post(JOIN_PATH)
+            .header("X-Etcd-Cluster-ID", &format!("{cluster_id:x}"))
+            .body(serde_json::to_vec(&JoinRequest { peer_urls })?);
+        let response =
+            self.client.request_blocking(url, request, 3 * self.config.cluster.request_timeout())?;
+        match response.status {
+            200 => {}
+            404 => bail!("that member does not run with --auto-join"),
+            status => {
+                if status == ID_IS_USED {
+                    lock(&self.published).candidate.id = random_id();
+                }
+                let text: String = String::from_utf8_lossy(&response.body).chars().take(500).collect();
+                bail!("{}", text.trim());
+            }
+        }
+        let members = peer_queries::members_from_json(&response.body)
+            .filter(|members| members.iter().any(|member| member.id == member_id))
+            .context("its response does not list this member")?;
+        info!(member_id = format!("{member_id:x}"), through = url, "joined the cluster as a learner");
+        Ok(InitialPeers { identity: Identity { cluster_id, member_id }, origin: Origin::Joiner, members })
+    }
+
+    fn found(&mut self) -> Result<InitialPeers> {
+        let join = self.join;
+        ensure!(self.removed_from.is_none(), "this member was removed from one, and founds no other");
+        ensure!(join.position == 0, "only {} may found one", join.listed[0].name);
+        let record = join.record.as_ref().context("this member has no --founding-record")?;
+        let (holder, begun) = (self.runtime.block_on(record.read())?, join.local.founding()?);
+        ensure!(
+            holder.is_empty() || begun.is_some_and(|id| holder == format!("{id:x}")),
+            record.used_by(&holder)
+        );
+        self.check_others_are_empty()?;
+        if self.data_dir.is_none() {
+            self.data_dir = Some(DataDir::open(&self.config.storage.data_dir, None)?);
+        }
+        let cluster_id = begun.unwrap_or_else(random_id);
+        join.local.begin_founding(cluster_id)?;
+        self.runtime.block_on(record.claim(cluster_id))?;
+        info!(cluster_id = format!("{cluster_id:x}"), "founding a cluster");
+        // The member's id follows from the flags, because a restart must compute it again if the log is still empty.
+        let mut first = bootstrap::single_member(self.config);
+        first.identity.cluster_id = cluster_id;
+        Ok(first)
+    }
+
+    fn check_others_are_empty(&self) -> Result<()> {
+        let wanted = &self.join.listed[..self.runtime.block_on(self.join.wanted_count())?];
+        ensure!(!wanted.is_empty(), "the StatefulSet has no replicas");
+        let urls = self.urls_of_others();
+        let replies = peer_queries::all(self.client, &urls, CANDIDATE_PATH, QUERY_TIMEOUT, |response| {
+            serde_json::from_slice::<Candidate>(&response.body).ok()
+        });
+        for (position, InitialMember { name, peer_urls }) in self.join.listed.iter().enumerate().skip(1) {
+            let mut candidates = replies.iter().filter_map(|reply| reply.response.as_ref().ok());
+            let Some(candidate) = candidates.find(|candidate| is_same_set(&candidate.peer_urls, peer_urls))
+            else {
+                if position >= wanted.len() {
+                    continue;
+                }
+                let own_replies = replies.iter().filter(|reply| peer_urls.contains(&reply.url));
+                let error = own_replies.filter_map(|reply| reply.response.as_ref().err()).next();
+                bail!(
+                    "{name} has not confirmed that it is empty: {}",
+                    error.map_or("no response", |error| error)
+                );
+            };
+            ensure!(candidate.is_empty, "{name} has the data of an earlier cluster");
+            ensure!(
+                is_same_set(&candidate.founder, &wanted[0].peer_urls),
+                "the --initial-cluster of {name} begins with another member"
+            );
+        }
+        Ok(())
+    }
+
+    fn urls_of_others(&self) -> Vec<String> {
+        let others = self.join.listed.iter().filter(|member| member.name != self.config.name);
+        others.flat_map(|member| member.peer_urls.clone()).collect()
+    }
+}
+
+impl Published {
+    fn peer_page(&self, path: &str) -> HttpResponse {
+        match path {
+            CANDIDATE_PATH => {
+                HttpResponse::json(serde_json::to_vec(&self.candidate).expect("it is plain data"))
+            }
+            _ => HttpResponse::text(503, "waiting to join a cluster\n"),
+        }
+    }
+
+    /// A restart would not help, so the process counts as live.
+    fn probe_page(&self, path: &str) -> HttpResponse {
+        match path {
+            "/livez" => HttpResponse::text(200, "ok\n"),
+            _ => HttpResponse::text(503, format!("waiting to join a cluster: {}\n", self.reason)),
+        }
+    }
+}
+
+fn lock(published: &Mutex<Published>) -> MutexGuard<'_, Published> {
+    published.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn random_id() -> u64 {
+    let bytes = rand::generate(&SystemRandom::new()).expect("the system provides random bytes");
+    u64::from_be_bytes(bytes.expose()).max(1)
+}

@@ -1,0 +1,109 @@
+//! The format of `--users-file`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use api::authpb::{Permission, permission};
+use serde::Deserialize;
+
+use super::ROOT;
+use crate::auth::check_password;
+
+const MAX_NAME_BYTES: usize = 256;
+
+/// A user as the file declares it.
+pub(super) struct DeclaredUser {
+    pub(super) name: String,
+    /// `None` for a user who is identified by a certificate.
+    pub(super) password: Option<String>,
+    pub(super) permissions: Vec<Permission>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawFile {
+    users: Vec<RawUser>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct RawUser {
+    name: String,
+    password_file: Option<PathBuf>,
+    #[serde(default)]
+    permissions: Vec<RawPermission>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawPermission {
+    key: Option<String>,
+    prefix: Option<String>,
+    access: RawAccess,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum RawAccess {
+    Read,
+    Write,
+    ReadWrite,
+}
+
+/// Reads the file, and the files of the passwords.
+pub(super) fn read(path: &Path) -> Result<Vec<DeclaredUser>> {
+    let RawFile { users } = serde_json::from_slice(&fs::read(path)?)?;
+    let mut names = BTreeSet::new();
+    for RawUser { name, .. } in &users {
+        ensure!((1..=MAX_NAME_BYTES).contains(&name.len()), "a name must have 1 to {MAX_NAME_BYTES} bytes");
+        ensure!(names.insert(name.as_str()), "the user {name:?} is listed twice");
+    }
+    ensure!(names.contains(ROOT), "the user \"root\" is missing");
+    let directory = path.parent().unwrap_or(path);
+    users.iter().map(|user| user.parse(directory).with_context(|| format!("user {:?}", user.name))).collect()
+}
+
+impl RawUser {
+    fn parse(&self, directory: &Path) -> Result<DeclaredUser> {
+        ensure!(self.name != ROOT || self.permissions.is_empty(), "root has all permissions: list none");
+        let permissions = self.permissions.iter().map(RawPermission::parse).collect::<Result<Vec<_>>>()?;
+        let keys: BTreeSet<_> = permissions.iter().map(|permission| &permission.key).collect();
+        ensure!(keys.len() == permissions.len(), "two permissions have the same key or prefix");
+        let password = self.password_file.as_ref().map(|file| read_password(&directory.join(file)));
+        Ok(DeclaredUser { name: self.name.clone(), password: password.transpose()?, permissions })
+    }
+}
+
+impl RawPermission {
+    fn parse(&self) -> Result<Permission> {
+        let (key, range_end) = match (self.key.as_deref(), self.prefix.as_deref()) {
+            (Some(key), None) if !key.is_empty() => (key.as_bytes().to_vec(), Vec::new()),
+            (None, Some("")) => (vec![0], vec![0]),
+            (None, Some(prefix)) => {
+                let mut end = prefix.as_bytes().to_vec();
+                // UTF-8 has no byte 0xff, so this does not overflow.
+                end[prefix.len() - 1] += 1;
+                (prefix.as_bytes().to_vec(), end)
+            }
+            _ => bail!("a permission needs either a key that is not empty, or a prefix"),
+        };
+        let perm_type = match self.access {
+            RawAccess::Read => permission::Type::Read,
+            RawAccess::Write => permission::Type::Write,
+            RawAccess::ReadWrite => permission::Type::Readwrite,
+        };
+        Ok(Permission { perm_type: perm_type as i32, key: key.into(), range_end: range_end.into() })
+    }
+}
+
+fn read_password(path: &Path) -> Result<String> {
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    ensure!(!password.is_empty(), "{} is empty", path.display());
+    if let Err(status) = check_password(password) {
+        bail!("{}: {}", path.display(), status.message);
+    }
+    Ok(password.to_owned())
+}

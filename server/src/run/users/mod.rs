@@ -1,0 +1,167 @@
+//! `--users-file`: a starting member creates the declared users and enables authentication before it serves clients.
+//!
+//! The member proposes the same requests as an operator would, and only those that change something. So several members
+//! may do this at once, and the next start completes what a crash has interrupted. Each user other than root gets the
+//! role `users-file:NAME`. That role holds the permissions, and marks the user for deletion once the file omits it.
+
+mod file;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use api::authpb::UserAddOptions;
+use api::etcdserverpb::*;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use front::grpc::{self, Status};
+use prost::Message;
+use tracing::{error, warn};
+
+use crate::auth::AuthPolicy;
+use crate::config::StartOptions;
+use crate::kv::Operation;
+use crate::member::Member;
+use file::DeclaredUser;
+
+const ROOT: &str = "root";
+const ROLE_PREFIX: &str = "users-file:";
+
+/// After this many failures the member serves with the users that it has, if authentication is enabled.
+const MAX_ATTEMPTS: u32 = 10;
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) struct UsersFile(Vec<DeclaredUser>);
+
+impl UsersFile {
+    /// `None` without `--users-file`.
+    pub(super) fn read(options: StartOptions) -> Result<Option<UsersFile>> {
+        let read = |path| file::read(Path::new(path)).with_context(|| format!("--users-file {path}"));
+        Ok(options.users_file.map(read).transpose()?.map(UsersFile))
+    }
+
+    /// Blocks at least until authentication is enabled, or the member is removed.
+    pub(super) fn apply(self, member: &Arc<Member>) {
+        let mut failures = 0;
+        while let Err(status) = Editor(member).apply(&self.0) {
+            failures += 1;
+            if member.peering.availability.is_removed() {
+                return;
+            }
+            if failures % MAX_ATTEMPTS == 0 {
+                error!(error = %status.message, "cannot apply --users-file");
+                if member.rights.policy().enabled {
+                    return;
+                }
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+}
+
+struct Editor<'m>(&'m Arc<Member>);
+
+impl Editor<'_> {
+    fn apply(&self, declared: &[DeclaredUser]) -> Result<(), Status> {
+        let member = Arc::clone(self.0);
+        self.wait_for(async move { member.catch_up().await })?;
+        for user in declared {
+            self.set_account(user)?;
+            self.set_role(user)?;
+        }
+        for role in self.policy().role_names() {
+            let Some(name) = role.strip_prefix(ROLE_PREFIX) else { continue };
+            if declared.iter().all(|user| user.name != name) {
+                if self.policy().user(name).is_some_and(|user| user.has_role(&role)) {
+                    self.propose(Operation::AuthUserDelete, AuthUserDeleteRequest { name: name.to_owned() })?;
+                }
+                self.propose(Operation::AuthRoleDelete, AuthRoleDeleteRequest { role })?;
+            }
+        }
+        match self.policy().enabled {
+            true => Ok(()),
+            false => self.propose(Operation::AuthEnable, AuthEnableRequest {}),
+        }
+    }
+
+    fn set_account(&self, DeclaredUser { name, password, .. }: &DeclaredUser) -> Result<(), Status> {
+        let (policy, name) = (self.policy(), name.clone());
+        let hash =
+            |password: &String| self.0.rights.passwords.hash(password).map(|hash| STANDARD.encode(hash));
+        match (policy.user(&name), password) {
+            (None, _) => {}
+            (Some(known), None) if known.has_no_password() => return Ok(()),
+            (Some(known), Some(password)) if !known.has_no_password() => {
+                if bcrypt::verify(password, &String::from_utf8_lossy(&known.record.password)).unwrap_or(false)
+                {
+                    return Ok(());
+                }
+                let request = AuthUserChangePasswordRequest {
+                    name,
+                    hashed_password: hash(password)?,
+                    ..Default::default()
+                };
+                return self.propose(Operation::AuthUserChangePassword, request);
+            }
+            // Whether a user has a password is fixed when the user is added.
+            (Some(_), _) if name == ROOT && policy.enabled => {
+                warn!(
+                    "--users-file cannot add or remove the password of root while authentication is enabled"
+                );
+                return Ok(());
+            }
+            (Some(_), _) => {
+                self.propose(Operation::AuthUserDelete, AuthUserDeleteRequest { name: name.clone() })?
+            }
+        }
+        let options = Some(UserAddOptions { no_password: password.is_none() });
+        let hashed_password = password.as_ref().map(hash).transpose()?.unwrap_or_default();
+        let request = AuthUserAddRequest { name, options, hashed_password, ..Default::default() };
+        self.propose(Operation::AuthUserAdd, request)
+    }
+
+    fn set_role(&self, DeclaredUser { name, permissions, .. }: &DeclaredUser) -> Result<(), Status> {
+        let role = if name == ROOT { ROOT.to_owned() } else { format!("{ROLE_PREFIX}{name}") };
+        if self.policy().permissions(&role).is_none() {
+            self.propose(Operation::AuthRoleAdd, AuthRoleAddRequest { name: role.clone() })?;
+        }
+        if !self.policy().user(name).is_some_and(|user| user.has_role(&role)) {
+            let request = AuthUserGrantRoleRequest { user: name.clone(), role: role.clone() };
+            self.propose(Operation::AuthUserGrantRole, request)?;
+        }
+        if name == ROOT {
+            return Ok(());
+        }
+        // Grant first, so that a client keeps the access that both the old and the new permissions give.
+        let held = || self.policy().permissions(&role).unwrap_or_default();
+        for missing in permissions.iter().filter(|wanted| !held().contains(wanted)) {
+            let request = AuthRoleGrantPermissionRequest { name: role.clone(), perm: Some(missing.clone()) };
+            self.propose(Operation::AuthRoleGrantPermission, request)?;
+        }
+        for surplus in held().into_iter().filter(|held| !permissions.contains(held)) {
+            let (role, key, range_end) = (role.clone(), surplus.key, surplus.range_end);
+            let request = AuthRoleRevokePermissionRequest { role, key, range_end };
+            self.propose(Operation::AuthRoleRevokePermission, request)?;
+        }
+        Ok(())
+    }
+
+    fn policy(&self) -> Arc<AuthPolicy> {
+        self.0.rights.policy()
+    }
+
+    fn propose(&self, operation: Operation, request: impl Message + 'static) -> Result<(), Status> {
+        let member = Arc::clone(self.0);
+        self.wait_for(
+            async move { member.with_timeout(member.propose_and_wait(operation, &request, None)).await },
+        )
+    }
+
+    fn wait_for(
+        &self,
+        task: impl Future<Output = Result<(), Status>> + Send + 'static,
+    ) -> Result<(), Status> {
+        self.0.peering.wait_for(task).unwrap_or(Err(grpc::STOPPED))
+    }
+}

@@ -1,0 +1,263 @@
+//! `--auto-join` outside Kubernetes. `tests/chart` covers StatefulSets and ConfigMaps.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use test_support::{Port, http, server_binary};
+
+use super::bootstrap::expect_start_failure;
+use super::retry::until;
+
+const FOUNDING: &str = "founding a cluster";
+const USED: &str = "was founded before";
+
+fn record(cluster: &Cluster) -> PathBuf {
+    cluster.dir().join("founding-record")
+}
+
+/// Members with an empty founding record, not started.
+fn prepare(plan: Plan) -> Result<Cluster> {
+    let mut cluster = plan.flags(&["--auto-join", "--max-learners=2"]).prepare()?;
+    fs::write(record(&cluster), "")?;
+    let flag = format!("--founding-record={}", record(&cluster).display());
+    cluster.iter_mut().for_each(|member| member.set_flag(&flag));
+    Ok(cluster)
+}
+
+/// Starts the members that are down, and waits until all are voters of one cluster. Returns its id.
+async fn form(cluster: &mut Cluster) -> Result<String> {
+    cluster.start().await?;
+    eventually("all are voters", async || {
+        let mut ids = Vec::new();
+        for member in cluster.iter() {
+            let listed = member.client().members().await?;
+            ensure!(listed.len() == cluster.len() && listed.iter().all(|one| !one.is_learner), "{listed:?}");
+            ids.push(member.client().status().await?.header.unwrap_or_default().cluster_id);
+        }
+        assert!(ids.iter().all(|id| *id == ids[0]), "{ids:x?}");
+        Ok(format!("{:x}", ids[0]))
+    })
+    .await
+}
+
+/// Starts the member, and expects it to wait for this reason without founding or joining.
+async fn expect_waiting(member: &mut Member, reason: &str) -> Result<()> {
+    let before = member.log().len();
+    member.start()?;
+    until(reason, async || {
+        let log = member.log().split_off(before);
+        assert!(!log.contains(FOUNDING) && !log.contains("joined the cluster"), "{log}");
+        Ok(log.contains(reason))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn founds_once_and_only_when_all_members_are_empty() -> Result<()> {
+    let (mut cluster, probes) = (prepare(Plan::of(3).peer_tls())?, Port::reserve()?);
+    cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
+    expect_waiting(&mut cluster[1], "only m0 may found one").await?;
+    expect_waiting(&mut cluster[2], "only m0 may found one").await?;
+    // A peer that accepts connections and never responds.
+    cluster[2].pause()?;
+    expect_waiting(&mut cluster[0], "m2 has not confirmed that it is empty").await?;
+    assert_eq!(http::get(probes.address(), "/livez")?.status, 200);
+    let ready = http::get(probes.address(), "/readyz")?;
+    assert!(ready.status == 503 && ready.body.starts_with("waiting to join a cluster"), "{ready:?}");
+    assert!(cluster.iter().all(|member| !member.data_dir().exists()));
+    assert_eq!(fs::read_to_string(record(&cluster))?, "");
+
+    cluster[2].resume()?;
+    let id = form(&mut cluster).await?;
+    assert_eq!(fs::read_to_string(record(&cluster))?.trim(), id);
+    assert_eq!(http::get(probes.address(), "/metrics")?.status, 200);
+    cluster.put("key", "value").await?;
+
+    // The founder loses its data while the others are down, and the record is emptied by mistake.
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    cluster[0].wipe()?;
+    fs::write(record(&cluster), "")?;
+    expect_waiting(&mut cluster[0], "m1 has not confirmed that it is empty").await?;
+    assert_eq!(form(&mut cluster).await?, id);
+    cluster.converged().await?;
+    assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("value"));
+    until("the record is filled again", async || Ok(fs::read_to_string(record(&cluster))?.trim() == id))
+        .await?;
+
+    cluster.iter_mut().try_for_each(Member::wipe)?;
+    for (n, reason) in [(2, "only m0"), (1, "only m0"), (0, USED)] {
+        expect_waiting(&mut cluster[n], reason).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_founder_continues_after_a_crash_but_not_after_losing_its_data() -> Result<()> {
+    let mut cluster = prepare(Plan::of(1))?;
+    let (record, directory) = (record(&cluster), cluster[0].data_dir().join("member"));
+    fs::remove_file(&record)?;
+    expect_waiting(&mut cluster[0], "cannot read the founding record").await?;
+    let crash_with = |member: &mut Member, claimed: &str| -> Result<()> {
+        member.wipe()?;
+        fs::create_dir_all(&directory)?;
+        fs::write(directory.join("founding"), "abc\n")?;
+        Ok(fs::write(&record, claimed)?)
+    };
+    // The record before and after the claim.
+    for claimed in ["", "abc\n"] {
+        crash_with(&mut cluster[0], claimed)?;
+        assert_eq!(form(&mut cluster).await?, "abc");
+        assert_eq!(fs::read_to_string(&record)?, "abc\n");
+        cluster[0].kill()?;
+        fs::remove_dir_all(directory.join("wal"))?;
+        fs::remove_file(directory.join("db"))?;
+        expect_waiting(&mut cluster[0], USED).await?;
+    }
+    crash_with(&mut cluster[0], "def\n")?;
+    expect_waiting(&mut cluster[0], USED).await
+}
+
+#[tokio::test]
+async fn members_that_are_killed_after_each_step_form_one_cluster() -> Result<()> {
+    let mut cluster = prepare(Plan::of(3))?;
+    cluster.iter_mut().try_for_each(Member::start)?;
+    for (n, step) in [
+        (0, FOUNDING),
+        (1, "joined the cluster"),
+        (0, "ready to serve"),
+        (2, "joined the cluster"),
+        (2, "opened data directory"),
+    ] {
+        cluster[n].logs(step).await?;
+        cluster[n].kill()?;
+        cluster[n].start()?;
+    }
+    let id = form(&mut cluster).await?;
+    assert_eq!(fs::read_to_string(record(&cluster))?.trim(), id);
+    cluster.put("key", "value").await?;
+    cluster.converged().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_minority_without_data_rejoins_under_new_ids_and_a_majority_waits() -> Result<()> {
+    let mut cluster = prepare(Plan::of(3))?;
+    let id = form(&mut cluster).await?;
+    cluster.put("key", "value").await?;
+    let lost = cluster[1].id().await?;
+    cluster[1].wipe()?;
+    assert_eq!(form(&mut cluster).await?, id);
+    assert_ne!(cluster[1].id().await?, lost);
+    assert!(cluster[1].log().matches("joined the cluster as a learner").count() >= 2);
+    cluster.converged().await?;
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+
+    cluster[0].wipe()?;
+    cluster[1].wipe()?;
+    fs::write(record(&cluster), "")?;
+    expect_waiting(&mut cluster[1], "no leader").await?;
+    expect_waiting(&mut cluster[0], "no leader").await?;
+    assert_eq!(cluster[2].client().status().await?.leader, 0);
+    assert!(!cluster[0].data_dir().exists() && !cluster[1].data_dir().exists());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_removed_member_keeps_its_data_until_the_same_cluster_admits_it() -> Result<()> {
+    let mut cluster = prepare(Plan::of(2))?;
+    let id = form(&mut cluster).await?;
+    let (removed, witness) = (cluster[1].id().await?, cluster[1].data_dir().join("member/witness"));
+    fs::write(&witness, "")?;
+    cluster.remove(1).await?;
+    assert!(cluster[1].exited().await?.success());
+    cluster.put("key", "value").await?;
+    assert_eq!(form(&mut cluster).await?, id);
+    assert_ne!(cluster[1].id().await?, removed);
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+    assert!(!witness.exists() && !cluster[1].data_dir().join("removed").exists());
+
+    // Removed again, and no longer listed.
+    fs::write(&witness, "")?;
+    cluster.remove(1).await?;
+    cluster[1].exited().await?;
+    let [alone, both] = [1, 2].map(|size| format!("--initial-cluster={}", cluster.initial_cluster(0..size)));
+    cluster[0].kill()?;
+    cluster[0].set_flag(&alone);
+    cluster[0].start()?;
+    expect_waiting(&mut cluster[1], "neither a member's nor in the --initial-cluster").await?;
+
+    cluster[0].wipe()?;
+    fs::write(record(&cluster), "")?;
+    cluster[0].set_flag(&both);
+    expect_waiting(&mut cluster[0], "m1 has the data of an earlier cluster").await?;
+    // Another cluster at the same address.
+    cluster[0].kill()?;
+    cluster[0].set_flag(&alone);
+    cluster[0].start()?;
+    cluster[1].logs("delete the directory to join").await?;
+    assert!(witness.exists());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_request_to_join_neither_adds_an_address_nor_displaces_a_member() -> Result<()> {
+    let mut cluster = prepare(Plan::of(3))?;
+    form(&mut cluster).await?;
+    cluster[2].kill()?;
+    cluster.put("key", "value").await?;
+    let before = eventually("a list", async || Ok(cluster[0].client().members().await?)).await?;
+    let unlisted = TcpListener::bind("127.0.0.1:0")?;
+    let address = cluster[0].peer_url().replace("http://", "");
+    let with_url = |url: &str| format!(r#"{{"peerURLs":["{url}"],"id":7}}"#);
+    for (method, body, status) in [
+        ("POST", with_url(&format!("http://{}", unlisted.local_addr()?)), 403),
+        ("POST", with_url(&cluster[1].peer_url()), 409),
+        ("POST", with_url(&cluster[2].peer_url()), 409),
+        ("POST", r#"{"peerURLs":[]}"#.to_owned(), 403),
+        ("POST", "{".to_owned(), 400),
+        ("GET", String::new(), 405),
+    ] {
+        let response = eventually("a final response", async || {
+            let response = http::call(&address, method, "/members/join", &[], &body)?;
+            ensure!(response.status != 503, "{response:?}");
+            Ok(response)
+        });
+        assert_eq!(response.await?.status, status, "{body}");
+    }
+    unlisted.set_nonblocking(true)?;
+    assert!(unlisted.accept().is_err(), "the member dialed an address from a request");
+    assert_eq!(eventually("a list", async || Ok(cluster[0].client().members().await?)).await?, before);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unlisted_member_joins_after_member_add() -> Result<()> {
+    let mut cluster = prepare(Plan::of(1))?;
+    let id = form(&mut cluster).await?;
+    cluster.add(server_binary(), Role::Learner).await?;
+    assert_eq!(form(&mut cluster).await?, id);
+    Ok(())
+}
+
+#[tokio::test]
+async fn rejects_conflicting_flags_and_creates_nothing() -> Result<()> {
+    let mut cluster = Plan::of(1).prepare()?;
+    let wal_dir = format!("--wal-dir={}", cluster.dir().join("wal").display());
+    let member = &mut cluster[0];
+    for (flags, error) in [
+        (&["--founding-record=file"][..], "need --auto-join"),
+        (&["--auto-join", "--force-new-cluster"], "cannot be used with --force-new-cluster"),
+        (&["--auto-join", &wal_dir], "cannot be used with --wal-dir"),
+        (&["--auto-join", "--name=other"], "--initial-cluster must list"),
+        (&["--auto-join", "--statefulset=../x"], "is not the name of a Kubernetes object"),
+        (&["--auto-join", "--founding-record=configmap:"], "is not the name of a Kubernetes object"),
+    ] {
+        expect_start_failure(member, flags, error).await?;
+        assert!(!member.data_dir().exists());
+        flags.iter().for_each(|flag| member.unset_flag(flag));
+        member.set_flag("--name=m0");
+    }
+    Ok(())
+}
