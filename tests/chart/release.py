@@ -71,10 +71,13 @@ class Release:
 
     def delete_pods(self, *ordinals: int, with_volumes: bool = False) -> None:
         pods = [self.pod(ordinal) for ordinal in ordinals]
-        if with_volumes:
-            self.kubectl("delete", "--wait=false", "pvc", *(f"data-{pod.name}" for pod in pods))
-        self.kubectl("delete", "--wait=false", "pod", *(pod.name for pod in pods))
+        # No successor starts while one of them still runs.
+        held = {(self.namespace, pod.name) for pod in pods} - self.kubelet.held
+        self.kubelet.held.update(held)
+        claims = [f"pvc/data-{pod.name}" for pod in pods if with_volumes]
+        self.kubectl("delete", "--wait=false", *claims, *(f"pod/{pod.name}" for pod in pods))
         self.wait("the pods are gone", lambda: all(pod.is_gone for pod in pods))
+        self.kubelet.held.difference_update(held)
 
     def wait_for_pods(self, count: int) -> None:
         """Waits until the StatefulSet has exactly this many pods, all ready and of its newest template."""
@@ -114,7 +117,7 @@ class Release:
     def cluster_ids(self) -> set[str]:
         """The clusters that any pod has ever started in."""
         logs = "".join(pod.log() for pod in self.kubelet.history(self.namespace))
-        return {json.loads(line)["cluster_id"] for line in re.findall(r"^\{.*opened data directory.*", logs, re.MULTILINE)}
+        return set(re.findall(r'"opened data directory".*"cluster-id":"(\w+)"', logs))
 
 
 class Writer(threading.Thread):

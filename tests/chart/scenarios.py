@@ -11,10 +11,11 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path[1:1] = [str(Path(__file__).parents[1] / directory) for directory in ("programs", "compat/ctl")]
+sys.path.append(str(Path(__file__).parents[1] / "programs"))
+sys.path.append(str(Path(__file__).parents[1] / "compat" / "ctl"))
 
 from control_plane import ControlPlane, issue
-from kubelet import Kubelet
+from kubelet import Kubelet, Pod
 from programs import ProcessGroup
 from release import NAME, Release, Writer
 
@@ -170,31 +171,31 @@ def disasters(release: Release) -> None:
     three = release.members(3)
     release.ctl(2, "put", "key", "value")
 
-    release.hold(0)
-    release.delete_pods(0)
-    release.upgrade(suspended=True)
-    release.wait("the pods are gone", lambda: not release.pods())
-    release.hold()
+    def suspend() -> None:
+        release.upgrade(suspended=True)
+        release.wait("the pods are gone", lambda: not release.pods())
+
+    suspend()
     release.upgrade(suspended=False)
     assert release.members(3) == three
     release.step("a suspension has kept the members")
 
     def restore(ordinal: int, directory: str, *command: str) -> None:
+        suspend()
+        release.upgrade(suspended=False, persistence={"directory": directory})
+        release.expect_waiting(0, USED)
+        release.expect_waiting(ordinal, "no member of a cluster responds")
         pod = release.pod(ordinal)
         url = f"http://{pod.host}:2380"
         pod.exec("gravenutl", *command, "--data-dir", f"/var/lib/graven/{directory}", "--name", pod.name,
                  "--initial-cluster", f"{pod.name}={url}", "--initial-advertise-peer-urls", url,
                  "--initial-cluster-token", directory, "--bump-revision", "1000000000", "--mark-compacted")
-        release.upgrade(suspended=True)
-        release.wait("the pods are gone", lambda: not release.pods())
-        release.upgrade(suspended=False, persistence={"directory": directory})
+        release.delete_pods(ordinal)
         release.members(3)
         assert all(release.ctl(ordinal, "get", "key").split() == ["key", "value"] for ordinal in range(3))
 
     release.delete_pods(0, 1, with_volumes=True)
     release.expect_waiting(0, "no leader")
-    release.delete_pods(2)
-    release.wait("the survivor runs", lambda: release.pod(2).get("metrics", "/livez", 5)[0] == 200)
     restore(2, "rescued", "snapshot", "restore", "/var/lib/graven/data/member/db", "--skip-hash-check")
     release.step("a majority has lost its volumes; the cluster continues from the survivor")
 
@@ -204,7 +205,6 @@ def disasters(release: Release) -> None:
 
     release.wait("the new cluster has a backup", is_backed_up)
     release.delete_pods(0, 1, 2, with_volumes=True)
-    release.expect_waiting(0, USED)
     history = max(path.name for path in (backups / "graven").iterdir())
     restore(0, "restored", "restore", "--backup-url", "/backups/graven", "--backup-key-file", "/etc/graven/backup/key",
             "--history", history)
@@ -214,13 +214,17 @@ def disasters(release: Release) -> None:
 SCENARIOS = {scenario.__name__: scenario for scenario in (lifecycle, scaling, founding, gitops, disasters)}
 
 
+def end_of_log(pod: Pod) -> str:
+    lines = [line[:400] for line in pod.log().splitlines() if not re.search(r'"caller":"(peer|shared|node)/', line)]
+    return "\n".join([f"--- {pod.directory.name}", *lines[-10:]])
+
+
 def run_scenario(kubelet: Kubelet, name: str) -> bool:
     release = Release(kubelet, name)
     try:
         SCENARIOS[name](release)
     except Exception:
-        ends = [f"--- {pod.directory.name}\n" + "\n".join(line[:400] for line in pod.log().splitlines()[-15:])
-                for pod in kubelet.history(name)[-8:]]
+        ends = map(end_of_log, kubelet.history(name)[-6:])
         print(*ends, f"{name} FAILED\n{traceback.format_exc()}", sep="\n", flush=True)
         return False
     finally:
