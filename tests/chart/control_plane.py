@@ -18,7 +18,7 @@ from programs import TIMEOUT, ProcessGroup
 # The address of the bridge, in the network namespace that tests/chart/run creates.
 ADDRESS, PORT = "10.99.0.1", 6443
 TOKEN = "administrator"
-CONTROLLERS = "statefulset,garbagecollector,serviceaccount,root-ca-cert-publisher,pvc-protection"
+CONTROLLERS = "statefulset,disruption,garbagecollector,serviceaccount,root-ca-cert-publisher,pvc-protection"
 
 T = TypeVar("T")
 
@@ -48,7 +48,6 @@ def custom_resource(kind: str) -> dict[str, Any]:
 
 class ControlPlane:
     def __init__(self, programs: ProcessGroup, directory: Path, graven: Path) -> None:
-        self.directory = directory
         for command in ["link set lo up", "link add bridge0 type bridge", f"addr add {ADDRESS}/16 dev bridge0",
                         "link set bridge0 up"]:
             run("ip", *command.split())
@@ -58,17 +57,19 @@ class ControlPlane:
         openssl(directory, "genrsa", "-out", accounts, "2048")
         (directory / "tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
         self.tls = ssl.create_default_context(cafile=ca)
+        cluster = {"server": f"https://{ADDRESS}:{PORT}", "certificate-authority": ca}
         Path(config).touch(0o600)
         Path(config).write_text(json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "test",
-            "clusters": [{"name": "test", "cluster": {"server": f"https://{ADDRESS}:{PORT}", "certificate-authority": ca}}],
+            "clusters": [{"name": "test", "cluster": cluster}],
             "users": [{"name": "test", "user": {"token": TOKEN}}],
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
         os.environ.update(KUBECONFIG=config, HOME=str(directory), NO_PROXY="*", no_proxy="*")
 
         programs.start("the API server's store", [str(graven), "--data-dir", str(directory / "store")])
         programs.start("the API server", [
-            "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--bind-address={ADDRESS}", f"--secure-port={PORT}",
+            "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--bind-address={ADDRESS}",
+            f"--secure-port={PORT}",
             f"--advertise-address={ADDRESS}", "--endpoint-reconciler-type=none", "--authorization-mode=RBAC",
             f"--tls-cert-file={directory}/api.pem", f"--tls-private-key-file={directory}/api.key",
             f"--token-auth-file={directory}/tokens.csv", "--service-account-issuer=https://localhost",
@@ -77,6 +78,8 @@ class ControlPlane:
         wait("the API server is ready", self.is_ready)
         for kind in ("Issuer", "Certificate"):
             self.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", custom_resource(kind))
+        wait("cert-manager's kinds are served",
+             lambda: len((self.request("GET", "/apis/cert-manager.io/v1") or {}).get("resources", [])) == 2)
         programs.start("the controller manager", [
             "kube-controller-manager", f"--kubeconfig={config}", f"--controllers={CONTROLLERS}", f"--root-ca-file={ca}",
             "--leader-elect=false", "--secure-port=0", f"--flex-volume-plugin-dir={directory}/plugins"])
@@ -110,22 +113,27 @@ class ControlPlane:
         return map(json.loads, self.send("GET", f"{path}?watch=true"))
 
     def create_secret(self, namespace: str, name: str, files: dict[str, str]) -> None:
-        self.request("POST", f"/api/v1/namespaces/{namespace}/secrets", {"metadata": {"name": name}, "stringData": files})
+        secret = {"metadata": {"name": name}, "stringData": files}
+        self.request("POST", f"/api/v1/namespaces/{namespace}/secrets", secret)
 
     def secret(self, namespace: str, name: str) -> dict[str, str] | None:
         """Issues the Secret first if a Certificate names it."""
         if found := self.get(namespace, f"secrets/{name}"):
             return {key: base64.b64decode(value).decode() for key, value in found["data"].items()}
         custom = f"/apis/cert-manager.io/v1/namespaces/{namespace}"
-        for certificate in self.request("GET", f"{custom}/certificates")["items"]:
-            spec = certificate["spec"]
-            if spec["secretName"] == name and (issuer := self.request("GET", f"{custom}/issuers/{spec['issuerRef']['name']}")):
-                ca = None if "selfSigned" in issuer["spec"] else self.secret(namespace, issuer["spec"]["ca"]["secretName"])
-                if ca or "selfSigned" in issuer["spec"]:
-                    # Of two concurrent attempts, the API server keeps the first.
-                    self.create_secret(namespace, name, issue(spec, ca))
-                    return self.secret(namespace, name)
-        return None
+        specs = [certificate["spec"] for certificate in self.request("GET", f"{custom}/certificates")["items"]]
+        spec = next((spec for spec in specs if spec["secretName"] == name), None)
+        issuer = spec and self.request("GET", f"{custom}/issuers/{spec['issuerRef']['name']}")
+        if not issuer:
+            return None
+        ca = None
+        if "selfSigned" not in issuer["spec"]:
+            ca = self.secret(namespace, issuer["spec"]["ca"]["secretName"])
+            if not ca:
+                return None
+        # Of two concurrent attempts, the API server keeps the first.
+        self.create_secret(namespace, name, issue(spec, ca))
+        return self.secret(namespace, name)
 
 
 def issue(spec: dict[str, Any], ca: dict[str, str] | None) -> dict[str, str]:

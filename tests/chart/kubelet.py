@@ -1,10 +1,11 @@
 """Stands in for the scheduler, the kubelet and the cluster's DNS.
 
 A pod is a process in its own network, mount and PID namespaces. Its root has the three programs and no shell. Command,
-environment, user, volumes and probes come from the pod's object. Each pod gets a new address, and its name resolves only
-some time after it has started.
+environment, user, volumes and probes come from the pod's object. Each pod gets a new address, and its name resolves
+only some time after it has started.
 """
 
+import contextlib
 import http.client
 import itertools
 import os
@@ -121,7 +122,8 @@ class Pod:
         binding = {"metadata": {"name": self.name, "uid": self.metadata["uid"]}, "target": {"name": "node"}}
         if not self.api.request("POST", f"{self.path}/binding", binding):
             return False
-        assert service["spec"]["clusterIP"] == "None" and service["spec"]["selector"].items() <= self.metadata["labels"].items()
+        assert service["spec"]["clusterIP"] == "None"
+        assert service["spec"]["selector"].items() <= self.metadata["labels"].items()
         self.has_dns_when_unready = service["spec"].get("publishNotReadyAddresses", False)
         run("ip", "-batch", "-", stdin=f"netns add {self.network}\n"
             f"link add {self.network} type veth peer name eth0 netns {self.network}\n"
@@ -140,7 +142,8 @@ class Pod:
             return Path(volume["hostPath"]["path"])
         group = self.spec["securityContext"]["fsGroup"]
         if "persistentVolumeClaim" in volume:
-            claim = self.api.get(self.namespace, f"persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
+            name = volume["persistentVolumeClaim"]["claimName"]
+            claim = self.api.get(self.namespace, f"persistentvolumeclaims/{name}")
             if not claim or "deletionTimestamp" in claim["metadata"]:
                 return None
             path = self.kubelet.directory / f"volume-{claim['metadata']['uid']}"
@@ -247,7 +250,8 @@ class Pod:
 
     def signal(self, number: int) -> None:
         if pid := self.pid():
-            os.kill(pid, number)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
 
     def exec(self, *command: str) -> str:
         """Like `kubectl exec`."""
@@ -293,7 +297,8 @@ class Pod:
         self.is_ready = is_ready
         self.kubelet.write_hosts()
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}]}
+        condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
+        status = {"phase": "Running", "conditions": [condition]}
         if not self.is_gone and not self.deleted.is_set():
             self.api.request("PATCH", f"{self.path}/status", {"status": status})
 

@@ -17,6 +17,8 @@ KUBERNETES = "1.34"
 # Their schemas are not part of Kubernetes.
 CUSTOM_KINDS = {"Issuer", "Certificate", "PodMonitor", "PrometheusRule"}
 
+Objects = list[dict[str, Any]]
+
 SECRET = {"name": "secret", "key": "key"}
 AUTH = {"enabled": True, "rootPassword": SECRET}
 # Text that would break a template which does not quote it.
@@ -27,8 +29,9 @@ EVERYTHING = {
     "image": {"repository": "registry.example/graven/etcd", "tag": "1", "pullSecrets": ["pull"]},
     "persistence": {"storageClass": "fast", "size": "100Gi"},
     "tls": {"certManager": {"issuerRef": {"name": "company", "kind": "ClusterIssuer"}, "extraDNSNames": ["a.example"]}},
-    "auth": {**AUTH, "users": [{"name": AWKWARD, "password": SECRET, "permissions": [{"key": AWKWARD, "access": "read"}]},
-                               {"name": "by-certificate", "permissions": [{"prefix": "", "access": "write"}]}]},
+    "auth": {**AUTH, "users": [
+        {"name": AWKWARD, "password": SECRET, "permissions": [{"key": AWKWARD, "access": "read"}]},
+        {"name": "by-certificate", "permissions": [{"prefix": "", "access": "write"}]}]},
     "backup": {"url": "s3://bucket/a: b", "encryptionKey": SECRET, "ca": SECRET, "credentialsSecret": "s3"},
     "monitoring": {"podMonitor": True, "rules": True, "dashboard": True, "labels": {"release": "prometheus"}},
     "service": {"type": "LoadBalancer", "annotations": {"a": AWKWARD}},
@@ -97,18 +100,18 @@ def helm(values: dict[str, Any], *args: str) -> subprocess.CompletedProcess[str]
                               capture_output=True, text=True, check=False)
 
 
-def render(values: dict[str, Any]) -> list[dict[str, Any]]:
+def render(values: dict[str, Any]) -> Objects:
     result = helm(values, "template", "store", "--namespace", "team")
     assert result.returncode == 0, result.stderr
     return [item for item in yaml.safe_load_all(result.stdout) if item]
 
 
-def only(objects: list[dict[str, Any]], kind: str) -> dict[str, Any]:
+def only(objects: Objects, kind: str) -> dict[str, Any]:
     [found] = [item for item in objects if item["kind"] == kind]
     return found
 
 
-def check_valid(values: dict[str, Any]) -> list[dict[str, Any]]:
+def check_valid(values: dict[str, Any]) -> Objects:
     lint = helm(values, "lint", "--strict")
     assert lint.returncode == 0, lint.stdout
     objects = render(values)
@@ -124,7 +127,7 @@ def check_wrong(values: dict[str, Any], cause: str) -> None:
     assert result.returncode != 0 and cause in result.stderr and not result.stdout, f"{values}: {result.stderr}"
 
 
-def check_validator(objects: list[dict[str, Any]]) -> None:
+def check_validator(objects: Objects) -> None:
     """The validator must find a planted fault."""
     faulty = json.loads(json.dumps(only(objects, "StatefulSet")).replace("readinessProbe", "readyProbe"))
     try:
@@ -134,7 +137,7 @@ def check_validator(objects: list[dict[str, Any]]) -> None:
     raise AssertionError("the validator accepts an unknown field")
 
 
-def check_contents(default: list[dict[str, Any]], everything: list[dict[str, Any]], single: list[dict[str, Any]]) -> None:
+def check_contents(default: Objects, everything: Objects, single: Objects) -> None:
     template = only(default, "StatefulSet")["spec"]["template"]
     assert only(render({"members": 5}), "StatefulSet")["spec"]["template"] == template, "scaling restarts the pods"
     assert render({}) == default, "rendering is not deterministic, so GitOps would see a change each time"
@@ -149,7 +152,8 @@ def check_contents(default: list[dict[str, Any]], everything: list[dict[str, Any
     assert dashboard["data"]["graven.json"] == (monitoring / "dashboard.json").read_text()
     monitor = only(everything, "PodMonitor")["spec"]
     assert monitor["selector"]["matchLabels"].items() <= template["metadata"]["labels"].items()
-    assert monitor["podMetricsEndpoints"][0]["port"] in [port["name"] for port in template["spec"]["containers"][0]["ports"]]
+    ports = [port["name"] for port in template["spec"]["containers"][0]["ports"]]
+    assert monitor["podMetricsEndpoints"][0]["port"] in ports
 
     chart = yaml.safe_load(Path(CHART, "Chart.yaml").read_text())
     version = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)

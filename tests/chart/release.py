@@ -7,6 +7,7 @@ import json
 import re
 import socket
 import ssl
+import tempfile
 import threading
 import time
 from typing import Any
@@ -79,6 +80,32 @@ class Release:
         self.wait("the pods are gone", lambda: all(pod.is_gone for pod in pods))
         self.kubelet.held.difference_update(held)
 
+    def evict(self, ordinal: int) -> bool:
+        """False if the disruption budget forbids it."""
+        pod = self.pod(ordinal)
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}}
+        with self.api.send("POST", f"{pod.path}/eviction", eviction) as response:
+            assert response.status in (201, 429), response.read()
+            return response.status == 201
+
+    def reaches_peer_port(self, secret: str) -> bool:
+        """Whether the first member responds to a peer with the certificate in this Secret."""
+        pod, tls = self.pod(0), self.client_tls(self.api.secret(self.namespace, secret))
+        try:
+            with tls.wrap_socket(socket.create_connection((pod.address, 2380), 60), server_hostname=pod.host) as wire:
+                wire.sendall(b"GET /members HTTP/1.1\r\nHost: peer\r\n\r\n")
+                return wire.recv(100).startswith(b"HTTP/1.1 200")
+        except OSError:
+            return False
+
+    def client_tls(self, files: dict[str, str]) -> ssl.SSLContext:
+        tls = ssl.create_default_context(cadata=files["ca.crt"])
+        with tempfile.NamedTemporaryFile("w") as file:
+            file.write(files["tls.key"] + files["tls.crt"])
+            file.flush()
+            tls.load_cert_chain(file.name)
+        return tls
+
     def wait_for_pods(self, count: int) -> None:
         """Waits until the StatefulSet has exactly this many pods, all ready and of its newest template."""
         def is_settled() -> bool:
@@ -130,11 +157,7 @@ class Writer(threading.Thread):
         self.cluster_ids: set[str] = set()
         self.failures = 0
         # The gateway rejects a certificate that has a common name.
-        files = issue({"usages": ["client auth"]}, ca)
-        path = release.kubelet.directory / f"{release.namespace}-writer.pem"
-        path.write_text(files["tls.key"] + files["tls.crt"])
-        self.tls = ssl.create_default_context(cadata=files["ca.crt"])
-        self.tls.load_cert_chain(path)
+        self.tls = release.client_tls(issue({"usages": ["client auth"]}, ca))
         self.start()
 
     def run(self) -> None:
@@ -185,4 +208,4 @@ class Writer(threading.Thread):
             stored = self.release.ctl(ordinal, "get", "--prefix", "/app/", "--print-value-only").split()
             assert not (lost := set(self.acknowledged) - set(stored)), f"member {ordinal} lacks {lost}"
         assert self.cluster_ids == self.release.cluster_ids() == {self.release.record()}
-        self.release.step(f"{len(self.acknowledged)} writes acknowledged, none lost; {self.failures} failed; one cluster")
+        self.release.step(f"one cluster, {len(self.acknowledged)} writes, none lost; {self.failures} attempts failed")

@@ -3,6 +3,7 @@
 usage: scenarios.py PROGRAMS [SCENARIO...]
 """
 
+import json
 import re
 import signal
 import sys
@@ -84,6 +85,8 @@ def scaling(release: Release) -> None:
     release.upgrade(members=1, tls={"mode": "secrets", "secrets": secrets}, **COMMON)
     writer = Writer(release, ca, PASSWORD)
     one = release.members(1)
+    # Both certificates are from the peers' CA.
+    assert release.reaches_peer_port("peer") and not release.reaches_peer_port("admin")
     release.upgrade(members=3)
     three = release.members(3)
     writer.progress()
@@ -108,6 +111,43 @@ def scaling(release: Release) -> None:
     assert release.members(1) == one
     release.step("3 to 1 by kubectl, while a surplus member is down")
     writer.finish()
+
+
+def accidents(release: Release) -> None:
+    """Evictions, and members that cannot leave in time."""
+    release.upgrade(members=5, tls={"mode": "none"})
+    five = release.members(5)
+    three = {name: five[name] for name in sorted(five)[:3]}
+    release.ctl(0, "put", "key", "value")
+
+    release.hold(3, 4)
+    release.wait("an eviction is allowed", lambda: release.evict(4))
+    assert not release.evict(3)
+    release.delete_pods(3)
+    assert len(json.loads(release.ctl(0, "member", "list", "-w", "json"))["members"]) == 5
+    release.step("the budget allows one eviction, and stopping a pod removes no member")
+
+    release.upgrade(members=3)
+    assert release.members(3) == three
+    release.step("the leader has removed two surplus members that were down")
+
+    database = release.pod(2).volumes["data"] / "data/member/db"
+    release.hold(2)
+    release.delete_pods(2)
+    database.write_bytes(b"\xff" * database.stat().st_size)
+    release.hold()
+    assert release.members(3) == three and "storage is damaged" in release.pod(2).log()
+    release.step("a member with a corrupt database has repaired itself, and has kept its id")
+
+    release.kubectl("delete", "rolebinding", NAME)
+    surplus = [release.pod(1), release.pod(2)]
+    release.kubectl("scale", f"statefulset/{NAME}", "--replicas=1")
+    release.wait("the quorum is lost", lambda: all(pod.is_gone for pod in surplus) and not release.pod(0).is_ready)
+    assert all("stays in the cluster" in pod.log() for pod in surplus)
+    release.kubectl("scale", f"statefulset/{NAME}", "--replicas=3")
+    assert release.members(3) == three and release.ctl(2, "get", "key").split() == ["key", "value"]
+    assert release.cluster_ids() == {release.record()}
+    release.step("members that could not read the replicas have stayed, and scaling back has restored the quorum")
 
 
 def founding(release: Release) -> None:
@@ -156,6 +196,13 @@ def gitops(release: Release) -> None:
     assert release.cluster_ids() == {cluster} == {release.record()}
     release.step("a single member that has lost its volume waits")
 
+    release.kubectl("delete", "statefulset", NAME)
+    release.kubectl("delete", "pvc,configmap", "-l", f"app.kubernetes.io/instance={NAME}")
+    release.apply_template()
+    release.members(1)
+    assert release.record() not in (cluster, None)
+    release.step("the manual's command for deleting the data permits a new cluster")
+
 
 def disasters(release: Release) -> None:
     """The procedures of the manual: from a survivor, and from the backup."""
@@ -165,9 +212,11 @@ def disasters(release: Release) -> None:
     backups.mkdir()
     backups.chmod(0o777)
     release.api.create_secret(release.namespace, "backup", {"key": "ab" * 32})
-    release.upgrade(members=3, tls={"mode": "none"}, extraVolumes=[{"name": "shared", "hostPath": {"path": str(backups)}}],
-                    extraVolumeMounts=[{"name": "shared", "mountPath": "/backups"}],
-                    backup={"url": "/backups/graven", "maxLag": "1s", "encryptionKey": {"name": "backup", "key": "key"}})
+    release.upgrade(
+        members=3, tls={"mode": "none"},
+        extraVolumes=[{"name": "shared", "hostPath": {"path": str(backups)}}],
+        extraVolumeMounts=[{"name": "shared", "mountPath": "/backups"}],
+        backup={"url": "/backups/graven", "maxLag": "1s", "encryptionKey": {"name": "backup", "key": "key"}})
     three = release.members(3)
     release.ctl(2, "put", "key", "value")
 
@@ -211,7 +260,7 @@ def disasters(release: Release) -> None:
     release.step("all volumes are lost; the cluster is restored from its backup")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (lifecycle, scaling, founding, gitops, disasters)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (lifecycle, scaling, disasters, accidents, founding, gitops)}
 
 
 def end_of_log(pod: Pod) -> str:
@@ -237,7 +286,8 @@ def main() -> None:
     programs, names = Path(sys.argv[1]), sys.argv[2:] or list(SCENARIOS)
     if unknown := set(names) - set(SCENARIOS):
         sys.exit(f"unknown: {', '.join(unknown)}; the scenarios are {', '.join(SCENARIOS)}")
-    with tempfile.TemporaryDirectory(prefix="graven-chart-", ignore_cleanup_errors=True) as directory, ProcessGroup() as group:
+    scratch = tempfile.TemporaryDirectory(prefix="graven-chart-", ignore_cleanup_errors=True)
+    with scratch as directory, ProcessGroup() as group:
         try:
             kubelet = Kubelet(ControlPlane(group, Path(directory), programs / "graven"), Path(directory), programs)
         except AssertionError:

@@ -1,5 +1,5 @@
-//! `POST /members/join` on the peer listeners: adds a waiting process as a learner, in place of any earlier member at its
-//! URLs.
+//! `POST /members/join` on the peer listeners: adds a waiting process as a learner, in place of any earlier member at
+//! its URLs.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
