@@ -1,0 +1,37 @@
+//! Generated types of the gRPC services that Graven has in addition to etcd's.
+//!
+//! Each file in `proto/` is one service of the package `gravenpb`. All methods are unary, and their fields have only the
+//! types of [`api::schema::Kind`], so that the JSON gateway can convert them. The feature `client` adds the tonic
+//! clients, such as `gravenpb::usage_client::UsageClient`. A member of etcd responds with `Unimplemented`.
+
+use api::schema::Call;
+
+/// The messages and clients of all services.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    rust_2018_idioms,
+    clippy::all,
+    clippy::allow_attributes_without_reason,
+    reason = "generated; the .proto files hold the comments"
+)]
+pub mod gravenpb {
+    include!(concat!(env!("OUT_DIR"), "/gravenpb.rs"));
+}
+
+#[allow(unreachable_pub, reason = "generated")]
+mod schema {
+    use api::schema::*;
+
+    include!(concat!(env!("OUT_DIR"), "/schema.rs"));
+}
+
+/// Every method, with the descriptors of its messages.
+pub fn calls() -> &'static [Call] {
+    schema::CALLS
+}
+
+/// The method with exactly this path, for example `/gravenpb.Usage/Space`.
+pub fn find(path: &[u8]) -> Option<&'static Call> {
+    calls().iter().find(|call| call.path.as_bytes() == path)
+}
