@@ -76,6 +76,7 @@ mod contents;
 mod copied_records;
 mod data_bytes;
 mod defragment;
+mod deletion;
 mod etcd_records;
 mod extent;
 mod hash;

@@ -1,0 +1,51 @@
+// Numbers, sizes and times as the page shows them.
+
+/** @param {number} value */
+function threeDigits(value) {
+  return value.toFixed(value >= 99.95 || value === 0 ? 0 : value >= 9.995 ? 1 : 2);
+}
+
+/** @param {number} value @param {number} step @param {string[]} units */
+function scaled(value, step, units) {
+  let at = 0;
+  for (; value >= 999.5 && at < units.length - 1; at++) value /= step;
+  return `${at === 0 ? Math.round(value) : threeDigits(value)}${units[at]}`;
+}
+
+/** @param {number} value */
+export const integer = (value) => Math.round(value).toLocaleString("en-US");
+
+/** @param {number} value */
+export const count = (value) => (value < 100_000 ? integer(value) : scaled(value, 1000, ["", "k", "M", "G", "T"]));
+
+/** @param {number} value */
+export const rate = (value) => (value > 0 && value < 9.95 ? value.toFixed(1) : count(value));
+
+/** @param {number} value */
+export const size = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+
+/** @param {number} microseconds */
+export const duration = (microseconds) => scaled(microseconds, 1000, [" \u00b5s", " ms", " s"]);
+
+/** @param {number} share */
+export const percent = (share) => `${(100 * share).toFixed(share > 0 && share < 0.0995 ? 1 : 0)} %`;
+
+/** @param {number} value @param {string} noun */
+export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {number} seconds */
+export function span(seconds) {
+  if (seconds < 120) return `${Math.max(0, Math.round(seconds))} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  return seconds < 172_800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86_400)} days`;
+}
+
+/** The local time, with the date unless that is today. @param {number} unixMilliseconds */
+export function clock(unixMilliseconds) {
+  const time = new Date(unixMilliseconds);
+  // The Swedish format is ISO 8601.
+  return time.toDateString() === new Date().toDateString() ? time.toLocaleTimeString("sv") : time.toLocaleString("sv");
+}
+
+/** An id of a member, cluster or lease, as gravenctl prints it. @param {string | undefined} decimal */
+export const id = (decimal) => BigInt.asUintN(64, BigInt(decimal ?? 0)).toString(16);

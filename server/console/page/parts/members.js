@@ -1,0 +1,83 @@
+// The table of members, and the findings of `gravenctl doctor`.
+
+import { numberOf } from "../lib/api.js";
+import { visible } from "../lib/bytes.js";
+import { html } from "../lib/dom.js";
+import { count, duration, id, integer, size, span } from "../lib/format.js";
+import { ownMember } from "../lib/health.js";
+import { badge, meter, table } from "./card.js";
+
+/** @import { Child } from "../lib/dom.js" */
+/** @import { Finding, MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
+
+const HEADINGS = [
+  "Member", "Role", "Version", "#Revision", "#Lag", "#Sync p50", "#Sync p99", "Quota", "Backup", "#Watchers", "#Uptime",
+];
+const QUOTA_WARNING_SHARE = 0.8;
+
+/** @param {MemberReport} member */
+export function memberName(member) {
+  return visible(member.name ?? id(member.id));
+}
+
+/** @param {MemberReport} member */
+function role({ error, is_leader, is_learner }) {
+  if (error) return html("span", { title: visible(error) }, badge("no response", "critical"));
+  return is_leader ? badge("leader", "accent") : badge(is_learner ? "learner" : "follower");
+}
+
+/** @param {MemberFacts} facts */
+function quota({ quota_bytes, quota_used_bytes }) {
+  const [used, limit] = [quota_used_bytes, quota_bytes].map(numberOf);
+  if (limit === 0) return `${size(used)}, no limit`;
+  const tone = used > QUOTA_WARNING_SHARE * limit ? "warning" : "accent";
+  return html("span.beside", {}, meter(used / limit, tone), `${size(used)} of ${size(limit)}`);
+}
+
+/** @param {MemberFacts} facts */
+function backup({ backup }) {
+  if (!backup) return html("span.note", {}, "off");
+  return backup.is_restorable ? `${span(numberOf(backup.age_ms) / 1000)} old` : badge("none yet", "warning");
+}
+
+/** @param {MemberReport} member @returns {Child[]} */
+function figures({ facts, lag_entries }) {
+  if (!facts) return HEADINGS.slice(2).map(() => "\u2013");
+  const { syncs, sync_p50_us, sync_p99_us } = facts.recent ?? {};
+  return [
+    visible(facts.graven_version ?? "etcd"),
+    integer(numberOf(facts.revision)),
+    count(numberOf(lag_entries)),
+    ...[sync_p50_us, sync_p99_us].map((time) => (syncs ? duration(numberOf(time)) : "\u2013")),
+    quota(facts),
+    backup(facts),
+    count(numberOf(facts.watchers)),
+    span(numberOf(facts.uptime_ms) / 1000),
+  ];
+}
+
+/** @param {Responses["diagnose"]} diagnosis */
+export function memberTable(diagnosis) {
+  return table(HEADINGS, (diagnosis.members ?? []).map((member, at) => [
+    [
+      html(`b.legend.color-${at % 8}`, {}, memberName(member)),
+      html("span.id", {}, id(member.id)),
+      member === ownMember(diagnosis) && html("span.note", {}, "this member"),
+    ],
+    role(member),
+    ...figures(member),
+  ]));
+}
+
+/** @param {Finding} finding */
+export function toneOf({ severity }) {
+  return severity === "CRITICAL" ? "critical" : severity === "WARNING" ? "warning" : "plain";
+}
+
+/** @param {Finding[]} findings */
+export function findingList(findings) {
+  return html("ul", { id: "findings", hidden: findings.length === 0 }, findings.map((finding) =>
+    html(`li.card.finding.${toneOf(finding)}`, {},
+      badge(finding.code, toneOf(finding)),
+      html("div", {}, html("p", {}, visible(finding.cause ?? "")), html("p.note", {}, visible(finding.remedy ?? ""))))));
+}
