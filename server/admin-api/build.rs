@@ -13,7 +13,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for input in ["proto", "../api/proto", "../api/schema.rs"] {
         println!("cargo::rerun-if-changed={input}");
     }
-    let mut files = std::fs::read_dir("proto")?.map(|file| Ok(file?.path())).collect::<std::io::Result<Vec<_>>>()?;
+    let mut files =
+        std::fs::read_dir("proto")?.map(|file| Ok(file?.path())).collect::<std::io::Result<Vec<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
     files.sort();
     let mut set = protox::compile(files, ["proto", "../api/proto"])?;
@@ -25,7 +26,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     for package in IMPORTED {
         config.extern_path(format!(".{package}"), format!("::api::{package}"));
     }
-    set.file.iter_mut().filter(|file| IMPORTED.contains(&file.package())).for_each(|file| file.service.clear());
+    set.file
+        .iter_mut()
+        .filter(|file| IMPORTED.contains(&file.package()))
+        .for_each(|file| file.service.clear());
     if std::env::var_os("CARGO_FEATURE_CLIENT").is_some() {
         config.service_generator(tonic_prost_build::configure().build_server(false).service_generator());
     }

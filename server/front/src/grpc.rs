@@ -2,8 +2,8 @@
 
 pub use crate::call::errors::*;
 pub use crate::call::{
-    Call, CallId, CallTimer, Claim, Code, Frame, FrameBuilder, Kind, LARGE_RESPONSE_BYTES, MemoryBudget,
-    Metadata, Method, NestedStream, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut,
-    StreamWaker, Timeout,
+    Call, CallId, CallTimer, Claim, Code, ConnectionObserver, Frame, FrameBuilder, Kind,
+    LARGE_RESPONSE_BYTES, MemoryBudget, Metadata, Method, NestedStream, NewConnection, OnResponse, Outcome,
+    PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker, Timeout,
 };
 pub use crate::deprecated::grpc::*;

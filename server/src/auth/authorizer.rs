@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use engine::{Contents, Reader};
+use engine::{Contents, KeyRange, Reader};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
@@ -107,6 +107,11 @@ impl Caller {
             Evidence::Nothing => return Principal::default(),
         };
         Principal { name, revision: *revision }
+    }
+
+    /// Empty for an anonymous caller.
+    pub(crate) fn name(&self) -> &str {
+        self.principal().name
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {
@@ -213,6 +218,11 @@ impl Authorizer {
         };
         let view = reader.view();
         policy.authorize(principal, access, &|| view.contents())
+    }
+
+    /// The keys that an admitted caller may read, as disjoint ranges in order. `None` if it has the rights of root.
+    pub(crate) fn readable(&self, caller: &Caller) -> Result<Option<Vec<KeyRange>>, Status> {
+        self.policy.load().readable(caller.principal())
     }
 
     /// Call this when a read's response is ready: the data may be newer than the policy that allowed the read.

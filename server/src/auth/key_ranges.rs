@@ -3,6 +3,7 @@
 mod tree;
 
 use bytes::Bytes;
+use engine::{End, KeyRange};
 
 use tree::Tree;
 
@@ -43,6 +44,15 @@ impl KeyRanges {
             }
         }
         KeyRanges { merged, as_granted }
+    }
+
+    /// The set as disjoint ranges, in order.
+    pub(super) fn to_vec(&self) -> Vec<KeyRange> {
+        let range = |span: &KeyInterval| KeyRange {
+            start: span.first.clone(),
+            end: span.end.clone().map_or(End::Unbounded, End::Before),
+        };
+        self.merged.iter().map(range).filter(|range| !range.is_empty()).collect()
     }
 
     /// Whether the set contains the whole range.

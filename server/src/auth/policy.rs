@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::authpb::{self, permission};
 use bytes::Bytes;
-use engine::{Contents, SystemBucket};
+use engine::{Contents, KeyRange, SystemBucket};
 use front::grpc::{self, Status};
 use mutants::fault;
 use prost::Message;
@@ -196,6 +196,14 @@ impl AuthPolicy {
                 Ok(())
             }
         }
+    }
+
+    /// The keys that the caller may read. `None` for root, and while authentication is disabled.
+    pub(super) fn readable(&self, principal: Principal<'_>) -> Result<Option<Vec<KeyRange>>, Status> {
+        if !self.enabled {
+            return Ok(None);
+        }
+        Ok(self.caller(principal)?.merged_permissions.map(|merged| merged.read.to_vec()))
     }
 
     /// Every compare and every operation of both branches, at any depth.

@@ -26,7 +26,11 @@ impl Json {
             rest.and_then(|rest| rest.strip_prefix('/')) == Some(method.name())
         };
         let call = CALLS.iter().find(is_match)?;
-        Some(Json { call, kind: method.kind(), values: Values::default(), rejected: false, pieces: None })
+        Some(Json::new(call, method.kind()))
+    }
+
+    pub(super) fn new(call: &'static Call, kind: Kind) -> Json {
+        Json { call, kind, values: Values::default(), rejected: false, pieces: None }
     }
 
     fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {

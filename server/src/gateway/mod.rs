@@ -15,11 +15,14 @@ mod routes;
 
 use std::borrow::Cow;
 
-use front::grpc::{Code, Metadata, Status};
+use front::grpc::{Code, Metadata, Method, Status};
 use front::http::{GatewayRpc, HttpRequest, HttpResponse};
 
 /// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";
+
+/// The path prefix of Graven's own methods.
+const ADMIN_PREFIX: &str = "/v3/graven/";
 
 pub(crate) fn is_gateway_path(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with(BETA_PREFIX)
@@ -32,14 +35,20 @@ pub(crate) fn rpc(head: &HttpRequest) -> Result<GatewayRpc, HttpResponse> {
         None => Cow::Borrowed(head.path.as_str()),
     };
     let reject = |code, text| Err(form::rejection(&Status::fixed(code, text)));
-    let Some(method) = routes::find(&path) else { return reject(Code::NotFound, "Not Found") };
+    let admin = routes::find_admin(&path);
+    let Some(method) = routes::find(&path).or(admin.map(|_| Method::EXTENSION)) else {
+        return reject(Code::NotFound, "Not Found");
+    };
     let from_websocket = head.is_websocket_upgrade().then(|| from_websocket_upgrade(head));
     let head = from_websocket.as_ref().unwrap_or(head);
     if head.method != "POST" {
         return reject(Code::Unimplemented, "Method Not Allowed");
     }
     let metadata = Metadata::from_http(head).map_err(|status| form::rejection(&status))?;
-    let form = form::Json::of(method).expect("every path's method has a schema");
+    let (metadata, form) = match admin {
+        Some(call) => (metadata.with_extension(call.path), form::Json::new(call, method.kind())),
+        None => (metadata, form::Json::of(method).expect("every path's method has a schema")),
+    };
     Ok(GatewayRpc { method, metadata, form: Box::new(form), headers: Vec::new() })
 }
 

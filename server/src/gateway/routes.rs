@@ -1,10 +1,18 @@
 //! Maps gateway paths to RPCs.
 
+use api::schema::Call;
 use front::grpc::Method;
 
 /// The method for a path that starts with `/v3/`.
 pub(super) fn find(path: &str) -> Option<Method> {
     ROUTES.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
+}
+
+/// One of Graven's own methods: `/gravenpb.Usage/Space` is at `/v3/graven/usage/space`.
+pub(super) fn find_admin(path: &str) -> Option<&'static Call> {
+    let name = path.strip_prefix(super::ADMIN_PREFIX)?;
+    let name_of = |call: &Call| call.path.trim_start_matches("/gravenpb.").to_ascii_lowercase();
+    admin_api::calls().iter().find(|call| name_of(call) == name)
 }
 
 /// etcd's routes. Some lease methods are also under `kv`.

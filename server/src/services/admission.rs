@@ -113,7 +113,8 @@ impl Admission<'_> {
         match admitted {
             Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
             Err(status) => {
-                member.rights.log_denial(Credentials::of(&call), call.method.name(), call.address, &status);
+                let method = call.metadata.extension().unwrap_or(call.method.name());
+                member.rights.log_denial(Credentials::of(&call), method, call.address, &status);
                 member.alarm_error_or(call.method, bytes, status).into()
             }
         }

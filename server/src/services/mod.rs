@@ -1,6 +1,7 @@
 //! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
 //! validates and authorizes each request before its handler runs.
 
+mod admin;
 mod admission;
 mod auth;
 mod auth_retry;

@@ -1,6 +1,7 @@
 //! The tables of all RPCs: for each method its validation, its permission and its handler.
 //!
 //! A new RPC also needs its messages in `server/api/proto/` and its name in `server/front/src/call/method.rs`.
+//! The RPCs that only Graven has are in `admin.rs`.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use super::probes;
 use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::while_available::WhileAvailable;
-use super::{lease, watch};
+use super::{admin, lease, watch};
 use crate::auth::{Access, check_role_add};
 use crate::config::HttpOptions;
 use crate::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
@@ -110,6 +111,9 @@ impl Router {
 }
 
 pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
+    if let Some(path) = admission.call.metadata.extension() {
+        return admin::dispatch(path, admission);
+    }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
         Method::Range => admission.admit_unary(check_range, |r| Access::Range(r), Member::range),
@@ -189,6 +193,10 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
 impl Services for Router {
     fn work_alone(&self, here: bool) -> bool {
         self.member.proposer.run_inline_or_wake(here)
+    }
+
+    fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
+        admin_api::find(path).map(|call| call.path)
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
+mod admin_permissions;
 mod auth_quirks;
 mod availability;
 mod compaction;

@@ -1,6 +1,6 @@
 //! The state that the connections of one loop share, and the delivery of inbox items to them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use super::counters::{Counters, GrpcShard};
 use super::inbox::{Completion, Inbox, InboxContents, InboxItem, LoopId};
 use super::method::Method;
+use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
 use super::single_client::SingleClientDetector;
@@ -49,6 +50,8 @@ pub(crate) struct Mailbox {
     pub(crate) completions: RefCell<Vec<Completion>>,
     pub(crate) wakes: RefCell<Vec<CallId>>,
     pub(crate) waker: ConnectionWaker,
+    /// Set by the first call.
+    pub(super) observer: OnceCell<Option<Rc<dyn ConnectionObserver>>>,
 }
 
 impl EventLoop {
@@ -153,6 +156,7 @@ impl EventLoop {
             completions: RefCell::default(),
             wakes: RefCell::default(),
             waker: ConnectionWaker::default(),
+            observer: OnceCell::new(),
         });
         mailboxes[index as usize] = Some(mailbox.clone());
         mailbox

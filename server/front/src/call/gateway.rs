@@ -128,11 +128,12 @@ impl<'a> GatewayCall<'a> {
         let context = self.context;
         let event_loop = &context.event_loop;
         let at = Instant::now();
-        if let Some(tracer) = &event_loop.options.tracer {
+        if let Some(tracer) = event_loop.options.tracer.as_ref().filter(|_| self.metadata.extension.is_none())
+        {
             self.metadata.span =
                 start_span(tracer, self.method, &self.trace, context.origin.local_address.as_ref(), at);
         }
-        self.active = Some(ActiveCall::start(event_loop, self.method, at, self.metadata.span.clone()));
+        self.active = Some(ActiveCall::start(&self.dispatch(), &context.mailbox));
         match ClientCounter::new(&self.metadata, &event_loop.counters, event_loop.id) {
             Ok(counter) => counter.count(self.method.kind().is_stream()),
             Err(status) => self.state.finish = Some(status),
@@ -145,7 +146,7 @@ impl<'a> GatewayCall<'a> {
     /// Records the end of the call, if it had started.
     fn end(&mut self, status: &Status) {
         if let Some(active) = self.active.take() {
-            active.end(&self.context.event_loop, status);
+            active.end(&self.context.event_loop, status, Instant::now());
         }
     }
 

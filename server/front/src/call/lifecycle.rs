@@ -8,6 +8,8 @@
 //! Only this module calls the services for an RPC and updates its metrics. A transport reads the request messages,
 //! writes the responses, and owns flow control and timers.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -16,11 +18,12 @@ use bytes::Bytes;
 use http::HeaderMap;
 use spans::{Failure, Span, Tracer, Value};
 
-use super::event_loop::EventLoop;
+use super::event_loop::{EventLoop, Mailbox};
 use super::frame::{Frame, PREFIX_BYTES};
 use super::inbox::WakeTarget;
 use super::metadata::Metadata;
 use super::method::Method;
+use super::observer::{ConnectionObserver, NewConnection, OnResponse};
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker};
 use super::status::{Code, Status};
 use super::timer::CallTimer;
@@ -35,31 +38,64 @@ pub(crate) const DEADLINE_EXPIRED: Status =
 /// The metrics and the trace span of a call, from its start to its end.
 pub(crate) struct ActiveCall {
     pub(crate) method: Method,
+    /// False for an extension.
+    has_metrics: bool,
     started_at: Instant,
     span: Option<Span>,
+    observer: Option<Rc<dyn ConnectionObserver>>,
+    on_response: Cell<Option<OnResponse>>,
 }
 
 impl ActiveCall {
-    pub(crate) fn start(
-        event_loop: &EventLoop,
-        method: Method,
-        now: Instant,
-        span: Option<Span>,
-    ) -> ActiveCall {
-        event_loop.grpc_counters().started(method);
-        ActiveCall { method, started_at: now, span }
+    #[inline]
+    pub(crate) fn start(call: &Dispatch<'_>, mailbox: &Mailbox) -> ActiveCall {
+        let Dispatch { event_loop, origin, method, id, metadata, now } = *call;
+        let has_metrics = metadata.extension.is_none();
+        if has_metrics {
+            event_loop.grpc_counters().started(method);
+        }
+        let observer = mailbox.observer.get_or_init(|| {
+            let common_name = origin.common_name.as_deref();
+            event_loop.services.observe(NewConnection { call: id, address: origin.address, common_name })
+        });
+        let (span, observer) = (metadata.span.clone(), observer.clone());
+        ActiveCall { method, has_metrics, started_at: now, span, observer, on_response: Cell::new(None) }
     }
 
+    #[inline]
     pub(crate) fn count_request(&self, event_loop: &EventLoop, message: &[u8]) {
-        event_loop.grpc_counters().received(self.method, message.len());
+        if self.has_metrics {
+            event_loop.grpc_counters().received(self.method, message.len());
+        }
+        if let Some(observer) = &self.observer {
+            self.on_response.set(observer.request(self.method, message, self.started_at));
+        }
     }
 
+    #[inline]
     pub(crate) fn count_response(&self, event_loop: &EventLoop, frame: &Frame) {
-        event_loop.grpc_counters().sent(self.method, frame.len() - PREFIX_BYTES);
+        let bytes = frame.len() - PREFIX_BYTES;
+        if self.has_metrics {
+            event_loop.grpc_counters().sent(self.method, bytes);
+        }
+        if let Some(observer) = &self.observer {
+            observer.response(self.method, bytes);
+            if let Some(on_response) = self.on_response.take() {
+                on_response(bytes);
+            }
+        }
     }
 
-    pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status) {
-        event_loop.grpc_counters().handled(self.method, status.code, self.started_at);
+    pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status, now: Instant) {
+        if self.has_metrics {
+            event_loop.grpc_counters().handled(self.method, status.code, self.started_at);
+        }
+        if let Some(observer) = &self.observer {
+            observer.end(self.method, status.code, now.saturating_duration_since(self.started_at));
+            if let Some(on_response) = self.on_response.take() {
+                on_response(0);
+            }
+        }
         if let Some(span) = &self.span {
             let code = Value::Text(status.code.canonical_name().to_owned());
             let failure = is_server_error(status.code).then(|| Failure(status.message.to_string()));

@@ -21,6 +21,7 @@ pub struct Metadata {
     pub(crate) trusts_certificate: bool,
     pub(crate) deadline: Option<Instant>,
     pub(crate) span: Option<Span>,
+    pub(crate) extension: Option<&'static str>,
 }
 
 impl Metadata {
@@ -109,6 +110,17 @@ impl Metadata {
     #[inline]
     pub fn span(&self) -> Option<&Span> {
         self.span.as_ref()
+    }
+
+    /// The path of the called method, if it is one of `Services::find_extension`.
+    #[inline]
+    pub fn extension(&self) -> Option<&'static str> {
+        self.extension
+    }
+
+    /// Turns a call of `Method::EXTENSION` into a call of the method with this path.
+    pub fn with_extension(self, path: &'static str) -> Metadata {
+        Metadata { extension: Some(path), ..self }
     }
 
     /// Metadata with a token, for tests and for calls made inside the server.

@@ -29,6 +29,9 @@ impl Kind {
 }
 
 impl Method {
+    /// Stands in for every method of `Services::find_extension`: it is unary, and has no effect.
+    pub const EXTENSION: Method = Method::Status;
+
     /// Whether the method goes to `Services::open_stream`. This includes the unary lock and election calls, which take
     /// several steps or wait for other clients.
     pub fn runs_as_stream(self) -> bool {

@@ -30,6 +30,7 @@ mod lifecycle;
 mod metadata;
 mod method;
 mod nested_stream;
+mod observer;
 mod options;
 mod pieces;
 mod redirect;
@@ -65,6 +66,7 @@ pub(crate) use lifecycle::{
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
 pub use nested_stream::NestedStream;
+pub use observer::{ConnectionObserver, NewConnection, OnResponse};
 pub use options::Options;
 pub use pieces::PieceSource;
 pub(crate) use pieces::Pieces;

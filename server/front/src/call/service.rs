@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use super::http_message::{HttpOutcome, HttpRequest};
 use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
+use super::observer::{ConnectionObserver, NewConnection};
 use super::status::Status;
 use super::timer::CallTimer;
 
@@ -24,6 +26,19 @@ pub trait Services: Send + Sync + 'static {
     fn serves(&self, method: Method, listener: u16) -> bool {
         let _ = (method, listener);
         true
+    }
+
+    /// Looks up a unary method that etcd does not have, and returns its path. Its calls go to `unary` as
+    /// `Method::EXTENSION`, with the path in `Metadata::extension`. The metrics and traces of etcd's RPCs omit them.
+    fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
+        let _ = path;
+        None
+    }
+
+    /// Called once for each connection, before its first call.
+    fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
+        let _ = connection;
+        None
     }
 
     /// Handles a unary call. `request` is the protobuf message, whose size is already checked.
@@ -117,6 +132,12 @@ impl CallId {
     #[inline]
     pub fn loop_id(self) -> LoopId {
         self.loop_id
+    }
+
+    /// The number of the call's connection on its loop. Later connections reuse it.
+    #[inline]
+    pub fn connection(self) -> u32 {
+        self.connection
     }
 
     /// The id as a number below 2^112. Different ids give different numbers.
@@ -270,6 +291,11 @@ impl StreamWaker {
     #[inline]
     pub fn wake(&self) {
         self.target.wake();
+    }
+
+    /// The stream's call.
+    pub fn call_id(&self) -> CallId {
+        self.target.id
     }
 
     /// The loop that owns the stream.

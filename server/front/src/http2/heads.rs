@@ -76,9 +76,10 @@ impl Head {
             client_api_version: value(parsed.client_api_version),
             require_leader: parsed.require_leader,
             from_gateway: parsed.from_gateway,
+            extension: parsed.extension,
             ..Metadata::default()
         };
-        let trace = event_loop.options.tracer.as_ref().map(|_| {
+        let trace = event_loop.options.tracer.as_ref().filter(|_| parsed.extension.is_none()).map(|_| {
             let header =
                 |name| Some((http::HeaderName::from_static(name), value(fields.get(name.as_bytes()))?));
             Box::new(["traceparent", "tracestate"].into_iter().filter_map(header).collect::<HeaderMap>())
@@ -103,6 +104,7 @@ impl Head {
         (self.method, self.encoding, &*self.subtype) == (parsed.method, parsed.encoding, parsed.subtype)
             && (metadata.require_leader, metadata.from_gateway)
                 == (parsed.require_leader, parsed.from_gateway)
+            && metadata.extension == parsed.extension
             && same(&metadata.token, parsed.token)
             && same(&metadata.authorization, parsed.authorization)
             && same(&metadata.client_api_version, parsed.client_api_version)

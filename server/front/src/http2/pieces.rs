@@ -48,7 +48,7 @@ impl Connection {
     }
 
     pub(super) fn end_pieces(&mut self, key: CallKey, call: &PiecesCall, status: &Status) {
-        call.active.end(&self.event_loop, status);
+        call.active.end(&self.event_loop, status, self.turn.latest());
         response::end(&mut self.protocol, key.stream, status);
     }
 }

@@ -11,6 +11,7 @@ use crate::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, timeout};
 #[derive(Debug)]
 pub(crate) struct ParsedHead<'a> {
     pub(super) method: Method,
+    pub(super) extension: Option<&'static str>,
     pub(super) timeout: Option<Duration>,
     pub(super) encoding: Encoding,
     /// The text after `application/grpc+`.
@@ -107,13 +108,21 @@ pub(crate) fn parse<'a>(
         return Err(DEADLINE_EXPIRED.into());
     }
     // grpc-go treats a query as part of the method name.
-    let method = find(path, services, listener)?;
+    let (method, extension) = match find(path, services, listener) {
+        Ok(method) => (method, None),
+        Err(unknown) => {
+            let extension =
+                services.find_extension(path).filter(|_| services.serves(Method::EXTENSION, listener));
+            (Method::EXTENSION, Some(extension.ok_or(unknown)?))
+        }
+    };
     let Some(encoding) = Encoding::find(encoding) else {
         let text = format!("grpc: Decompressor is not installed for grpc-encoding {}", quote(encoding));
         return Err(Status::new(Code::Unimplemented, text).into());
     };
     Ok(ParsedHead {
         method,
+        extension,
         timeout,
         encoding,
         subtype,

@@ -63,15 +63,15 @@ impl Connection {
         if event_loop.is_stopping_for(method) {
             return self.reject(key.stream, &request.head, &STOPPED);
         }
-        let active = ActiveCall::start(event_loop, method, now, request.span.clone());
-        let opened = request.with_metadata(|metadata| {
-            Dispatch { event_loop, origin, method, id: key.id, metadata, now }.open_stream()
+        let (active, opened) = request.with_metadata(|metadata| {
+            let call = Dispatch { event_loop, origin, method, id: key.id, metadata, now };
+            (ActiveCall::start(&call, &self.mailbox), call.open_stream())
         });
         self.turn.read_clock();
         let handler = match opened {
             Ok(handler) => handler,
             Err(status) => {
-                active.end(event_loop, &status);
+                active.end(event_loop, &status, now);
                 return self.reject(key.stream, &request.head, &status);
             }
         };
@@ -198,7 +198,7 @@ impl Connection {
             }
             return self.put(key, State::Stream(call));
         };
-        call.active.end(&self.event_loop, &status);
+        call.active.end(&self.event_loop, &status, self.turn.latest());
         if call.has_sent_headers {
             response::end(&mut self.protocol, key.stream, &status);
         } else {

@@ -28,6 +28,11 @@ impl Turn {
         Turn { now, timed_until: Some(now), ends: now + TIME_LIMIT, work: 0, is_over: false }
     }
 
+    /// A recent time, without reading the clock.
+    pub(super) fn latest(&self) -> Instant {
+        self.timed_until.unwrap_or(self.now)
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.is_over
     }

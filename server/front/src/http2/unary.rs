@@ -39,16 +39,17 @@ impl Connection {
     pub(super) fn dispatch(&mut self, key: CallKey, request: Request, message: Bytes) {
         let (event_loop, origin, connection) = (&*self.event_loop, &self.origin, self.mailbox.index);
         let (method, now, length) = (request.head.method, self.turn.now, message.len());
-        let active = ActiveCall::start(event_loop, method, now, request.span.clone());
-        active.count_request(event_loop, &message);
         let is_only_call = self.slots.occupied() == 0;
         let alone = is_only_call
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
         self.has_inline_work |= alone;
         let timer = CallTimer::after(self.turn.timed_until);
-        let outcome = request.with_metadata(|metadata| {
-            Dispatch { event_loop, origin, method, id: key.id, metadata, now }.unary(message, alone, &timer)
+        let (active, outcome) = request.with_metadata(|metadata| {
+            let call = Dispatch { event_loop, origin, method, id: key.id, metadata, now };
+            let active = ActiveCall::start(&call, &self.mailbox);
+            active.count_request(event_loop, &message);
+            (active, call.unary(message, alone, &timer))
         });
         let is_pending = matches!(outcome, UnaryOutcome::Pending(_));
         event_loop.single_client.record_call(connection, is_only_call && is_pending);
@@ -84,11 +85,11 @@ impl Connection {
                 if let Some(pieces) = pieces {
                     return self.start_pieces(key, active, *pieces);
                 }
-                active.end(&self.event_loop, &Status::OK);
+                active.end(&self.event_loop, &Status::OK, self.turn.latest());
                 response::end(&mut self.protocol, key.stream, &Status::OK);
             }
             Err(status) => {
-                active.end(&self.event_loop, &status);
+                active.end(&self.event_loop, &status, self.turn.latest());
                 self.reject(key.stream, head, &status);
             }
         }

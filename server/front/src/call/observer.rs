@@ -1,0 +1,35 @@
+//! Lets the services count the calls of each connection.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use super::method::Method;
+use super::service::CallId;
+use super::status::Code;
+
+/// A connection that makes its first call.
+#[non_exhaustive]
+pub struct NewConnection<'a> {
+    /// That call.
+    pub call: CallId,
+    /// The client's address. `None` on a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// As in `Call::common_name`.
+    pub common_name: Option<&'a str>,
+}
+
+/// Receives the size of the first response to a request, or 0 if the call ends without one.
+pub type OnResponse = Box<dyn FnOnce(usize)>;
+
+/// Sees the messages of one connection, on its loop's thread. It is dropped with the connection. No clock is read for
+/// it, so its times may be early by one turn of the connection.
+pub trait ConnectionObserver {
+    /// A request message has arrived, and is neither decoded nor authorized yet.
+    fn request(&self, method: Method, message: &[u8], call_started: Instant) -> Option<OnResponse>;
+
+    /// A response message of this size is sent.
+    fn response(&self, method: Method, bytes: usize);
+
+    /// A call has ended.
+    fn end(&self, method: Method, code: Code, took: Duration);
+}

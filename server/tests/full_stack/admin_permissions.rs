@@ -1,0 +1,59 @@
+//! The matrix of `permissions.rs` for Graven's own methods, over gRPC and over HTTP.
+
+use std::time::{Duration, Instant};
+
+use front::grpc::{Code, Metadata, Method};
+use http::HeaderValue;
+
+use crate::member::{Running, run};
+use crate::permissions::{Identity, Requirement, identities, rejection, rejection_in, response};
+use crate::untrusted_input::send;
+use crate::users::Users;
+
+/// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or names the key `k`
+/// in its first field if the method needs to read.
+const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
+    ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
+    ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
+    ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
+    ("/gravenpb.Usage/SlowRequests", Requirement::Identity, "{}"),
+    ("/gravenpb.Usage/RevisionTimes", Requirement::Identity, "{}"),
+];
+
+#[test]
+fn s04_every_admin_method_with_every_identity() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        for call in admin_api::calls() {
+            assert!(REQUIREMENTS.iter().any(|row| row.0 == call.path), "what does {} need?", call.path);
+            let metadata = Metadata::default().with_extension(call.path);
+            let (_, ended) =
+                response(&member.services, Method::EXTENSION, b"\xff", &metadata, Instant::now());
+            assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{}", call.path);
+        }
+        let mut users = Users::begin(&member).await;
+        let root = users.root.clone();
+        for (identity, token) in identities(&mut users, root).await {
+            let header = token.as_ref().map(|token| format!("Authorization: {token}")).unwrap_or_default();
+            let token = token.map(|token| HeaderValue::from_str(&token).unwrap());
+            let metadata = token.map_or_else(Metadata::default, Metadata::with_token);
+            let later = Duration::from_secs(if identity == Identity::OldToken { 301 } else { 0 });
+            for &(path, requirement, json) in REQUIREMENTS {
+                let request: &[u8] = if requirement == Requirement::Reading { b"\x0a\x01k" } else { b"" };
+                let (metadata, now) = (metadata.clone().with_extension(path), Instant::now() + later);
+                let (_, ended) = response(&member.services, Method::EXTENSION, request, &metadata, now);
+                let (rejected, expected) =
+                    (ended.and_then(|ended| rejection_in(&ended.message)), rejection(requirement, identity));
+                assert_eq!(rejected, expected, "{identity:?} calls {path}");
+                // The token is old only at a later time.
+                if identity != Identity::OldToken {
+                    let path = path.replace("/gravenpb.", "/v3/graven/").to_lowercase();
+                    let (status, body) = send(&member, "POST", &path, &header, json);
+                    assert_eq!(rejection_in(&body), expected, "{identity:?} calls {path}: {body}");
+                    assert_eq!(status == 200, expected.is_none(), "{identity:?} calls {path}: {body}");
+                }
+            }
+        }
+        member.stop();
+    });
+}
