@@ -13,11 +13,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "admin-api api backup bolt console discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
+    ("server/console", "admin-api engine front"),
     ("server/formats/bolt", ""),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),

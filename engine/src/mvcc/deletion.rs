@@ -12,7 +12,9 @@ impl Contents<'_> {
         let revision = if at <= 0 || stored.head.modified <= at {
             stored.deleted.then_some(stored.head.modified)
         } else {
-            self.record_at(&stored, at)?.filter(|record| record.is_tombstone()).map(|record| record.revision.main)
+            self.record_at(&stored, at)?
+                .filter(|record| record.is_tombstone())
+                .map(|record| record.revision.main)
         };
         Ok(revision.filter(|revision| *revision > self.compact_revision()))
     }

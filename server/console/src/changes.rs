@@ -7,6 +7,7 @@ use front::grpc::Status;
 
 use crate::budget::Budget;
 use crate::limits::{self, MAX_CHANGE_PREFIX_BYTES};
+use crate::ranges::narrow;
 
 /// The history can only be read forward, so the scan steps back by this many revisions at a time.
 const WINDOW_REVISIONS: i64 = 128;
@@ -19,14 +20,15 @@ pub fn check_changes(request: &ChangesRequest) -> Result<(), Status> {
     limits::check_time(request.budget_ms)
 }
 
-/// Goes back through the history until the limit or the budget is reached. `ranges` are the readable parts of the
-/// request's prefix, in order. The response has no header.
+/// Goes back through the history until the limit or the budget is reached. `readable` has disjoint ranges, in order.
+/// The response has no header.
 pub async fn changes(
     contents: Contents<'_>,
-    ranges: &[KeyRange],
+    readable: &[KeyRange],
     request: &ChangesRequest,
 ) -> Result<ChangesResponse, Error> {
     let mut budget = Budget::start(limits::time(request.budget_ms)).await;
+    let ranges = narrow(readable, &request.prefix, &Bytes::new());
     let compact_revision = contents.compact_revision().max(0);
     let first = request.after_revision.max(compact_revision).saturating_add(1);
     let mut end = match request.before_revision {
@@ -101,7 +103,8 @@ mod tests {
                 }
             }
             let visible = store.log.iter().rev().filter(|change| {
-                change.revision > after_revision.max(300) && ranges.iter().any(|range| range.contains(&change.key))
+                change.revision > after_revision.max(300)
+                    && ranges.iter().any(|range| range.contains(&change.key))
             });
             let visible: Vec<_> = visible.collect();
             let expected: Vec<_> = visible.chunk_by(|one, other| one.revision == other.revision).collect();
@@ -124,6 +127,9 @@ mod tests {
         let mut store = TestStore::empty();
         store.write(&[(&"k".repeat(5000), Some("v"))]);
         let found = changes(store.contents(), &[KeyRange::all()], &ChangesRequest::default()).await.unwrap();
-        assert_eq!((found.changes[0].prefix.len(), found.changes[0].is_key), (MAX_CHANGE_PREFIX_BYTES, false));
+        assert_eq!(
+            (found.changes[0].prefix.len(), found.changes[0].is_key),
+            (MAX_CHANGE_PREFIX_BYTES, false)
+        );
     }
 }

@@ -21,8 +21,11 @@ pub async fn history(contents: Contents<'_>, request: &HistoryRequest) -> Result
     // The limit bounds the time. The budget only adds the pauses.
     let mut budget = Budget::start(limits::time(0)).await;
     let compact_revision = contents.compact_revision().max(0);
-    let mut response =
-        HistoryResponse { compact_revision, is_secret: is_secret(&request.key), ..HistoryResponse::default() };
+    let mut response = HistoryResponse {
+        compact_revision,
+        is_secret: is_secret(&request.key),
+        ..HistoryResponse::default()
+    };
     let mut at = match request.before_revision {
         0 => contents.revision(),
         before => contents.revision().min(before - 1),
@@ -72,7 +75,8 @@ mod tests {
                 let (newer, older): (Vec<_>, Vec<_>) = of_key.partition(|change| change.revision > compact);
                 let kept = older.into_iter().next().filter(|change| change.value.is_some());
                 let expected = newer.into_iter().chain(kept);
-                let expected = expected.map(|c| (c.revision, c.value.as_ref().map(|value| value.len() as u64)));
+                let expected =
+                    expected.map(|c| (c.revision, c.value.as_ref().map(|value| value.len() as u64)));
                 let mut request = HistoryRequest { key: key.clone(), before_revision: 0, limit: 4 };
                 let mut found = Vec::new();
                 loop {

@@ -12,6 +12,7 @@ mod budget;
 mod changes;
 mod history;
 mod limits;
+mod ranges;
 mod search;
 mod site;
 #[cfg(test)]

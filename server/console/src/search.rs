@@ -10,6 +10,7 @@ use memchr::memmem::Finder;
 use crate::budget::Budget;
 use crate::is_secret;
 use crate::limits::{self, MAX_MATCHES_BYTES, MAX_TEXT_BYTES};
+use crate::ranges::narrow;
 
 /// An excerpt has this much on each side of the match.
 const CONTEXT_BYTES: usize = 48;
@@ -23,18 +24,18 @@ pub fn check_search(request: &SearchRequest) -> Result<(), Status> {
     limits::check_time(request.budget_ms)
 }
 
-/// Searches `ranges` from the request's `start` on, until the limit or the budget is reached. They are the readable
-/// parts of the request's prefix, in order. The response has no header.
+/// Searches until the limit or the budget is reached. `readable` has disjoint ranges, in order. The response has no
+/// header.
 pub async fn search(
     contents: Contents<'_>,
-    ranges: &[KeyRange],
+    readable: &[KeyRange],
     request: &SearchRequest,
 ) -> Result<SearchResponse, Error> {
     let mut budget = Budget::start(limits::time(request.budget_ms)).await;
     let mut text = Text::new(&request.text);
     let mut response = SearchResponse::default();
     let mut matches_bytes = 0;
-    'ranges: for range in from(&request.start, ranges) {
+    'ranges: for range in narrow(readable, &request.prefix, &request.start) {
         let keys = contents.range(&range, 0);
         let mut keys = if request.scope() == Scope::Keys { keys.heads_only() } else { keys };
         while let Some(item) = keys.try_next()? {
@@ -62,20 +63,11 @@ pub async fn search(
         }
     }
     if !response.next.is_empty() {
-        let counts = from(&response.next, ranges).map(|range| contents.count(&range, 0));
+        let remaining = narrow(readable, &request.prefix, &response.next);
+        let counts = remaining.iter().map(|range| contents.count(range, 0));
         response.remaining_keys = counts.sum::<Result<u64, Error>>()?;
     }
     Ok(response)
-}
-
-/// The parts of `ranges` from `start` on.
-fn from(start: &Bytes, ranges: &[KeyRange]) -> impl Iterator<Item = KeyRange> {
-    ranges.iter().filter_map(move |range| {
-        if range.start >= *start {
-            return Some(range.clone());
-        }
-        range.contains(start).then(|| KeyRange { start: start.clone(), end: range.end.clone() })
-    })
 }
 
 /// The text to find, whatever the case of its ASCII letters.
@@ -113,9 +105,13 @@ mod tests {
         let (store, ranges) = (TestStore::random(1), some_ranges());
         let readable = store.current().into_iter().filter(|(key, _)| ranges.iter().any(|r| r.contains(key)));
         let readable: Vec<_> = readable.collect();
-        for (text, scope, limit) in [("VALUE-1", Scope::KeysAndValues, 3), ("1", Scope::Keys, 1), ("7", Scope::KeysAndValues, 0)] {
-            let has = |bytes: &[u8]| String::from_utf8_lossy(bytes).to_lowercase().contains(&text.to_lowercase());
-            let expected = readable.iter().filter(|(key, value)| has(key) || scope != Scope::Keys && has(value));
+        for (text, scope, limit) in
+            [("VALUE-1", Scope::KeysAndValues, 3), ("1", Scope::Keys, 1), ("7", Scope::KeysAndValues, 0)]
+        {
+            let has =
+                |bytes: &[u8]| String::from_utf8_lossy(bytes).to_lowercase().contains(&text.to_lowercase());
+            let expected =
+                readable.iter().filter(|(key, value)| has(key) || scope != Scope::Keys && has(value));
             let expected: Vec<_> = expected.map(|(key, _)| key.clone()).collect();
             assert!(expected.len() > 3, "{text}");
             let mut request = SearchRequest { scope: scope.into(), limit, ..request(text) };
@@ -155,7 +151,8 @@ mod tests {
         let long = format!("{0}Hunter2{0}", "-".repeat(100));
         store.write(&[("/k8s/secrets/a/db", Some(&long)), ("/k8s/secrets/a/hunter2", Some("hunter2"))]);
         let all = [KeyRange::all()];
-        let excerpts = |response: SearchResponse| Vec::from_iter(response.matches.into_iter().map(|m| m.excerpt));
+        let excerpts =
+            |response: SearchResponse| Vec::from_iter(response.matches.into_iter().map(|m| m.excerpt));
         let hidden = search(store.contents(), &all, &request("hunter2")).await.unwrap();
         assert_eq!((hidden.skipped_secrets, excerpts(hidden)), (2, vec![Bytes::new()]));
         let asked = SearchRequest { include_secrets: true, ..request("hunter2") };

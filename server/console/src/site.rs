@@ -47,8 +47,10 @@ impl Site {
     /// Without TLS, the console responds under these names, under `localhost` and under IP addresses. The owner of any
     /// other name could point it at this member (DNS rebinding). A name may have a scheme and a port.
     pub fn new<'n>(host_names: impl IntoIterator<Item = &'n str>) -> Site {
-        let authorities = host_names.into_iter().map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));
-        let names = authorities.chain(["localhost"]).map(|authority| without_port(authority).to_ascii_lowercase());
+        let authorities =
+            host_names.into_iter().map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));
+        let names =
+            authorities.chain(["localhost"]).map(|authority| without_port(authority).to_ascii_lowercase());
         Site { host_names: names.filter(|name| !matches!(name.as_str(), "" | "*")).collect() }
     }
 
@@ -60,7 +62,8 @@ impl Site {
     /// The JSON gateway's path for a call of the page. `None` if the request is no such call or is rejected;
     /// [`Site::respond`] then has the response.
     pub fn gateway_path(&self, head: &HttpRequest) -> Option<&'static str> {
-        let is_allowed = head.method == "POST" && !head.is_websocket_upgrade() && self.rejection(head).is_none();
+        let is_allowed =
+            head.method == "POST" && !head.is_websocket_upgrade() && self.rejection(head).is_none();
         find_call(&head.path).filter(|_| is_allowed)
     }
 
@@ -81,7 +84,8 @@ impl Site {
         }
         let origin = String::from_utf8_lossy(request.header("origin")?).to_ascii_lowercase();
         // A proxy in front of the member may have removed TLS.
-        let authority = origin.strip_prefix("https://").or(origin.strip_prefix("http://").filter(|_| !request.secure));
+        let authority =
+            origin.strip_prefix("https://").or(origin.strip_prefix("http://").filter(|_| !request.secure));
         (authority != Some(host.as_str()))
             .then(|| HttpResponse::text(403, "The console does not respond to the pages of other sites.\n"))
     }
@@ -174,7 +178,8 @@ mod tests {
             (true, "one.example", Some("https://one.example.any.example"), 403),
         ] {
             let headers = [("host", host)].into_iter().chain(origin.map(|origin| ("origin", origin)));
-            let headers: Vec<_> = headers.map(|(name, value)| (name.to_owned(), Bytes::from(value))).collect();
+            let headers: Vec<_> =
+                headers.map(|(name, value)| (name.to_owned(), Bytes::from(value))).collect();
             let request = |method: &str, path: &str| {
                 let (method, path, headers) = (method.into(), path.into(), headers.clone());
                 HttpRequest { method, path, headers, secure, ..HttpRequest::default() }

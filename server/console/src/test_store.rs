@@ -30,7 +30,11 @@ impl TestStore {
     pub(crate) fn empty() -> TestStore {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
-        TestStore { store: Store::open(file, engine::Options::default()).unwrap(), log: Vec::new(), _dir: dir }
+        TestStore {
+            store: Store::open(file, engine::Options::default()).unwrap(),
+            log: Vec::new(),
+            _dir: dir,
+        }
     }
 
     /// A thousand transactions of puts and deletions on a hundred keys.
@@ -41,7 +45,8 @@ impl TestStore {
             let mut changes = BTreeMap::new();
             for _ in 0..rng.random_range(1..4) {
                 let key = format!("/{}/{}", rng.random_range(0..5), rng.random_range(0..20));
-                changes.insert(key, rng.random_bool(0.7).then(|| format!("Value-{}", rng.random_range(0..200))));
+                changes
+                    .insert(key, rng.random_bool(0.7).then(|| format!("Value-{}", rng.random_range(0..200))));
             }
             store.write(&Vec::from_iter(changes.iter().map(|(key, value)| (key.as_str(), value.as_deref()))));
         }
@@ -58,7 +63,11 @@ impl TestStore {
                 None => write.delete(key.as_bytes()),
             };
             if has_changed.unwrap() {
-                self.log.push(LoggedChange { revision, key: key.to_owned().into(), value: value.map(Into::into) });
+                self.log.push(LoggedChange {
+                    revision,
+                    key: key.to_owned().into(),
+                    value: value.map(Into::into),
+                });
             }
         }
         write.finish().unwrap();

@@ -31,6 +31,10 @@ impl AllowList {
     pub fn allows(&self, name: &str) -> bool {
         self.allows_all() || self.0.contains(name)
     }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
 }
 
 impl HttpOptions {

@@ -8,6 +8,8 @@ use super::Flags;
 pub struct StartOptions {
     /// Join etcd members of releases that apply some entries differently.
     pub allow_outdated_etcd: bool,
+    /// Serve the console below `/console/` on the client port.
+    pub console: bool,
     /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
 }
@@ -17,6 +19,7 @@ impl StartOptions {
     pub fn from_flags(flags: &Flags) -> StartOptions {
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
+            console: flags.bool("console"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
         }
     }

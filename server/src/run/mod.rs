@@ -86,7 +86,7 @@ impl Server {
         listener_tls.export_expiries(&metrics);
         let (assembled, loops) =
             assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
-        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
+        let mut server = Server::run_loops(config, options, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
@@ -101,11 +101,13 @@ impl Server {
 
     fn run_loops(
         config: &Config,
+        options: StartOptions,
         assembled: Assembled,
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
     ) -> Result<Server> {
-        let services = Arc::new(Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone()));
+        let router = Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone());
+        let services = Arc::new(if options.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
                 let (tracer, exporter) =

@@ -3,10 +3,24 @@
 use front::grpc::{Outcome, Status};
 
 use super::admission::Admission;
+use super::key_queries::KeyHistory;
+use crate::auth::Access;
+use crate::member::Member;
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
+        ("Keys", "Search") => {
+            admission.admit_unary(console::check_search, |_| Access::Identity, Member::search)
+        }
+        ("Keys", "History") => admission.admit_unary(
+            |r: &KeyHistory| console::check_history(&r.request),
+            |r| Access::Range(&r.read),
+            Member::key_history,
+        ),
+        ("Keys", "Changes") => {
+            admission.admit_unary(console::check_changes, |_| Access::Identity, Member::changes)
+        }
         (service, method) => Status::unknown_method(service, method).into(),
     }
 }

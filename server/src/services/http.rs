@@ -72,7 +72,7 @@ pub(super) fn for_clients(
 }
 
 /// Rejects a request without TLS whose host is not on the whitelist.
-fn rejection(browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
+pub(super) fn rejection(browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
     let host = (!request.secure).then(|| host(request)).filter(|host| !browsers.hosts.allows(host))?;
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     Some(plain_error(421, &unknown_host(&host)))

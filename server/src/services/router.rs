@@ -32,14 +32,15 @@ use crate::member::Member;
 #[derive(Clone)]
 pub struct Router {
     pub(super) member: Arc<Member>,
-    browsers: Arc<HttpOptions>,
+    pub(super) browsers: Arc<HttpOptions>,
+    pub(super) console: Option<Arc<console::Site>>,
 }
 
 impl Router {
     /// Creates the services of a member.
     pub fn new(member: Arc<Member>, browsers: HttpOptions) -> Router {
         probes::begin(&member.metrics);
-        Router { member, browsers: Arc::new(browsers) }
+        Router { member, browsers: Arc::new(browsers), console: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
@@ -230,6 +231,7 @@ impl Services for Router {
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
+            _ if let Some(response) = self.console_response(&request) => response.into(),
             _ => http::for_clients(&self.member, &self.browsers, &request),
         }
     }
@@ -237,7 +239,7 @@ impl Services for Router {
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         match head.listener {
             METRICS_TAG => None,
-            _ => http::rpc(&self.browsers, head),
+            _ => self.console_rpc(head).or_else(|| http::rpc(&self.browsers, head)),
         }
     }
 

@@ -10,9 +10,12 @@ use crate::permissions::{Identity, Requirement, identities, rejection, rejection
 use crate::untrusted_input::send;
 use crate::users::Users;
 
-/// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or names the key `k`
-/// in its first field if the method needs to read.
+/// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or has `k` in its
+/// first field if the JSON is not.
 const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
+    ("/gravenpb.Keys/Search", Requirement::Identity, r#"{"text":"aw=="}"#),
+    ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
+    ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
@@ -39,7 +42,7 @@ fn s04_every_admin_method_with_every_identity() {
             let metadata = token.map_or_else(Metadata::default, Metadata::with_token);
             let later = Duration::from_secs(if identity == Identity::OldToken { 301 } else { 0 });
             for &(path, requirement, json) in REQUIREMENTS {
-                let request: &[u8] = if requirement == Requirement::Reading { b"\x0a\x01k" } else { b"" };
+                let request: &[u8] = if json == "{}" { b"" } else { b"\x0a\x01k" };
                 let (metadata, now) = (metadata.clone().with_extension(path), Instant::now() + later);
                 let (_, ended) = response(&member.services, Method::EXTENSION, request, &metadata, now);
                 let (rejected, expected) =

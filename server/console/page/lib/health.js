@@ -6,7 +6,7 @@ import { resource } from "./resources.js";
 /** @import { MemberReport, Responses } from "./messages.js" */
 /** @typedef {Responses["diagnose"] & {samples: {time: number, members: MemberReport[]}[]}} Health */
 
-const REFRESH_MS = 2000;
+const REFRESH_MS = 5000;
 const KEPT_MS = 120_000;
 
 export function health() {

@@ -1,0 +1,76 @@
+//! The service `gravenpb.Keys`. The queries are in the crate `console`, and run on the read threads.
+
+use std::sync::Arc;
+
+use admin_api::gravenpb::{
+    ChangesRequest, ChangesResponse, HistoryRequest, HistoryResponse, SearchRequest, SearchResponse,
+};
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::{Bytes, BytesMut};
+use engine::{Contents, KeyRange};
+use front::grpc::{Call, Frame, Outcome, Status};
+use prost::Message;
+
+use super::admission::{Admitted, Decode};
+use crate::auth::Caller;
+use crate::member::{Member, Start};
+
+/// A request for a key's history, with the read whose permission it needs.
+pub(super) struct KeyHistory {
+    pub(super) request: HistoryRequest,
+    pub(super) read: RangeRequest,
+}
+
+impl Decode for KeyHistory {
+    fn decode(bytes: Bytes) -> Result<KeyHistory, Status> {
+        let request = <HistoryRequest as Decode>::decode(bytes)?;
+        Ok(KeyHistory { read: RangeRequest { key: request.key.clone(), ..RangeRequest::default() }, request })
+    }
+}
+
+impl Member {
+    pub(super) fn search(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<SearchRequest>) -> Outcome {
+        let Admitted { request, caller, .. } = admitted;
+        self.query_keys(&call, caller, async move |contents, readable, header| {
+            Ok(SearchResponse { header, ..console::search(contents, readable, &request).await? })
+        })
+    }
+
+    pub(super) fn key_history(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<KeyHistory>) -> Outcome {
+        let Admitted { request: KeyHistory { request, .. }, caller, .. } = admitted;
+        self.query_keys(&call, caller, async move |contents, _, header| {
+            Ok(HistoryResponse { header, ..console::history(contents, &request).await? })
+        })
+    }
+
+    pub(super) fn changes(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
+        let Admitted { request, caller, .. } = admitted;
+        self.query_keys(&call, caller, async move |contents, readable, header| {
+            Ok(ChangesResponse { header, ..console::changes(contents, readable, &request).await? })
+        })
+    }
+
+    /// Runs `query` on a read thread, with the newest view and the ranges that the caller may read.
+    fn query_keys<R, Q>(self: &Arc<Self>, call: &Call<'_>, caller: Caller, query: Q) -> Outcome
+    where
+        R: Message,
+        Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Option<ResponseHeader>) -> Result<R, engine::Error>,
+        Q: Send + 'static,
+    {
+        let readable = match self.rights.readable(&caller) {
+            Ok(readable) => readable.unwrap_or_else(|| vec![KeyRange::all()]),
+            Err(status) => return status.into(),
+        };
+        let id = call.id;
+        self.spawn_long_read(id, Start::InOrder, move |member| async move {
+            let view = member.reader.view();
+            let response = query(view.contents(), &readable, Some(member.header(view.revision()))).await;
+            let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
+                member.rights.confirm(&caller)?;
+                Ok(Frame::encode(&response, &mut BytesMut::new()))
+            });
+            member.complete_long_read(id, response);
+        });
+        Outcome::Pending(self.request_timeout())
+    }
+}
