@@ -25,6 +25,10 @@ FLAGS = [
 TIMEOUT_SECONDS = 60
 
 
+def url_of(page):
+    return page if str(page).startswith("http://") else Path(page).resolve().as_uri()
+
+
 class Browser:
     def __init__(self, program):
         self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-")
@@ -101,34 +105,35 @@ class Browser:
             self.events.append(self.receive())
 
     def open(self, page, width, scheme):
-        """Opens the page in a new tab. Returns the tab's id, and the page's network requests and errors."""
+        """Opens a file or URL in a new tab. Returns the tab's id, and the page's network requests and errors."""
         target = self.call("Target.createTarget", session=False, url="about:blank")["targetId"]
         attached = self.call("Target.attachToTarget", session=False, targetId=target, flatten=True)
         self.session = attached["sessionId"]
         for domain in ["Page", "Runtime", "Log", "Network"]:
             self.call(f"{domain}.enable")
-        self.call(
-            "Emulation.setDeviceMetricsOverride", width=width, height=844, deviceScaleFactor=1, mobile=width < 600
-        )
-        self.call(
-            "Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}]
-        )
+        self.emulate(width, scheme)
         self.events.clear()
-        self.call("Page.navigate", url=Path(page).resolve().as_uri())
+        self.call("Page.navigate", url=url_of(page))
         self.wait_for("Page.loadEventFired")
         # After two frames, layout is complete and all of its requests have been sent.
         self.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))")
         return target, self.page_errors(page)
 
+    def emulate(self, width, scheme, height=844, scale=1):
+        size = {"width": width, "height": height, "deviceScaleFactor": scale}
+        self.call("Emulation.setDeviceMetricsOverride", **size, mobile=width < 600)
+        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
     def page_errors(self, page):
-        own = Path(page).resolve().as_uri()
+        """The errors so far, and the requests for anything but the page and what is below its URL."""
+        own = url_of(page).partition("#")[0]
         found = []
         for event in self.events:
             params = event.get("params", {})
             match event.get("method"):
                 case "Network.requestWillBeSent":
                     url = params["request"]["url"]
-                    if url != own and not url.startswith("data:"):
+                    if not url.startswith((own, "data:")):
                         found.append(f"requests from the network: {url}")
                 case "Runtime.exceptionThrown":
                     found.append(f"throws {params['exceptionDetails']['text']}")

@@ -39,7 +39,10 @@ export function visible(text, kept = "") {
 
 /** Bytes as text. Invalid UTF-8 and invisible characters appear as `\xNN`. @param {Bytes} bytes */
 export function show(bytes, kept = "") {
-  return visible(bytes.replace(SEQUENCE, (sequence) => toText(sequence) ?? escaped(sequence)), kept);
+  return visible(
+    bytes.replace(SEQUENCE, (sequence) => toText(sequence) ?? escaped(sequence)),
+    kept,
+  );
 }
 
 /** Whether the bytes are UTF-8 without control characters other than white space. @param {Bytes} bytes */

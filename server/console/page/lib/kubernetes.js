@@ -11,9 +11,21 @@ const PROTOBUF_MAGIC = "k8s\0";
 const MAX_DEPTH = 24;
 /** The fields of `ObjectMeta`, which is field 1 of every object. @type {Record<number, string>} */
 const METADATA_FIELDS = {
-  1: "name", 2: "generateName", 3: "namespace", 4: "selfLink", 5: "uid", 6: "resourceVersion", 7: "generation",
-  8: "creationTimestamp", 9: "deletionTimestamp", 10: "deletionGracePeriodSeconds", 11: "labels", 12: "annotations",
-  13: "ownerReferences", 14: "finalizers", 17: "managedFields",
+  1: "name",
+  2: "generateName",
+  3: "namespace",
+  4: "selfLink",
+  5: "uid",
+  6: "resourceVersion",
+  7: "generation",
+  8: "creationTimestamp",
+  9: "deletionTimestamp",
+  10: "deletionGracePeriodSeconds",
+  11: "labels",
+  12: "annotations",
+  13: "ownerReferences",
+  14: "finalizers",
+  17: "managedFields",
 };
 
 /** The type and name of the object in a value, if it is one of Kubernetes. @param {Bytes} value */
@@ -40,7 +52,7 @@ export function encryptedWith(value) {
 }
 
 /**
- * An object in protobuf as JSON. The page has no schemas, so only the metadata has names, and other fields have numbers.
+ * An object in protobuf as JSON. The page has no schemas, so the fields outside the metadata have only numbers.
  * @param {Bytes} value
  */
 export function protobufAsJson(value) {
@@ -59,15 +71,20 @@ function members(message, depth, nameOf) {
   const fields = depth < MAX_DEPTH ? fieldsOf(message) : undefined;
   if (!fields) return undefined;
   // Kubernetes also writes the fields that are empty.
-  const groups = Map.groupBy(fields.filter(({ value }) => value !== ""), ({ number }) => nameOf(number));
-  return Object.fromEntries([...groups].map(([name, group]) => {
-    const values = group.map(({ value }) => value);
-    if (name === "labels" || name === "annotations") {
-      return [name, Object.fromEntries(values.map((entry) => [1, 2].map((at) => show(bytesAt(String(entry), at)))))];
-    }
-    const converted = values.map((value) => convert(name, value, depth + 1));
-    return [name, converted.length === 1 ? converted[0] : converted];
-  }));
+  const groups = Map.groupBy(
+    fields.filter(({ value }) => value !== ""),
+    ({ number }) => nameOf(number),
+  );
+  return Object.fromEntries(
+    [...groups].map(([name, group]) => {
+      const values = group.map(({ value }) => value);
+      if (name === "labels" || name === "annotations") {
+        return [name, Object.fromEntries(values.map((entry) => [1, 2].map((at) => show(bytesAt(String(entry), at)))))];
+      }
+      const converted = values.map((value) => convert(name, value, depth + 1));
+      return [name, converted.length === 1 ? converted[0] : converted];
+    }),
+  );
 }
 
 /** @param {string} name @param {bigint | Bytes} value @param {number} depth */

@@ -10,13 +10,25 @@ type Header = Message<{ cluster_id: Int; member_id: Int; revision: Int }>;
 type Response<Fields> = Message<Fields & { header: Header }>;
 
 export type MemberFacts = Message<{
-  graven_version: string; uptime_ms: Int; term: Int; revision: Int; keys: Int; watchers: Int;
-  quota_bytes: Int; quota_used_bytes: Int;
+  graven_version: string;
+  uptime_ms: Int;
+  term: Int;
+  revision: Int;
+  keys: Int;
+  watchers: Int;
+  quota_bytes: Int;
+  quota_used_bytes: Int;
   backup: Message<{ is_restorable: boolean; age_ms: Int }>;
   recent: Message<{ syncs: Int; sync_p50_us: Int; sync_p99_us: Int }>;
 }>;
 export type MemberReport = Message<{
-  id: Int; name: string; is_learner: boolean; is_leader: boolean; lag_entries: Int; facts: MemberFacts; error: string;
+  id: Int;
+  name: string;
+  is_learner: boolean;
+  is_leader: boolean;
+  lag_entries: Int;
+  facts: MemberFacts;
+  error: string;
 }>;
 export type Finding = Message<{ severity: "WARNING" | "CRITICAL"; code: string; cause: string; remedy: string }>;
 
@@ -26,12 +38,23 @@ export type TrafficSums = Message<{ reads: Int; writes: Int; read_bytes: Int; wr
 export type ClientName = Message<{ address: string; user: string }>;
 export type TrafficRow = Message<{ prefix: Base64; sums: TrafficSums; steps: TrafficSums[]; top_client: ClientName }>;
 export type ClientUsage = Message<{
-  name: ClientName; connections: number; watchers: Int; watch_lag_revisions: Int;
+  name: ClientName;
+  connections: number;
+  watchers: Int;
+  watch_lag_revisions: Int;
   recent: Message<{ requests: Int; errors: Int; received_bytes: Int; sent_bytes: Int; time_us: Int }>;
 }>;
 export type SlowRequest = Message<{
-  time_ms: Int; method: string; key: Base64; client: ClientName; response_bytes: Int;
-  total_us: Int; queue_us: Int; sync_us: Int; apply_us: Int; send_us: Int;
+  time_ms: Int;
+  method: string;
+  key: Base64;
+  client: ClientName;
+  response_bytes: Int;
+  total_us: Int;
+  queue_us: Int;
+  sync_us: Int;
+  apply_us: Int;
+  send_us: Int;
 }>;
 
 export type SearchMatch = Message<{ key: Base64; excerpt: Base64 }>;
@@ -44,7 +67,11 @@ export interface Responses {
   range: Response<{ kvs: Message<{ value: Base64 }>[] }>;
   diagnose: Response<{ members: MemberReport[]; findings: Finding[] }>;
   search: Response<{
-    matches: SearchMatch[]; next: Base64; searched_keys: Int; remaining_keys: Int; skipped_secrets: Int;
+    matches: SearchMatch[];
+    next: Base64;
+    searched_keys: Int;
+    remaining_keys: Int;
+    skipped_secrets: Int;
   }>;
   history: Response<{ versions: KeyVersion[]; more: boolean; compact_revision: Int; is_secret: boolean }>;
   changes: Response<{ changes: RevisionChange[]; next: Int; compact_revision: Int }>;

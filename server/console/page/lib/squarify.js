@@ -25,9 +25,11 @@ export function squarify(weights, box) {
     let along = 0;
     for (const area of cells) {
       const extent = area / thickness;
-      boxes.push(isColumn
-        ? { x, y: y + along, width: thickness, height: extent }
-        : { x: x + along, y, width: extent, height: thickness });
+      boxes.push(
+        isColumn
+          ? { x, y: y + along, width: thickness, height: extent }
+          : { x: x + along, y, width: extent, height: thickness },
+      );
       along += extent;
     }
     if (isColumn) [x, width] = [x + thickness, width - thickness];

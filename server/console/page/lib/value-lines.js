@@ -58,7 +58,9 @@ function hexDump(value) {
   return Array.from({ length: Math.ceil(value.length / HEX_LINE_BYTES) }, (_, line) => {
     const offset = line * HEX_LINE_BYTES;
     const bytes = value.slice(offset, offset + HEX_LINE_BYTES);
-    const digits = Array.from(bytes, hex).join(" ").padEnd(3 * HEX_LINE_BYTES);
+    const digits = Array.from(bytes, hex)
+      .join(" ")
+      .padEnd(3 * HEX_LINE_BYTES);
     return `${offset.toString(16).padStart(8, "0")}  ${digits} ${bytes.replace(/[^ -~]/g, ".")}`;
   });
 }

@@ -36,7 +36,13 @@ export function empty(text) {
 export function table(headings, rows) {
   const kind = (/** @type {number} */ column) => (headings[column].startsWith("#") ? ".number" : "");
   const head = headings.map((heading, column) => html(`th${kind(column)}`, {}, heading.replace(/^#/, "")));
-  const body = rows.map((cells) => html("tr", {}, cells.map((cell, column) => html(`td${kind(column)}`, {}, cell))));
+  const body = rows.map((cells) =>
+    html(
+      "tr",
+      {},
+      cells.map((cell, column) => html(`td${kind(column)}`, {}, cell)),
+    ),
+  );
   return html("div.scroll", {}, html("table", {}, html("thead", {}, html("tr", {}, head)), html("tbody", {}, body)));
 }
 
@@ -67,14 +73,21 @@ export function keyName(bytes, href, hiddenBytes = 0) {
 export function breadcrumbs(view, path) {
   const parents = folders(path).filter((folder) => folder !== path);
   const step = (/** @type {Bytes} */ prefix, /** @type {number} */ at) => show(prefix.slice(parents[at - 1]?.length));
-  return html("h1.path", {},
+  return html(
+    "h1.path",
+    {},
     path ? html("a.all", { href: link(view) }, "All keys") : "All keys",
     parents.map((prefix, at) => html("a", { href: link(view, { prefix }) }, step(prefix, at))),
-    path && html("span", {}, step(path, parents.length)));
+    path && html("span", {}, step(path, parents.length)),
+  );
 }
 
 /** @param {[string, Child][]} pairs */
 export function facts(pairs) {
   const shown = pairs.filter(([, value]) => value);
-  return html("dl.facts", {}, shown.map(([term, value]) => html("div", {}, html("dt", {}, term), html("dd", {}, value))));
+  return html(
+    "dl.facts",
+    {},
+    shown.map(([term, value]) => html("div", {}, html("dt", {}, term), html("dd", {}, value))),
+  );
 }

@@ -43,32 +43,47 @@ export function ratesOf(traffic, row, fields) {
   });
 }
 
-/** @param {Responses["traffic"]} traffic @param {Measure} measure @param {string} period @param {boolean} withClients */
+/**
+ * @param {Responses["traffic"]} traffic @param {Measure} measure
+ * @param {string} period @param {boolean} withClients
+ */
 function grid(traffic, { fields, format }, period, withClients) {
-  const rows = (traffic.rows ?? []).map((row) => {
-    const rates = ratesOf(traffic, row, fields).slice(-COLUMNS);
-    return { row, rates, prefix: bytesOf(row.prefix), sum: rates.reduce((sum, { value }) => sum + value, 0) };
-  }).filter(({ sum }) => sum > 0);
+  const rows = (traffic.rows ?? [])
+    .map((row) => {
+      const rates = ratesOf(traffic, row, fields).slice(-COLUMNS);
+      return { row, rates, prefix: bytesOf(row.prefix), sum: rates.reduce((sum, { value }) => sum + value, 0) };
+    })
+    .filter(({ sum }) => sum > 0);
   if (rows.length === 0) return empty("This member has served no such requests lately.");
   // By name, so that a row keeps its place.
   rows.sort((one, other) => (one.prefix < other.prefix ? -1 : 1));
   const peak = Math.max(...rows.flatMap(({ rates }) => rates.map(({ value }) => value)));
-  const level = (/** @type {number} */ value) => (value > 0 ? Math.max(1, LEVELS + Math.ceil(Math.log2(value / peak))) : 0);
+  const level = (/** @type {number} */ value) =>
+    value > 0 ? Math.max(1, LEVELS + Math.ceil(Math.log2(value / peak))) : 0;
   const lines = rows.map(({ row, rates, prefix }) => {
     const cells = rates.map(({ time, value }) =>
-      html(`i.heat-${level(value)}`, { title: `${clock(time)}: ${format(value)}/s` }));
+      html(`i.heat-${level(value)}`, { title: `${clock(time)}: ${format(value)}/s` }),
+    );
     const unknown = Array.from({ length: COLUMNS - cells.length }, () => html("i.heat-0"));
-    return html("div.heat-row", {},
+    return html(
+      "div.heat-row",
+      {},
       keyName(prefix, link("keys", { prefix })),
       html("div.cells", {}, unknown, cells),
       html("span.number", {}, `${format(rates[rates.length - 1].value)}/s`),
-      withClients && html("span.key.note", {}, row.top_client && clientName(row.top_client)));
+      withClients && html("span.key.note", {}, row.top_client && clientName(row.top_client)),
+    );
   });
   const colors = Array.from({ length: LEVELS }, (_, at) => html(`i.heat-${at + 1}`));
   const scale = html("span.scale", {}, "low", html("span", {}, colors), `${format(peak)}/s`);
-  const axis = html("div.heat-row.axis", {}, html("span"),
-    html("div", {}, html("span", {}, `${period} ago`), scale, html("span", {}, "now")), html("span"),
-    withClients && html("span", {}, "busiest client"));
+  const axis = html(
+    "div.heat-row.axis",
+    {},
+    html("span"),
+    html("div", {}, html("span", {}, `${period} ago`), scale, html("span", {}, "now")),
+    html("span"),
+    withClients && html("span", {}, "busiest client"),
+  );
   return html(withClients ? "div.heat-map.with-clients" : "div.heat-map", {}, lines, axis);
 }
 
@@ -78,10 +93,23 @@ export function heatMap(prefix, extent) {
   const isFull = extent === "full";
   const isHour = isFull && period === "hour";
   const tools = [
-    choice("measure", measure, [["", "Requests"], ["writes", "Writes"], ["reads", "Reads"], ["bytes", "Bytes"]]),
-    isFull && choice("period", period, [["", "2 min"], ["hour", "1 hour"]]),
+    choice("measure", measure, [
+      ["", "Requests"],
+      ["writes", "Writes"],
+      ["reads", "Reads"],
+      ["bytes", "Bytes"],
+    ]),
+    isFull &&
+      choice("period", period, [
+        ["", "2 min"],
+        ["hour", "1 hour"],
+      ]),
   ];
   const chosen = MEASURES.get(measure) ?? [...MEASURES.values()][0];
-  return card({ id: "heat-map", title: "Traffic", note: "on this member", tools },
-    loaded(trafficOf(prefix, isHour ? 3600 : 120), (traffic) => grid(traffic, chosen, isHour ? "1 h" : "2 min", isFull)));
+  return card(
+    { id: "heat-map", title: "Traffic", note: "on this member", tools },
+    loaded(trafficOf(prefix, isHour ? 3600 : 120), (traffic) =>
+      grid(traffic, chosen, isHour ? "1 h" : "2 min", isFull),
+    ),
+  );
 }

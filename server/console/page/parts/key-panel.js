@@ -60,31 +60,51 @@ function valueCard(key, found) {
   const form = forms.find((known) => known === as) ?? forms[0];
   const isHidden = isSecret && revealed !== key;
   const onclick = () => ((revealed = isHidden ? key : undefined), redraw());
-  const tools = version && !isHidden && [
-    isSecret && html("button", { onclick }, "Hide"),
-    !version.is_deletion && choice("show", show, [["", "Value"], ["differences", "Differences"]]),
-    choice("as", form, forms.toSorted().reverse().map((known) => [known, FORM_NAMES[known]])),
-  ];
-  const note = version && `${version.is_deletion ? "deleted in" : "of"} revision ${integer(numberOf(version.revision))}`;
-  return card({ id: "value", title: "Value", note, tools }, loaded(found, ({ value, previous, hasPrevious }) => {
-    if (!version) return empty("The key does not exist, or the revision is compacted.");
-    if (isHidden) return html("p.empty", {}, "This is a secret. ", html("button", { id: "reveal", onclick }, "Show it"));
-    if (show !== "differences" && !version.is_deletion) return valueLines(value, form);
-    return hasPrevious ? valueLines(value, form, previous) : empty("The version before this one is compacted.");
-  }));
+  const tools = version &&
+    !isHidden && [
+      isSecret && html("button", { onclick }, "Hide"),
+      !version.is_deletion &&
+        choice("show", show, [
+          ["", "Value"],
+          ["differences", "Differences"],
+        ]),
+      choice(
+        "as",
+        form,
+        forms
+          .toSorted()
+          .reverse()
+          .map((known) => [known, FORM_NAMES[known]]),
+      ),
+    ];
+  const note =
+    version && `${version.is_deletion ? "deleted in" : "of"} revision ${integer(numberOf(version.revision))}`;
+  return card(
+    { id: "value", title: "Value", note, tools },
+    loaded(found, ({ value, previous, hasPrevious }) => {
+      if (!version) return empty("The key does not exist, or the revision is compacted.");
+      if (isHidden)
+        return html("p.empty", {}, "This is a secret. ", html("button", { id: "reveal", onclick }, "Show it"));
+      if (show !== "differences" && !version.is_deletion) return valueLines(value, form);
+      return hasPrevious ? valueLines(value, form, previous) : empty("The version before this one is compacted.");
+    }),
+  );
 }
 
 /** @param {Awaited<ReturnType<typeof loadHistory>>} history @param {KeyVersion | undefined} selected */
 function historyTable({ versions, times }, selected) {
-  return table(["Revision", "Time", "#Size"], versions.map(({ revision, is_deletion, value_bytes }, at) => {
-    const isCurrent = revision === selected?.revision;
-    const select = { href: linkWith({ revision }), "aria-current": isCurrent && "true", "data-item": revision };
-    return [
-      html("a.revision", select, integer(numberOf(revision))),
-      times[at] ? clock(times[at]) : "\u2013",
-      is_deletion ? badge("deleted", "critical") : size(numberOf(value_bytes)),
-    ];
-  }));
+  return table(
+    ["Revision", "Time", "#Size"],
+    versions.map(({ revision, is_deletion, value_bytes }, at) => {
+      const isCurrent = revision === selected?.revision;
+      const select = { href: linkWith({ revision }), "aria-current": isCurrent && "true", "data-item": revision };
+      return [
+        html("a.revision", select, integer(numberOf(revision))),
+        times[at] ? clock(times[at]) : "\u2013",
+        is_deletion ? badge("deleted", "critical") : size(numberOf(value_bytes)),
+      ];
+    }),
+  );
 }
 
 /** @param {Bytes} key @param {Version} found @param {boolean} isNewest */
@@ -114,7 +134,11 @@ function versionFacts(found) {
 /** @param {Bytes} key */
 export function keyPanel(key) {
   const { parameters } = currentRoute();
-  const [revision, before, isRevealed] = [revisionIn(parameters.revision), revisionIn(parameters.before), revealed === key];
+  const [revision, before, isRevealed] = [
+    revisionIn(parameters.revision),
+    revisionIn(parameters.before),
+    revealed === key,
+  ];
   const history = resource(["history", key, before], (signal) => loadHistory(key, before, signal), REFRESH_MS);
   // Without a revision in the link, the value follows the newest one.
   const newest = before ? undefined : history.data?.versions[0]?.revision;
@@ -125,15 +149,22 @@ export function keyPanel(key) {
   const found = resource(["version", key, revision, before, isRevealed], load, revision ? undefined : REFRESH_MS);
   const last = history.data?.more && history.data.versions.at(-1)?.revision;
   const tools = [
-    revision + before > 0 && html("a.button", { href: linkWith({ revision: undefined, before: undefined }) }, "Go live"),
+    revision + before > 0 &&
+      html("a.button", { href: linkWith({ revision: undefined, before: undefined }) }, "Go live"),
     last && html("a.button", { href: linkWith({ before: last }) }, "Earlier"),
   ];
   return [
     html("div.title", {}, breadcrumbs("keys", key)),
     versionFacts(found.data),
-    html("div.columns.with-history", {},
+    html(
+      "div.columns.with-history",
+      {},
       valueCard(key, found),
-      card({ id: "history", title: "History", tools }, loaded(history, (data) => historyTable(data, found.data?.version)))),
+      card(
+        { id: "history", title: "History", tools },
+        loaded(history, (data) => historyTable(data, found.data?.version)),
+      ),
+    ),
     undoCard(found.data ? undos(key, found.data, !revision || found.data.version?.revision === newest) : []),
   ];
 }

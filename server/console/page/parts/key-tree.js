@@ -42,7 +42,15 @@ function folderRows(parent, level) {
     const request = { prefix: btoa(parent), order: "KEY", count_only: true, limit: PAGE_ROWS, start };
     // A new first page would move the starts of the others.
     const page = query("space", request, pageCount === 1 ? REFRESH_MS : undefined);
-    if (!page.data) return [...rows, html("div.row", { style }, loaded(page, () => ""))];
+    if (!page.data)
+      return [
+        ...rows,
+        html(
+          "div.row",
+          { style },
+          loaded(page, () => ""),
+        ),
+      ];
     const { children = [], next } = page.data;
     rows.push(...children.flatMap((child) => childRows(parent, child, level, children.length === 1)));
     start = next;
@@ -60,26 +68,29 @@ function childRows(parent, { name, is_key, sums }, level, isOnlyChild) {
   const opensByItself = (isOnlyChild && level < MAX_AUTO_LEVEL) || (key ?? prefix).startsWith(path);
   const isOpen = !is_key && (opened.get(path) ?? opensByItself);
   const setOpen = (/** @type {boolean} */ wanted) => (opened.set(path, wanted), redraw());
-  const row = html(is_key ? "a.row" : "a.row.folder", {
-    href: link("keys", { [is_key ? "key" : "prefix"]: path, filter }),
-    role: "treeitem",
-    "aria-level": level,
-    "aria-selected": String(isSelected),
-    "aria-expanded": !is_key && String(isOpen),
-    "data-item": `${is_key ? "key" : "folder"} ${name}`,
-    tabindex: -1,
-    title: show(path),
-    style: { "--level": String(level) },
-    onclick: () => is_key || setOpen(!isOpen || !isSelected),
-    onkeydown: (event) => {
-      if (is_key || event.altKey || event.key !== (isOpen ? "ArrowLeft" : "ArrowRight")) return;
-      event.stopPropagation();
-      event.preventDefault();
-      setOpen(!isOpen);
+  const row = html(
+    is_key ? "a.row" : "a.row.folder",
+    {
+      href: link("keys", { [is_key ? "key" : "prefix"]: path, filter }),
+      role: "treeitem",
+      "aria-level": level,
+      "aria-selected": String(isSelected),
+      "aria-expanded": !is_key && String(isOpen),
+      "data-item": `${is_key ? "key" : "folder"} ${name}`,
+      tabindex: -1,
+      title: show(path),
+      style: { "--level": String(level) },
+      onclick: () => is_key || setOpen(!isOpen || !isSelected),
+      onkeydown: (event) => {
+        if (is_key || event.altKey || event.key !== (isOpen ? "ArrowLeft" : "ArrowRight")) return;
+        event.stopPropagation();
+        event.preventDefault();
+        setOpen(!isOpen);
+      },
     },
-  },
-  html("span.key", {}, show(path.slice(parent.lastIndexOf("/") + 1) || path)),
-  !is_key && html("span.note", {}, count(numberOf(sums?.keys))));
+    html("span.key", {}, show(path.slice(parent.lastIndexOf("/") + 1) || path)),
+    !is_key && html("span.note", {}, count(numberOf(sums?.keys))),
+  );
   return [row, ...(isOpen ? folderRows(path, level + 1) : [])];
 }
 
@@ -108,9 +119,24 @@ export function keyTree() {
   const onsubmit = submitted((field) => location.assign(linkWith({ filter: fromText(field("filter")) })));
   const label = "Only keys that begin with\u2026";
   const rows = folderRows(filter, 1);
-  return html("aside.card", {},
-    html("form", { onsubmit },
-      html("input", { name: "filter", value: show(filter), placeholder: label, "aria-label": label, spellcheck: "false" })),
-    html("div", { id: "tree", role: "tree", "aria-label": "Keys", tabindex: 0, onkeydown: moveFocus },
-      rows.length > 0 ? rows : empty("There are no keys.")));
+  return html(
+    "aside.card",
+    {},
+    html(
+      "form",
+      { onsubmit },
+      html("input", {
+        name: "filter",
+        value: show(filter),
+        placeholder: label,
+        "aria-label": label,
+        spellcheck: "false",
+      }),
+    ),
+    html(
+      "div",
+      { id: "tree", role: "tree", "aria-label": "Keys", tabindex: 0, onkeydown: moveFocus },
+      rows.length > 0 ? rows : empty("There are no keys."),
+    ),
+  );
 }

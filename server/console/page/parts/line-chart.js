@@ -26,10 +26,18 @@ export function lineChart({ id, title, note, format }, series) {
   });
   const range = `Last 2 min, peak ${format(peak)}`;
   const legend = drawn.length > 1 && drawn.map(({ name, color }) => html(`span.legend.color-${color}`, {}, name));
-  return html("section.card.chart", { id },
+  return html(
+    "section.card.chart",
+    { id },
     html("header", {}, html("h2", {}, title), html("p.note", {}, note)),
     html("p.figure", {}, all.length > 0 ? format(newest) : "\u2013"),
-    svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img" },
-      svg("title", {}, title), svg("desc", {}, range), shapes),
-    html("footer", {}, html("span", {}, range), html("span", {}, legend)));
+    svg(
+      "svg",
+      { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img" },
+      svg("title", {}, title),
+      svg("desc", {}, range),
+      shapes,
+    ),
+    html("footer", {}, html("span", {}, range), html("span", {}, legend)),
+  );
 }

@@ -11,7 +11,17 @@ import { badge, meter, table } from "./card.js";
 /** @import { Finding, MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
 
 const HEADINGS = [
-  "Member", "Role", "Version", "#Revision", "#Lag", "#Sync p50", "#Sync p99", "Quota", "Backup", "#Watchers", "#Uptime",
+  "Member",
+  "Role",
+  "Version",
+  "#Revision",
+  "#Lag",
+  "#Sync p50",
+  "#Sync p99",
+  "Quota",
+  "Backup",
+  "#Watchers",
+  "#Uptime",
 ];
 const QUOTA_WARNING_SHARE = 0.8;
 
@@ -58,15 +68,18 @@ function figures({ facts, lag_entries }) {
 
 /** @param {Responses["diagnose"]} diagnosis */
 export function memberTable(diagnosis) {
-  return table(HEADINGS, (diagnosis.members ?? []).map((member, at) => [
-    [
-      html(`b.legend.color-${at % 8}`, {}, memberName(member)),
-      html("span.id", {}, id(member.id)),
-      member === ownMember(diagnosis) && html("span.note", {}, "this member"),
-    ],
-    role(member),
-    ...figures(member),
-  ]));
+  return table(
+    HEADINGS,
+    (diagnosis.members ?? []).map((member, at) => [
+      [
+        html(`b.legend.color-${at % 8}`, {}, memberName(member)),
+        html("span.id", {}, id(member.id)),
+        member === ownMember(diagnosis) && html("span.note", {}, "this member"),
+      ],
+      role(member),
+      ...figures(member),
+    ]),
+  );
 }
 
 /** @param {Finding} finding */
@@ -76,8 +89,16 @@ export function toneOf({ severity }) {
 
 /** @param {Finding[]} findings */
 export function findingList(findings) {
-  return html("ul", { id: "findings", hidden: findings.length === 0 }, findings.map((finding) =>
-    html(`li.card.finding.${toneOf(finding)}`, {},
-      badge(finding.code, toneOf(finding)),
-      html("div", {}, html("p", {}, visible(finding.cause ?? "")), html("p.note", {}, visible(finding.remedy ?? ""))))));
+  return html(
+    "ul",
+    { id: "findings", hidden: findings.length === 0 },
+    findings.map((finding) =>
+      html(
+        `li.card.finding.${toneOf(finding)}`,
+        {},
+        badge(finding.code, toneOf(finding)),
+        html("div", {}, html("p", {}, visible(finding.cause ?? "")), html("p.note", {}, visible(finding.remedy ?? ""))),
+      ),
+    ),
+  );
 }

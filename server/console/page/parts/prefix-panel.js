@@ -45,9 +45,12 @@ function selectedIn({ changes }) {
 /** @param {Change} change */
 function effect({ is_key, puts, deletions }) {
   const label = (/** @type {number} */ number, /** @type {string} */ noun) => (is_key ? noun : plural(number, noun));
-  return html("span.beside", {},
+  return html(
+    "span.beside",
+    {},
     puts && badge(label(numberOf(puts), "put")),
-    deletions && badge(label(numberOf(deletions), "deletion"), "critical"));
+    deletions && badge(label(numberOf(deletions), "deletion"), "critical"),
+  );
 }
 
 /** @param {Bytes} prefix @param {number} before @param {Changes} found */
@@ -57,17 +60,22 @@ function changeTable(prefix, before, found) {
     return empty(since > 0 ? `No changes back to revision ${integer(since)}.` : "No changes.");
   }
   const { filter } = currentRoute().parameters;
-  return table(["Revision", "Time", "Change", "Keys"], found.changes.map((change) => {
-    const [path, revision] = [bytesOf(change.prefix), numberOf(change.revision)];
-    const select = { href: linkWith({ revision, before: before || found.newest + 1 }), "data-item": revision };
-    const target = change.is_key ? { key: path, revision, show: "differences" } : { prefix: path, before: revision + 1 };
-    return [
-      html("a.revision", { ...select, "aria-current": change === selectedIn(found) && "true" }, integer(revision)),
-      change.time ? clock(change.time) : "\u2013",
-      effect(change),
-      keyName(path, link("keys", { ...target, filter }), prefix.lastIndexOf("/") + 1),
-    ];
-  }));
+  return table(
+    ["Revision", "Time", "Change", "Keys"],
+    found.changes.map((change) => {
+      const [path, revision] = [bytesOf(change.prefix), numberOf(change.revision)];
+      const select = { href: linkWith({ revision, before: before || found.newest + 1 }), "data-item": revision };
+      const target = change.is_key
+        ? { key: path, revision, show: "differences" }
+        : { prefix: path, before: revision + 1 };
+      return [
+        html("a.revision", { ...select, "aria-current": change === selectedIn(found) && "true" }, integer(revision)),
+        change.time ? clock(change.time) : "\u2013",
+        effect(change),
+        keyName(path, link("keys", { ...target, filter }), prefix.lastIndexOf("/") + 1),
+      ];
+    }),
+  );
 }
 
 /** @param {Bytes} prefix @param {Changes} found */
@@ -85,9 +93,11 @@ function undos(prefix, found) {
 export function prefixPanel(prefix) {
   const before = revisionIn(currentRoute().parameters.before);
   const total = query("space", { prefix: btoa(prefix), limit: 1 }, SIZE_REFRESH_MS).data?.total;
-  const changes = resource(["changes", prefix, before],
+  const changes = resource(
+    ["changes", prefix, before],
     (signal, /** @type {Changes | undefined} */ previous) => load(prefix, before, signal, previous),
-    before ? undefined : CHANGES_REFRESH_MS);
+    before ? undefined : CHANGES_REFRESH_MS,
+  );
   const found = changes.data;
   const jump = (/** @type {string} */ label, /** @type {number | undefined} */ to) =>
     html("a.button", { href: linkWith({ before: to, revision: undefined }) }, label);
@@ -97,13 +107,21 @@ export function prefixPanel(prefix) {
   ];
   const note = before ? `before revision ${integer(before)}` : badge("live", "good");
   return [
-    html("div.title", {}, breadcrumbs("keys", prefix), html("a.button", { href: link("usage", { prefix }) }, "Show usage")),
+    html(
+      "div.title",
+      {},
+      breadcrumbs("keys", prefix),
+      html("a.button", { href: link("usage", { prefix }) }, "Show usage"),
+    ),
     facts([
       ["Keys", total ? integer(numberOf(total.keys)) : "\u2013"],
       ["Live", total ? size(numberOf(total.live_bytes)) : "\u2013"],
       ["History", total ? size(numberOf(total.history_bytes)) : "\u2013"],
     ]),
-    card({ id: "changes", title: "Changes", note, tools }, loaded(changes, (data) => changeTable(prefix, before, data))),
+    card(
+      { id: "changes", title: "Changes", note, tools },
+      loaded(changes, (data) => changeTable(prefix, before, data)),
+    ),
     undoCard(found ? undos(prefix, found) : []),
   ];
 }

@@ -44,9 +44,12 @@ function marked(bytes, text) {
 
 /** @param {SearchMatch} match @param {Bytes} text */
 function result({ key, excerpt }, text) {
-  return html("li", {},
+  return html(
+    "li",
+    {},
     html("a", { href: link("keys", { key: bytesOf(key) }) }, marked(bytesOf(key), text)),
-    excerpt && html("p.note", {}, marked(bytesOf(excerpt), text)));
+    excerpt && html("p.note", {}, marked(bytesOf(excerpt), text)),
+  );
 }
 
 /** @param {Bytes} prefix @param {Bytes} text */
@@ -61,19 +64,34 @@ export function searchPanel(prefix, text) {
   const all = searched + numberOf(pages.at(-1)?.remaining_keys);
   const ask = (/** @type {string} */ id, /** @type {string} */ label, /** @type {Partial<typeof asked>} */ change) =>
     html("button", { id, onclick: () => (Object.assign(asked, change), redraw()) }, label);
-  const note = html("span.beside", {},
-    meter(all > 0 ? searched / all : 0), `${count(matches.length)} found in ${count(searched)} of ${plural(all, "key")}`);
+  const note = html(
+    "span.beside",
+    {},
+    meter(all > 0 ? searched / all : 0),
+    `${count(matches.length)} found in ${count(searched)} of ${plural(all, "key")}`,
+  );
   const tools = [
     secrets > 0 && ask("reveal", `Also search the values of ${plural(secrets, "secret")}`, { withSecrets: true }),
-    choice("scope", scope, [["", "Keys and values"], ["keys", "Keys"]]),
+    choice("scope", scope, [
+      ["", "Keys and values"],
+      ["keys", "Keys"],
+    ]),
   ];
   const everywhere = prefix && html("a.button", { href: linkWith({ prefix: undefined }) }, "Search all keys");
   return [
     html("div.title", {}, breadcrumbs("keys", prefix), everywhere),
-    card({ id: "results", title: "Search", note, tools },
-      html("ul", {}, matches.map((match) => result(match, text))),
-      pending ? loaded(pending, () => "")
-        : searched < all ? html("p.empty", {}, ask("more", "Search further", { rounds: asked.rounds + 1 }))
-          : matches.length === 0 && empty("Nothing matches.")),
+    card(
+      { id: "results", title: "Search", note, tools },
+      html(
+        "ul",
+        {},
+        matches.map((match) => result(match, text)),
+      ),
+      pending
+        ? loaded(pending, () => "")
+        : searched < all
+          ? html("p.empty", {}, ask("more", "Search further", { rounds: asked.rounds + 1 }))
+          : matches.length === 0 && empty("Nothing matches."),
+    ),
   ];
 }

@@ -26,16 +26,22 @@ export function slowRequests() {
   const found = query("slow-requests", { limit: ROWS }, REFRESH_MS);
   const note = found.data && `longer than ${duration(numberOf(found.data.threshold_us))} on this member`;
   const tools = PHASES.map((phase, at) => html(`span.legend.color-${at}`, {}, phase));
-  return card({ id: "slow-requests", title: "Slow requests", note, tools }, loaded(found, ({ requests }) => {
-    if (!requests) return empty("No request was slow.");
-    return table(["Time", "Method", "Key", "Client", "#Response", "#Duration", "Phases"], requests.map((request) => [
-      clock(numberOf(request.time_ms)),
-      request.method,
-      request.key && keyName(bytesOf(request.key), link("keys", { prefix: bytesOf(request.key) })),
-      html("span.key", {}, clientName(request.client ?? {})),
-      size(numberOf(request.response_bytes)),
-      duration(numberOf(request.total_us)),
-      phases(request),
-    ]));
-  }));
+  return card(
+    { id: "slow-requests", title: "Slow requests", note, tools },
+    loaded(found, ({ requests }) => {
+      if (!requests) return empty("No request was slow.");
+      return table(
+        ["Time", "Method", "Key", "Client", "#Response", "#Duration", "Phases"],
+        requests.map((request) => [
+          clock(numberOf(request.time_ms)),
+          request.method,
+          request.key && keyName(bytesOf(request.key), link("keys", { prefix: bytesOf(request.key) })),
+          html("span.key", {}, clientName(request.client ?? {})),
+          size(numberOf(request.response_bytes)),
+          duration(numberOf(request.total_us)),
+          phases(request),
+        ]),
+      );
+    }),
+  );
 }

@@ -91,19 +91,28 @@ function linkTo({ prefix, rest, keys, bytes, history }) {
 /** @param {Area} outer @param {Box} box @param {number} rank @param {Bytes} base */
 function group(outer, box, rank, base) {
   const remainder = (/** @type {"keys" | "history" | "bytes"} */ field) =>
-    Math.max(0, outer.parts.reduce((left, part) => left - part[field], outer[field]));
+    Math.max(
+      0,
+      outer.parts.reduce((left, part) => left - part[field], outer[field]),
+    );
   const rest = { ...outer, keys: remainder("keys"), history: remainder("history"), bytes: remainder("bytes") };
   const parts = [...outer.parts, rest].filter(({ bytes }) => bytes > 0).sort((one, other) => other.bytes - one.bytes);
   const inside = { ...box, x: 0, y: 0 };
-  const tiles = squarify(parts.map(({ bytes }) => bytes), inside).map((tile, at) => {
+  const tiles = squarify(
+    parts.map(({ bytes }) => bytes),
+    inside,
+  ).map((tile, at) => {
     const part = parts[at];
     const style = { ...position(tile, inside), "--history": `${((100 * part.history) / part.bytes).toFixed(1)}%` };
     const name = part !== rest && html("span", {}, label(part, outer.prefix).replace(/\/$/, ""));
     return html("a.tile", { ...linkTo(part), style, tabindex: -1 }, name);
   });
-  return html(`div.group.color-${outer.rest ? "none" : rank % COLORS}`, { style: position(box, MAP) },
+  return html(
+    `div.group.color-${outer.rest ? "none" : rank % COLORS}`,
+    { style: position(box, MAP) },
     html("a.label", linkTo(outer), html("b", {}, label(outer, base)), html("span", {}, size(outer.bytes))),
-    html("div.tiles", {}, tiles));
+    html("div.tiles", {}, tiles),
+  );
 }
 
 /** @param {Bytes} prefix */
@@ -111,22 +120,39 @@ export function spaceMap(prefix) {
   const space = spaceOf(prefix);
   const note = space.data && `${size(space.data.total.bytes)} in ${plural(space.data.total.keys, "key")}`;
   const tools = [html("span.legend.live", {}, "live"), html("span.legend.history", {}, "history")];
-  return card({ id: "space-map", title: "Space", note, tools }, loaded(space, ({ areas, base }) => {
-    if (areas.length === 0) return empty("There are no keys.");
-    const boxes = squarify(areas.map(({ bytes }) => bytes), MAP);
-    return html("div.treemap", {}, areas.map((outer, rank) => group(outer, boxes[rank], rank, base)));
-  }));
+  return card(
+    { id: "space-map", title: "Space", note, tools },
+    loaded(space, ({ areas, base }) => {
+      if (areas.length === 0) return empty("There are no keys.");
+      const boxes = squarify(
+        areas.map(({ bytes }) => bytes),
+        MAP,
+      );
+      return html(
+        "div.treemap",
+        {},
+        areas.map((outer, rank) => group(outer, boxes[rank], rank, base)),
+      );
+    }),
+  );
 }
 
 /** @param {Bytes} prefix */
 export function spaceTable(prefix) {
   const head = { id: "space-table", title: "Largest prefixes", note: "A compaction discards the history" };
-  return card(head, loaded(spaceOf(prefix), ({ areas, total }) => {
-    const rows = areas.slice(0, TABLE_ROWS).map((row, rank) => [
-      [keyName(row.prefix, linkTo(row).href), row.rest && html("span.note", {}, ` ${row.rest}`)],
-      meter(row.bytes / total.bytes, `color-${row.rest ? "none" : rank % COLORS}`),
-      count(row.keys), size(row.bytes - row.history), size(row.history),
-    ]);
-    return table(["Prefix", "Share", "#Keys", "#Live", "#History"], rows);
-  }));
+  return card(
+    head,
+    loaded(spaceOf(prefix), ({ areas, total }) => {
+      const rows = areas
+        .slice(0, TABLE_ROWS)
+        .map((row, rank) => [
+          [keyName(row.prefix, linkTo(row).href), row.rest && html("span.note", {}, ` ${row.rest}`)],
+          meter(row.bytes / total.bytes, `color-${row.rest ? "none" : rank % COLORS}`),
+          count(row.keys),
+          size(row.bytes - row.history),
+          size(row.history),
+        ]);
+      return table(["Prefix", "Share", "#Keys", "#Live", "#History"], rows);
+    }),
+  );
 }

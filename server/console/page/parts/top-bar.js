@@ -37,11 +37,17 @@ function status() {
 
 function searchForm() {
   const { prefix, search = "", scope } = currentRoute().parameters;
-  const onsubmit = submitted((field) => location.assign(link("keys", { prefix, scope, search: fromText(field("search")) })));
+  const onsubmit = submitted((field) =>
+    location.assign(link("keys", { prefix, scope, search: fromText(field("search")) })),
+  );
   const label = prefix ? `Search below ${show(prefix)}` : "Search keys and values";
   const input = { id: "search", name: "search", value: show(search), placeholder: label, "aria-label": label };
-  return html("form", { role: "search", onsubmit },
-    html("input", { ...input, autocomplete: "off", spellcheck: "false" }), html("kbd", {}, "/"));
+  return html(
+    "form",
+    { role: "search", onsubmit },
+    html("input", { ...input, autocomplete: "off", spellcheck: "false" }),
+    html("kbd", {}, "/"),
+  );
 }
 
 /** @param {{name: string, title: string}[]} views @param {string} current */
@@ -49,13 +55,22 @@ export function topBar(views, current) {
   const brand = html("a.brand", { href: link("cluster") }, html("img", { src: "icon.svg", alt: "" }), "Graven");
   if (isLoginOpen()) return html("header", { id: "top" }, brand);
   const tabs = views.map(({ name, title }, at) =>
-    html("a", { href: link(name), "aria-current": name === current && "page", title: `Press ${at + 1}` }, title));
+    html("a", { href: link(name), "aria-current": name === current && "page", title: `Press ${at + 1}` }, title),
+  );
   const user = session()?.user;
-  return html("header", { id: "top" },
+  return html(
+    "header",
+    { id: "top" },
     brand,
     html("nav", { "aria-label": "Views" }, tabs),
     searchForm(),
     html("a.beside", { id: "status", href: link("cluster") }, status()),
-    html("button", { id: "theme", title: "Light or dark (press t)", "aria-label": "Light or dark", onclick: switchTheme }),
-    user && html("button", { id: "log-out", onclick: askForLogin }, `Log out ${visible(user)}`));
+    html("button", {
+      id: "theme",
+      title: "Light or dark (press t)",
+      "aria-label": "Light or dark",
+      onclick: switchTheme,
+    }),
+    user && html("button", { id: "log-out", onclick: askForLogin }, `Log out ${visible(user)}`),
+  );
 }

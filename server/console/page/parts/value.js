@@ -14,8 +14,13 @@ import { empty } from "./card.js";
 const LINES_AT_ONCE = 1000;
 
 /** The page is drawn again every second, and a value can have a hundred thousand lines. */
-let cached = { value: "", previous: /** @type {Bytes | undefined} */ (undefined), form: "", limit: LINES_AT_ONCE,
-  lines: /** @type {DiffLine[]} */ ([]) };
+let cached = {
+  value: "",
+  previous: /** @type {Bytes | undefined} */ (undefined),
+  form: "",
+  limit: LINES_AT_ONCE,
+  lines: /** @type {DiffLine[]} */ ([]),
+};
 
 /** @param {string} line */
 function highlighted(line) {
@@ -32,15 +37,17 @@ export function valueLines(value, form, previous) {
   if (cached.value !== value || cached.form !== form || cached.previous !== previous) {
     const after = linesOf(value, form);
     /** @type {DiffLine[]} */
-    const lines = previous === undefined ? after.map((text) => ({ kind: "same", text })) : diff(linesOf(previous, form), after);
+    const lines =
+      previous === undefined ? after.map((text) => ({ kind: "same", text })) : diff(linesOf(previous, form), after);
     cached = { value, previous, form, lines, limit: LINES_AT_ONCE };
   }
   const { lines, limit } = cached;
   if (previous === value) return empty("The value did not change.");
   if (lines.length === 0) return empty("The value is empty.");
   const tags = { same: "div", gap: "div.gap", added: "ins", removed: "del" };
-  const shown = lines.slice(0, limit).map(({ kind, text }) =>
-    html(tags[kind], {}, form === "json" && kind === "same" ? highlighted(text) : text));
+  const shown = lines
+    .slice(0, limit)
+    .map(({ kind, text }) => html(tags[kind], {}, form === "json" && kind === "same" ? highlighted(text) : text));
   const onclick = () => ((cached.limit *= 4), redraw());
   const more = lines.length > limit && html("button", { onclick }, `Show more of ${integer(lines.length)} lines`);
   return html(previous === undefined ? "div.lines.numbered" : "div.lines", { id: "lines", tabindex: 0 }, shown, more);

@@ -16,11 +16,19 @@ import { spaceMap } from "../parts/space-map.js";
 /** @param {"writes" | "reads"} field @param {string} title @param {number} color */
 function requestChart(field, title, color) {
   const { data } = trafficOf("");
-  const labels = { id: field, title, note: "on this member", format: (/** @type {number} */ value) => `${rate(value)}/s` };
+  const labels = {
+    id: field,
+    title,
+    note: "on this member",
+    format: (/** @type {number} */ value) => `${rate(value)}/s`,
+  };
   return lineChart(labels, [{ name: title, color, points: data ? ratesOf(data, data.total, [field]) : [] }]);
 }
 
-/** @param {Health | undefined} data @param {MemberReport | undefined} of @param {(facts: MemberFacts) => Int | undefined} pick */
+/**
+ * @param {Health | undefined} data @param {MemberReport | undefined} of
+ * @param {(facts: MemberFacts) => Int | undefined} pick
+ */
 function pointsOf(data, of, pick) {
   return (data?.samples ?? []).flatMap(({ time, members }) => {
     const facts = members.find((member) => member.id === of?.id)?.facts;
@@ -30,21 +38,31 @@ function pointsOf(data, of, pick) {
 
 /** @param {Health | undefined} data */
 function charts(data) {
-  const syncs = (data?.members ?? []).map((member, at) =>
-    ({ name: memberName(member), color: at % 8, points: pointsOf(data, member, (facts) => facts.recent?.sync_p99_us) }));
+  const syncs = (data?.members ?? []).map((member, at) => ({
+    name: memberName(member),
+    color: at % 8,
+    points: pointsOf(data, member, (facts) => facts.recent?.sync_p99_us),
+  }));
   const used = pointsOf(data, data && ownMember(data), (facts) => facts.quota_used_bytes);
-  return html("div.columns.four", {},
+  return html(
+    "div.columns.four",
+    {},
     requestChart("writes", "Writes", 0),
     requestChart("reads", "Reads", 1),
     lineChart({ id: "syncs", title: "Log sync", note: "p99, slowest member", format: duration }, syncs),
-    lineChart({ id: "size", title: "Database", note: "with history", format: size }, [{ name: "", color: 3, points: used }]));
+    lineChart({ id: "size", title: "Database", note: "with history", format: size }, [
+      { name: "", color: 3, points: used },
+    ]),
+  );
 }
 
 /** @param {Health} data */
 function summary(data) {
   const { members = [], header } = data;
   const up = `${members.filter(({ error }) => !error).length} of ${plural(members.length, "member")} responding`;
-  const leader = members.some(({ is_leader }) => is_leader) ? `term ${numberOf(ownMember(data)?.facts?.term)}` : "no leader";
+  const leader = members.some(({ is_leader }) => is_leader)
+    ? `term ${numberOf(ownMember(data)?.facts?.term)}`
+    : "no leader";
   return [up, leader, `cluster ${id(header?.cluster_id)}`].join(" \u00b7 ");
 }
 

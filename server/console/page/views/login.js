@@ -25,16 +25,26 @@ function close() {
 }
 
 export function loginView() {
-  const onsubmit = submitted((field) => logIn(field("user"), field("password")).then(close, (error) => {
-    problem = error.message;
-    redraw();
-  }));
-  return html("form.card", { id: "login", method: "post", onsubmit },
+  const onsubmit = submitted((field) =>
+    logIn(field("user"), field("password")).then(close, (error) => {
+      problem = error.message;
+      redraw();
+    }),
+  );
+  return html(
+    "form.card",
+    { id: "login", method: "post", onsubmit },
     html("h1", {}, "Log in"),
     html("p.note", {}, "With a user of this cluster. The console shows what that user may read."),
     html("label", {}, "User", html("input", { id: "user", name: "user", autocomplete: "username", required: true })),
-    html("label", {}, "Password", html("input", { name: "password", type: "password", autocomplete: "current-password" })),
+    html(
+      "label",
+      {},
+      "Password",
+      html("input", { name: "password", type: "password", autocomplete: "current-password" }),
+    ),
     html("p.error", { role: "alert", hidden: !problem }, problem),
     html("button.primary", {}, "Log in"),
-    location.protocol === "https:" && html("button", { type: "button", onclick: close }, "Use my client certificate"));
+    location.protocol === "https:" && html("button", { type: "button", onclick: close }, "Use my client certificate"),
+  );
 }

@@ -11,7 +11,12 @@ import { spaceMap, spaceTable } from "../parts/space-map.js";
 export function usageView() {
   const { prefix = "" } = currentRoute().parameters;
   return [
-    html("div.title", {}, breadcrumbs("usage", prefix), html("a.button", { href: link("keys", { prefix }) }, "Show keys")),
+    html(
+      "div.title",
+      {},
+      breadcrumbs("usage", prefix),
+      html("a.button", { href: link("keys", { prefix }) }, "Show keys"),
+    ),
     html("div.columns", {}, spaceMap(prefix), spaceTable(prefix)),
     heatMap(prefix, "full"),
     clients(),

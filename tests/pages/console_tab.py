@@ -1,0 +1,131 @@
+"""Members with `--console`, and a tab of the browser that shows their console."""
+
+import base64
+import json
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+from browser import TIMEOUT_SECONDS
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "compat" / "files"))
+from harness import BIN, GRAVEN, environments, running, temp_dir  # noqa: E402
+
+# Resolves to the first truthy value of a condition, or to null after the timeout.
+WAIT_SCRIPT = """
+new Promise(done => {
+  const $ = selector => document.querySelector(selector);
+  const texts = selector => [...document.querySelectorAll(selector)].map(element => element.textContent);
+  const text = selector => texts(selector).join(' ');
+  const check = () => { const value = (CONDITION); if (value) { observer.disconnect(); done(value); } };
+  const observer = new MutationObserver(check);
+  observer.observe(document, {subtree: true, childList: true, characterData: true, attributes: true});
+  setTimeout(() => done(null), TIMEOUT);
+  check();
+})
+"""
+KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27}
+
+
+@contextmanager
+def cluster(size, flags="", **variables):
+    """Starts members named graven-0, graven-1 and so on. In a variable of `ETCD_`, `{0}` is the member's address."""
+    envs = environments(BIN, size)
+    for number, env in enumerate(envs):
+        env.update(ETCD_NAME=f"graven-{number}", ETCD_INITIAL_ADVERTISE_PEER_URLS=env["ETCD_LISTEN_PEER_URLS"])
+        for name, value in {"CONSOLE": "true", **variables}.items():
+            env[f"ETCD_{name}"] = value.format(env["ETCDCTL_ENDPOINTS"])
+    peers = ",".join(f"{env['ETCD_NAME']}={env['ETCD_LISTEN_PEER_URLS']}" for env in envs)
+    command = f"'{GRAVEN}' --initial-cluster={peers} {flags}"
+    with temp_dir() as directory, running(command, envs, directory) as members:
+        yield members
+
+
+def encoded(data):
+    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
+def put(member, pairs):
+    """Writes in transactions of 100 keys, and returns the last revision."""
+    puts = [{"request_put": {"key": encoded(key), "value": encoded(value)}} for key, value in pairs.items()]
+    responses = [member.request("kv/txn", success=puts[at : at + 100]) for at in range(0, len(puts), 100)]
+    return int(responses[-1]["header"]["revision"])
+
+
+def prefix_range(prefix):
+    return {"key": encoded(prefix), "range_end": encoded(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+
+
+class Tab:
+    """Conditions are JavaScript, with `$(selector)`, `text(selector)` and `texts(selector)`."""
+
+    def __init__(self, browser, member, route=""):
+        self.browser, self.target = browser, None
+        self.visit(member, route)
+
+    def visit(self, member, route):
+        """Replaces the tab with a new one."""
+        if self.target:
+            assert self.errors() == [], self.errors()
+            self.browser.close(self.target)
+        self.url = f"http://{member.endpoint}/console/"
+        self.target, _ = self.browser.open(self.url + route, 1440, "light")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.browser.close(self.target)
+
+    def wait(self, condition):
+        script = WAIT_SCRIPT.replace("TIMEOUT", str(1000 * (TIMEOUT_SECONDS - 10))).replace("CONDITION", condition)
+        value = self.browser.evaluate(script)
+        assert value, f"never true: {condition}\n{self.browser.evaluate('document.body.innerText')}\n{self.errors()}"
+        return value
+
+    def wait_for_text(self, selector, *parts):
+        self.wait(f"{json.dumps(parts)}.every(part => text({json.dumps(selector)}).includes(part))")
+
+    def wait_until_loaded(self):
+        self.wait("$('main') && !$('[aria-busy]')")
+
+    def texts(self, selector):
+        return self.wait(f"texts({json.dumps(selector)})") if self.has(selector) else []
+
+    def has(self, selector):
+        return self.browser.evaluate(f"document.querySelector({json.dumps(selector)}) !== null")
+
+    def go(self, route):
+        """Follows a link, and returns when the page has drawn it."""
+        self.browser.evaluate(
+            "new Promise(done => { addEventListener('hashchange', () => setTimeout(done), {once: true});"
+            f" location.hash = {json.dumps(route)}; }})"
+        )
+
+    def route(self):
+        return self.browser.evaluate("location.hash")
+
+    def click(self, selector, label=""):
+        elements = f"[...document.querySelectorAll({json.dumps(selector)})]"
+        found = f"{elements}.find(element => element.textContent.includes({json.dumps(label)}))"
+        self.wait(f"{found} && ({found}.click(), true)")
+
+    def press(self, *keys):
+        for key in keys:
+            text = "\r" if key == "Enter" else key if len(key) == 1 else ""
+            event = {"key": key, "windowsVirtualKeyCode": KEY_CODES.get(key, 0)}
+            self.browser.call("Input.dispatchKeyEvent", type="keyDown", text=text, **event)
+            self.browser.call("Input.dispatchKeyEvent", type="keyUp", **event)
+
+    def type(self, text):
+        self.browser.call("Input.insertText", text=text)
+
+    def requests(self):
+        events = (event for event in self.browser.events if event.get("method") == "Network.requestWillBeSent")
+        return [event["params"]["request"] for event in events]
+
+    def errors(self):
+        return self.browser.page_errors(self.url)
+
+    def screenshot(self):
+        return base64.b64decode(self.browser.call("Page.captureScreenshot", format="png")["data"])
