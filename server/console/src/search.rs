@@ -44,7 +44,7 @@ pub async fn search(
                 response.next = Bytes::copy_from_slice(item.key);
                 break 'ranges;
             }
-            let value = match request.scope() {
+            let value: &[u8] = match request.scope() {
                 Scope::Keys => &[],
                 Scope::KeysAndValues if !request.include_secrets && is_secret(item.key) => {
                     response.skipped_secrets += 1;

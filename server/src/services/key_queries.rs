@@ -53,7 +53,7 @@ impl Member {
     /// Runs `query` on a read thread, with the newest view and the ranges that the caller may read.
     fn query_keys<R, Q>(self: &Arc<Self>, call: &Call<'_>, caller: Caller, query: Q) -> Outcome
     where
-        R: Message,
+        R: Message + 'static,
         Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Option<ResponseHeader>) -> Result<R, engine::Error>,
         Q: Send + 'static,
     {
