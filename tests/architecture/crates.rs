@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "admin-api api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
@@ -30,6 +30,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
+    ("server/usage", "admin-api engine files front"),
     ("tests/faults", ""),
     ("tools", "ctl disk"),
     // The clients do not depend on the server.

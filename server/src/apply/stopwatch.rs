@@ -203,7 +203,7 @@ impl Stopwatch {
         let WaiterGroup { caller, kind, since, .. } = slowest.group;
         let client = caller.and_then(|id| self.completions.client_address(id, since));
         let phases = phases_of(since, self.log, slowest.ended, responded);
-        slowest.stats.warn(kind, client, phases, self.metrics.slow_request(), count);
+        slowest.stats.warn(kind, (caller, client), phases, &self.metrics, count);
     }
 
     pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
@@ -217,7 +217,7 @@ impl Stopwatch {
             let phases =
                 Phases { queue: took, sync: Duration::ZERO, apply: Duration::ZERO, send: Duration::ZERO };
             let client = self.completions.client_address(id, waiter.since);
-            RequestStats::unknown().warn(waiter.kind, client, phases, self.metrics.slow_request(), 1);
+            RequestStats::unknown().warn(waiter.kind, (Some(id), client), phases, &self.metrics, 1);
         }
     }
 }

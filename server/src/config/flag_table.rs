@@ -326,6 +326,7 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Memory for responses that are being built or sent; 0 is 1/8 of the memory, from 32 MiB to 2 GiB.",
     ),
+    own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
         "auto-defragment",

@@ -10,6 +10,8 @@ pub struct StartOptions {
     pub allow_outdated_etcd: bool,
     /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
+    /// Do not count requests by prefix and by client.
+    pub skip_request_counts: bool,
 }
 
 impl StartOptions {
@@ -18,6 +20,7 @@ impl StartOptions {
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
+            skip_request_counts: !flags.bool("count-requests"),
         }
     }
 }

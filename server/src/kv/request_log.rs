@@ -6,21 +6,23 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
+use admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{CallId, Frame, Status};
+use front::grpc::{CallId, Frame, Method, Status};
 use front::loops::Completions;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
 use tracing::warn;
+use usage::RequestKey;
 
 use super::describe::{Describe, describe};
 use super::flat_txn::{Op, Txn};
 use super::proposal::Operation;
 use super::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use crate::logging::events;
-use crate::metrics::Request;
+use crate::metrics::{Metrics, Request};
 
 // Fields of RangeResponse and DeleteRangeResponse.
 const KVS: u32 = 2;
@@ -37,6 +39,11 @@ const UNKNOWN: i64 = -1;
 pub(crate) trait Measure: Describe {
     /// `response` is the encoded response, and empty after an error.
     fn measure(&self, response: &[u8]) -> Sizes;
+
+    /// The key under which the accounts list it.
+    fn account_key(&self) -> RequestKey {
+        RequestKey::default()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +83,10 @@ impl Measure for RangeRequest {
     fn measure(&self, response: &[u8]) -> Sizes {
         Sizes::new(0, self.encoded_len(), number(response, COUNT), response)
     }
+
+    fn account_key(&self) -> RequestKey {
+        RequestKey::new(&self.key, &self.range_end)
+    }
 }
 
 impl Measure for PutRequest {
@@ -110,12 +121,19 @@ impl Measure for Txn {
         let branch = if number(response, SUCCEEDED) != 0 { &part.success } else { &part.failure };
         Sizes::new(branch.len(), branch.iter().map(|op| op_size(op, &sizes)).sum(), 0, response)
     }
+
+    /// Only for a read-only transaction. The key of a proposal is taken from its bytes.
+    fn account_key(&self) -> RequestKey {
+        let range = |op: &Op| if let Op::Range(range) = op { Some(range.account_key()) } else { None };
+        self.outermost().operations().find_map(range).unwrap_or_default()
+    }
 }
 
 /// The request and response of a `request stats` line.
 pub(crate) struct RequestStats {
     content: String,
     sizes: Sizes,
+    key: RequestKey,
 }
 
 /// What the log needs to know about a response that is sent in pieces.
@@ -141,13 +159,14 @@ pub(crate) struct Phases {
 
 impl RequestStats {
     pub(crate) fn of(request: &impl Measure, response: Option<&Frame>) -> RequestStats {
-        RequestStats { content: request.describe(), sizes: request.measure(&message_of(response)) }
+        let sizes = request.measure(&message_of(response));
+        RequestStats { content: request.describe(), sizes, key: request.account_key() }
     }
 
     pub(crate) fn of_pieces(request: &impl Measure, response: &Frame, outline: &Outline) -> RequestStats {
         let sizes =
             Sizes { response_size: message_bytes(response) as i64, ..request.measure(&outline.fields) };
-        RequestStats { content: request.describe(), sizes }
+        RequestStats { content: request.describe(), sizes, key: request.account_key() }
     }
 
     pub(crate) fn of_proposal(operation: Operation, body: Bytes, response: Option<&Frame>) -> RequestStats {
@@ -160,7 +179,13 @@ impl RequestStats {
             Operation::Txn => Txn::decode_committed(request).ok().map(|txn| txn.measure(&response)),
             _ => None,
         };
-        RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN) }
+        let key = match operation {
+            Operation::Put => RequestKey::parse(Method::Put, &body).0,
+            Operation::DeleteRange => RequestKey::parse(Method::DeleteRange, &body).0,
+            Operation::Txn => RequestKey::parse(Method::Txn, &body).0,
+            _ => RequestKey::default(),
+        };
+        RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN), key }
     }
 
     /// For a maintenance call, or a request that was dropped before it turned out to be slow.
@@ -168,16 +193,31 @@ impl RequestStats {
         RequestStats::of(&(), None)
     }
 
-    /// `slow_requests` counts the requests that this line stands for.
+    /// Logs the request and keeps it in the accounts. `slow_requests` counts the requests that the line stands for.
     pub(crate) fn warn(
         &self,
         kind: Request,
-        client: Option<SocketAddr>,
+        (caller, client): (Option<CallId>, Option<SocketAddr>),
         phases: Phases,
-        expected: Duration,
+        metrics: &Metrics,
         slow_requests: u64,
     ) {
-        self.warn_of_rpc(method_path(kind), client, phases, expected, slow_requests);
+        let path = method_path(kind);
+        self.warn_of_rpc(path, client, phases, metrics.slow_request(), slow_requests);
+        let Some(caller) = caller else { return };
+        let [queue_us, sync_us, apply_us, send_us] =
+            [phases.queue, phases.sync, phases.apply, phases.send].map(|phase| phase.as_micros() as u64);
+        let request = SlowRequest {
+            method: path.rsplit('/').next().unwrap_or_default().to_owned(),
+            response_bytes: self.sizes.response_size.max(0).cast_unsigned(),
+            total_us: queue_us + sync_us + apply_us + send_us,
+            queue_us,
+            sync_us,
+            apply_us,
+            send_us,
+            ..SlowRequest::default()
+        };
+        metrics.accounts.record_slow(caller, client, self.key.clone(), request);
     }
 
     fn warn_of_rpc(

@@ -35,6 +35,7 @@ pub struct Peering {
     pub(crate) availability: Availability,
     pub(super) forwarding: ForwardLimiter,
     pub(super) read_threads: ReadThreads,
+    pub(crate) space: usage::SpaceWorker,
     /// The calls for which a task runs. A message cancels the task.
     calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
     tasks: mpsc::UnboundedSender<Task>,
@@ -53,6 +54,7 @@ impl Peering {
             last_stall_transfer: Mutex::default(),
             availability: Availability::default(),
             read_threads: ReadThreads::default(),
+            space: usage::SpaceWorker::default(),
             calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),

@@ -113,7 +113,7 @@ impl Member {
                 Some((frame, outline)) => RequestStats::of_pieces(request, frame, outline),
                 None => RequestStats::of(request, response.ok()),
             };
-            stats.warn(kind, client, phases, self.metrics.slow_request(), 1);
+            stats.warn(kind, (Some(id), client), phases, &self.metrics, 1);
         }
     }
 

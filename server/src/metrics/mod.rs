@@ -50,6 +50,7 @@ pub struct Metrics {
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
+    pub(crate) accounts: Arc<usage::Accounts>,
     slow_apply: Duration,
     slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
@@ -78,6 +79,7 @@ impl Metrics {
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),
             traced: Traced::default(),
+            accounts: Arc::default(),
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,
             refresh: Mutex::default(),

@@ -45,6 +45,7 @@ pub(super) struct Assembled {
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
+    _accounts: usage::Recorder,
     data_dir: DataDir,
 }
 
@@ -99,6 +100,8 @@ pub(super) fn assemble(
     data_dir.raise_format()?;
     decision.keep();
     let _peers_file = PeersFileWriter::start(&data_dir, components.identity, &components.members)?;
+    let _accounts =
+        super::accounts::start(config, options, identity, &components.metrics, &components.reader)?;
     let transport = components.transport(config, &links, &data_dir);
     let driver = replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
         .map_err(|error| add_paths(error, &data_dir))?;
@@ -114,7 +117,17 @@ pub(super) fn assemble(
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
     Ok((
-        Assembled { member, tasks, links, transport, driver, _watchdog: watchdog, _peers_file, data_dir },
+        Assembled {
+            member,
+            tasks,
+            links,
+            transport,
+            driver,
+            _watchdog: watchdog,
+            _peers_file,
+            _accounts,
+            data_dir,
+        },
         loops,
     ))
 }

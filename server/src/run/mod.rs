@@ -1,5 +1,6 @@
 //! Starts a member in this order: storage, state machine and driver, peers, clients. Stops it in reverse order.
 
+mod accounts;
 mod assembly;
 mod bootstrap;
 mod continuous_backup;

@@ -2,11 +2,28 @@
 
 use front::grpc::{Outcome, Status};
 
-use super::admission::Admission;
+use super::admission::{Admission, no_validation};
+use crate::auth::Access;
+use crate::member::Member;
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
+        ("Usage", "Space") => {
+            admission.admit_unary(usage::check_space, |_| Access::Identity, Member::usage_space)
+        }
+        ("Usage", "Traffic") => {
+            admission.admit_unary(usage::check_traffic, |_| Access::Identity, Member::usage_traffic)
+        }
+        ("Usage", "Clients") => {
+            admission.admit_unary(usage::check_clients, |_| Access::Admin, Member::usage_clients)
+        }
+        ("Usage", "SlowRequests") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::usage_slow_requests)
+        }
+        ("Usage", "RevisionTimes") => {
+            admission.admit_unary(usage::check_times, |_| Access::Identity, Member::usage_revision_times)
+        }
         (service, method) => Status::unknown_method(service, method).into(),
     }
 }

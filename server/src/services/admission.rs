@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{Call, Frame, Metadata, Outcome, Status, Stream, StreamOut};
-use front::loops::LoopId;
+use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
 
 use crate::auth::{Access, Caller, Credentials};
@@ -111,7 +110,12 @@ impl Admission<'_> {
             return member.retry_after_catch_up(&call, bytes);
         }
         match admitted {
-            Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
+            Ok(caller) => {
+                if caller.is_authenticated() {
+                    usage::note_user(call.id, caller.name());
+                }
+                handler(member, call, Admitted { request, bytes, caller })
+            }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
                 member.rights.log_denial(Credentials::of(&call), method, call.address, &status);
@@ -156,7 +160,7 @@ pub(super) struct StreamAdmission {
     pub(super) member: Arc<Member>,
     metadata: Metadata,
     common_name: Option<Box<str>>,
-    at: LoopId,
+    id: CallId,
     method: &'static str,
     address: Option<IpAddr>,
 }
@@ -167,7 +171,7 @@ impl StreamAdmission {
             member: Arc::clone(member),
             metadata: call.metadata.clone(),
             common_name: call.common_name.map(Box::from),
-            at: call.id.loop_id(),
+            id: call.id,
             method: call.method.name(),
             address: call.address,
         }
@@ -237,12 +241,13 @@ where
             return out.finish(status);
         }
         self.recheck(out);
-        let StreamAdmission { member, metadata, common_name, at, method, address } = &self.admission;
-        let credentials = Credentials::new(metadata, common_name.as_deref(), *at, out.now());
+        let StreamAdmission { member, metadata, common_name, id, method, address } = &self.admission;
+        let credentials = Credentials::new(metadata, common_name.as_deref(), id.loop_id(), out.now());
         match member.rights.admit(credentials, (self.access)(&request), &member.reader) {
             Ok(caller) => {
                 self.handler.admitted(&caller);
                 if caller.is_authenticated() {
+                    usage::note_user(*id, caller.name());
                     self.caller = caller;
                 }
                 self.handler.request(request, out);

@@ -21,6 +21,7 @@ mod range_stream;
 mod router;
 mod snapshot_stream;
 mod tracing_spans;
+mod usage;
 mod watch;
 mod while_available;
 

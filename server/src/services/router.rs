@@ -3,10 +3,14 @@
 //! A new RPC also needs its messages in `server/api/proto/` and its name in `server/front/src/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Call, CallId, Method, Outcome, Services, Status, Stream, StreamWaker};
+use front::grpc::{
+    self, Call, CallId, ConnectionObserver, Method, NewConnection, Outcome, Services, Status, Stream,
+    StreamWaker,
+};
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use front::loops::LoopId;
 
@@ -197,6 +201,10 @@ impl Services for Router {
 
     fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
         admin_api::find(path).map(|call| call.path)
+    }
+
+    fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
+        self.member.metrics.accounts.observe(&connection)
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
-use front::grpc::{Claim, MemoryBudget, StreamWaker};
+use front::grpc::{CallId, Claim, MemoryBudget, StreamWaker};
 use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
@@ -71,7 +71,7 @@ pub(crate) enum Post {
 struct LoopSlot {
     /// The number of watchers on this loop. While it is zero, the loop gets no events.
     watchers: AtomicUsize,
-    /// Locked only on the loop's own thread.
+    /// Locked only on the loop's own thread, and for a report of the clients.
     state: Mutex<LoopState>,
 }
 
@@ -248,6 +248,21 @@ impl Hub {
         self.state(id).streams.insert(number, stream);
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
         WatchStream::new(self.clone(), id, number)
+    }
+
+    /// Calls `each` with a stream's call, its number of watchers, how many of them are behind the store, and by how many
+    /// revisions at most.
+    pub(crate) fn for_each_stream(&self, mut each: impl FnMut(CallId, u64, (u64, u64))) {
+        let next = self.reader.view().revision() + 1;
+        for slot in &*self.loops {
+            for stream in slot.state.lock().unwrap_or_else(PoisonError::into_inner).streams.values() {
+                let behind =
+                    stream.watchers.values().filter(|watcher| !watcher.synced && watcher.next < next);
+                let lags = behind.map(|watcher| next.abs_diff(watcher.next));
+                let lag = lags.fold((0, 0), |(count, max), lag| (count + 1, lag.max(max)));
+                each(stream.waker.call_id(), stream.watchers.len() as u64, lag);
+            }
+        }
     }
 
     /// Counters for the metrics.

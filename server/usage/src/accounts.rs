@@ -1,0 +1,149 @@
+//! The accounts that a member's threads share.
+
+use std::collections::{HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime};
+
+use admin_api::gravenpb as pb;
+use bytes::Bytes;
+use engine::Reader;
+use front::grpc::{CallId, ConnectionObserver, NewConnection};
+
+use crate::clients::{Clients, ConnectionId, Watchers};
+use crate::limits::{MAX_SLOW_REQUESTS, or_default};
+use crate::observer::Observer;
+use crate::request_key::RequestKey;
+use crate::scope::Scope;
+use crate::times::{Mark, RevisionTimes};
+use crate::traffic::Traffic;
+
+const DEFAULT_SLOW_REQUESTS: usize = 20;
+
+/// Everything but space. The responses have no header. They need neither a disk nor a quorum, but may take milliseconds.
+pub struct Accounts {
+    created: Instant,
+    counts_requests: AtomicBool,
+    pub(crate) clients: Clients,
+    pub(crate) traffic: Traffic,
+    pub(crate) times: Mutex<RevisionTimes>,
+    /// Newest first.
+    slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
+}
+
+impl Default for Accounts {
+    fn default() -> Accounts {
+        Accounts {
+            created: Instant::now(),
+            counts_requests: AtomicBool::new(true),
+            clients: Clients::default(),
+            traffic: Traffic::default(),
+            times: Mutex::default(),
+            slow: Mutex::default(),
+        }
+    }
+}
+
+impl Accounts {
+    /// Leaves later connections out of traffic and clients.
+    pub fn stop_counting_requests(&self) {
+        self.counts_requests.store(false, Ordering::Relaxed);
+    }
+
+    /// False after [`Accounts::stop_counting_requests`].
+    pub fn counts_requests(&self) -> bool {
+        self.counts_requests.load(Ordering::Relaxed)
+    }
+
+    /// Counts the calls of a connection.
+    pub fn observe(self: &Arc<Self>, connection: &NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
+        self.counts_requests().then(|| Observer::new(self, connection) as _)
+    }
+
+    /// Keeps a slow request that has just ended, and fills in its time, key and client.
+    pub fn record_slow(
+        &self,
+        call: CallId,
+        address: Option<SocketAddr>,
+        key: RequestKey,
+        request: pb::SlowRequest,
+    ) {
+        let client = Some(self.clients.name(ConnectionId::of(call), address));
+        let request = pb::SlowRequest {
+            time_ms: wall_ms(),
+            key: Bytes::copy_from_slice(&key.bytes),
+            client,
+            ..request
+        };
+        let mut slow = lock(&self.slow);
+        slow.truncate(MAX_SLOW_REQUESTS - 1);
+        slow.push_front((key, request));
+    }
+
+    /// The newest slow requests that the caller may see.
+    pub fn slow_requests(&self, limit: u32, scope: &Scope) -> Vec<pb::SlowRequest> {
+        let slow = lock(&self.slow);
+        let visible = slow.iter().filter(|(key, _)| key.is_visible(scope)).map(|(_, request)| {
+            pb::SlowRequest { client: request.client.clone().filter(|_| scope.is_root()), ..request.clone() }
+        });
+        visible.take(or_default(limit, DEFAULT_SLOW_REQUESTS)).collect()
+    }
+
+    /// Responds to a valid request.
+    pub fn traffic(&self, request: &pb::TrafficRequest, scope: &Scope) -> pb::TrafficResponse {
+        let response = self.traffic.report(request, scope, self.age_ms());
+        pb::TrafficResponse { start_ms: wall_ms() - response.duration_ms.cast_signed(), ..response }
+    }
+
+    /// Responds to a valid request.
+    pub fn clients(
+        &self,
+        request: &pb::ClientsRequest,
+        watchers: &HashMap<ConnectionId, Watchers>,
+    ) -> pb::ClientsResponse {
+        self.clients.report(request, watchers, self.age_ms())
+    }
+
+    /// Responds to a valid request. Also returns the current revision.
+    pub fn revision_times(
+        &self,
+        request: &pb::RevisionTimesRequest,
+        reader: &Reader,
+    ) -> (i64, pb::RevisionTimesResponse) {
+        let mut times = lock(&self.times);
+        let now = Mark::now(reader);
+        times.observe(now, self.age_ms());
+        let response = pb::RevisionTimesResponse {
+            header: None,
+            times: request.revisions.iter().map(|revision| times.time_of(*revision)).collect(),
+            revisions: request.times_ms.iter().map(|time_ms| times.revision_at(*time_ms, now)).collect(),
+            now_ms: now.time_ms,
+        };
+        (now.revision, response)
+    }
+
+    /// Advances everything that depends on time.
+    pub(crate) fn tick(&self, reader: &Reader) {
+        let age_ms = self.age_ms();
+        let mut times = lock(&self.times);
+        times.observe(Mark::now(reader), age_ms);
+        drop(times);
+        self.traffic.collect(age_ms);
+        self.clients.tick(age_ms);
+    }
+
+    fn age_ms(&self) -> u64 {
+        self.created.elapsed().as_millis() as u64
+    }
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn wall_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,32 @@
+//! A member's accounts, behind the service `gravenpb.Usage`. They are local, bounded in memory, and no input of apply.
+//!
+//! ```text
+//!   event loops --observer--> counters of each connection -----> clients      exact
+//!               \-----------> samples of requests -------------> traffic      exact at low rates
+//!   warnings about slow requests ------------------------------> slow
+//!   the thread graven-accounts: reads the revision and clock --> times        also in a file
+//!   the thread graven-usage: reads the store on demand --------> space        exact
+//! ```
+//!
+//! A request pays only for the observer: a few additions to counters that no other thread writes, and no clock read.
+
+mod accounts;
+mod clients;
+mod limits;
+mod observer;
+mod prefix;
+mod recorder;
+mod request_key;
+mod scope;
+mod space;
+mod times;
+mod traffic;
+
+pub use accounts::Accounts;
+pub use clients::{ConnectionId, Watchers};
+pub use limits::{check_clients, check_space, check_times, check_traffic};
+pub use observer::note_user;
+pub use recorder::Recorder;
+pub use request_key::RequestKey;
+pub use scope::Scope;
+pub use space::{SpaceWorker, count_children};

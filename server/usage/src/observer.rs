@@ -1,0 +1,118 @@
+//! The accounts' part of every request, on its event loop.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use front::grpc::{CallId, Code, ConnectionObserver, Kind, Method, NewConnection, OnResponse};
+
+use crate::accounts::Accounts;
+use crate::clients::{Connection, ConnectionId, Counter};
+use crate::request_key::{RequestKey, has_range_end};
+use crate::traffic::{Sample, Sampler, Sums};
+
+const LARGE_REQUEST_BYTES: usize = 16 << 10;
+
+/// Each class is sampled on its own, so that many cheap requests do not hide a few expensive ones.
+#[derive(Clone, Copy)]
+enum Class {
+    Get,
+    Range,
+    Write,
+    LargeWrite,
+}
+
+thread_local! {
+    static SAMPLERS: [Sampler; 4] = const { [const { Sampler::new() }; 4] };
+    /// By the number of their connection.
+    static OBSERVERS: RefCell<Vec<Weak<Observer>>> = const { RefCell::new(Vec::new()) };
+}
+
+pub(crate) struct Observer {
+    accounts: Arc<Accounts>,
+    connection: Arc<Connection>,
+    /// A copy of the connection's user that needs no lock.
+    user: RefCell<String>,
+}
+
+/// Attributes the connection of `call` to `user`. Call it on the connection's loop.
+pub fn note_user(call: CallId, user: &str) {
+    let observer = OBSERVERS.with_borrow(|all| all.get(call.connection() as usize)?.upgrade());
+    if let Some(observer) = observer.filter(|observer| *observer.user.borrow() != user) {
+        user.clone_into(&mut observer.user.borrow_mut());
+        observer.connection.set_user(user);
+    }
+}
+
+impl Observer {
+    pub(crate) fn new(accounts: &Arc<Accounts>, new: &NewConnection<'_>) -> Rc<Observer> {
+        let user = new.common_name.unwrap_or_default();
+        let connection = accounts.clients.open(ConnectionId::of(new.call), new.address, user);
+        let observer =
+            Rc::new(Observer { accounts: Arc::clone(accounts), connection, user: user.to_owned().into() });
+        OBSERVERS.with_borrow_mut(|all| {
+            let number = new.call.connection() as usize;
+            all.resize_with(all.len().max(number + 1), Weak::new);
+            all[number] = Rc::downgrade(&observer);
+        });
+        observer
+    }
+
+    #[cold]
+    fn sample(&self, method: Method, message: &[u8], weight: u32) -> OnResponse {
+        let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
+        let (accounts, connection) = (Arc::clone(&self.accounts), Arc::clone(&self.connection));
+        Box::new(move |response_bytes| {
+            let sums = Sums::of_requests(weight, is_write, request_bytes + response_bytes);
+            accounts.traffic.record(Sample { key: Arc::new(key), client: connection.name(), sums });
+        })
+    }
+}
+
+impl ConnectionObserver for Observer {
+    fn request(&self, method: Method, message: &[u8], call_started: Instant) -> Option<OnResponse> {
+        let (requests, bytes, class) = match method {
+            Method::Range | Method::RangeStream => {
+                let class = if has_range_end(message) { Class::Range } else { Class::Get };
+                (Counter::Reads, Counter::OtherReceivedBytes, Some(class))
+            }
+            Method::Put | Method::DeleteRange | Method::Txn => {
+                let class =
+                    if message.len() < LARGE_REQUEST_BYTES { Class::Write } else { Class::LargeWrite };
+                (Counter::Writes, Counter::WriteBytes, Some(class))
+            }
+            _ => (Counter::OtherRequests, Counter::OtherReceivedBytes, None),
+        };
+        self.connection.add(requests, 1);
+        self.connection.add(bytes, message.len() as u64);
+        let class = class?;
+        let weight = SAMPLERS.with(|samplers| samplers[class as usize].sample(call_started))?;
+        Some(self.sample(method, message, weight))
+    }
+
+    fn response(&self, method: Method, bytes: usize) {
+        let counter = match method {
+            Method::Range | Method::RangeStream => Counter::ReadBytes,
+            Method::Watch => Counter::WatchBytes,
+            _ => Counter::OtherSentBytes,
+        };
+        self.connection.add(counter, bytes as u64);
+    }
+
+    fn end(&self, method: Method, code: Code, took: Duration) {
+        // Streams usually end by being canceled, and locks wait for other clients.
+        if method.kind() == Kind::Unary && !matches!(method, Method::Lock | Method::Campaign) {
+            self.connection.add(Counter::Nanoseconds, took.as_nanos() as u64);
+        }
+        if !matches!(code, Code::Ok | Code::Canceled) {
+            self.connection.add(Counter::Errors, 1);
+        }
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        self.accounts.clients.close(&self.connection);
+    }
+}

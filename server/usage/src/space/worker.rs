@@ -1,0 +1,109 @@
+//! The thread `graven-usage`, which owns the summaries and serves requests for space one at a time.
+
+use std::ops::ControlFlow;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb as pb;
+use engine::{Error, Reader};
+use front::grpc::{self, Code, Status};
+
+use super::index::SpaceIndex;
+use crate::scope::Scope;
+
+const MAX_QUEUED_REQUESTS: usize = 64;
+/// Below the event loops and the read threads.
+const NICENESS: i32 = 10;
+/// Between requests the summaries follow the store for at most 1% of the time.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+const FOLLOW_TIME: Duration = Duration::from_millis(10);
+/// The summaries are dropped after this long without a request.
+const KEEP_FOR: Duration = Duration::from_secs(3600);
+
+/// Receives the revision and the response, which has no header.
+type Respond = Box<dyn FnOnce(Result<(i64, pb::SpaceResponse), Error>) + Send>;
+
+struct Job {
+    request: pb::SpaceRequest,
+    scope: Scope,
+    caller: Weak<()>,
+    respond: Respond,
+}
+
+/// The thread starts with the first request, and ends after this is dropped.
+#[derive(Default)]
+pub struct SpaceWorker(Mutex<Option<SyncSender<Job>>>);
+
+impl SpaceWorker {
+    /// Queues a valid request. The work stops, without a call of `respond`, when `caller` is dropped. The summaries that
+    /// it has made by then remain, so a repeated request continues there.
+    ///
+    /// # Errors
+    /// If too many requests are queued, or the thread cannot start.
+    pub fn submit(
+        &self,
+        reader: &Reader,
+        (request, scope): (pb::SpaceRequest, Scope),
+        caller: Weak<()>,
+        respond: Respond,
+    ) -> Result<(), Status> {
+        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = match &mut *jobs {
+            Some(jobs) => jobs,
+            none => none.insert(start(reader.clone())?),
+        };
+        jobs.try_send(Job { request, scope, caller, respond }).map_err(|_| grpc::REQUEST_TOO_MANY_REQUESTS)
+    }
+}
+
+fn start(reader: Reader) -> Result<SyncSender<Job>, Status> {
+    let (jobs, queued) = sync_channel(MAX_QUEUED_REQUESTS);
+    match std::thread::Builder::new().name("graven-usage".to_owned()).spawn(move || run(&reader, &queued)) {
+        Ok(_) => Ok(jobs),
+        Err(error) => {
+            Err(Status::new(Code::ResourceExhausted, format!("etcdserver: cannot start a thread: {error}")))
+        }
+    }
+}
+
+fn run(reader: &Reader, queued: &Receiver<Job>) {
+    // A failure is harmless, because the thread also yields.
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+    let (mut index, mut used_at) = (SpaceIndex::default(), Instant::now());
+    loop {
+        match queued.recv_timeout(if index.is_empty() { KEEP_FOR } else { FOLLOW_INTERVAL }) {
+            Ok(job) => {
+                serve(&mut index, reader, job);
+                used_at = Instant::now();
+            }
+            Err(RecvTimeoutError::Timeout) => {
+                let until = Instant::now() + FOLLOW_TIME;
+                let pause = &mut || yield_while(Instant::now() < until);
+                // The next request meets the same error, and reports it.
+                if used_at.elapsed() > KEEP_FOR || index.follow(&reader.view(), pause).is_err() {
+                    index = SpaceIndex::default();
+                }
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+fn serve(index: &mut SpaceIndex, reader: &Reader, Job { request, scope, caller, respond }: Job) {
+    let view = reader.view();
+    match super::report(index, &view, (&request, &scope), &mut || yield_while(caller.strong_count() > 0)) {
+        Ok(None) => {}
+        Ok(Some(response)) => respond(Ok((view.revision(), response))),
+        Err(error) => {
+            *index = SpaceIndex::default();
+            respond(Err(error));
+        }
+    }
+}
+
+/// Niceness limits a thread's share of a core, but a woken thread may still wait for the rest of its time slice.
+fn yield_while(goes_on: bool) -> ControlFlow<()> {
+    std::thread::yield_now();
+    if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+}
