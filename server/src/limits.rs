@@ -55,15 +55,18 @@ pub(crate) const ADVISED_QUOTA_BYTES: i64 = 8 << 30;
 /// 2 KiB.
 pub(crate) const MAX_STREAMS: u32 = 1 << 17;
 
-/// The memory budget for responses. The default is an eighth of the memory, up to the size of the largest gRPC message.
-pub(crate) fn response_memory_bytes(configured: u64, memory: u64) -> usize {
-    let bytes = if configured == 0 { (memory / 8).clamp(32 << 20, 2 << 30) } else { configured };
+/// The bytes of responses at which large requests wait: a quarter of the budget, which by default is half of the memory.
+pub(crate) fn response_memory_limit(configured: u64, memory: u64) -> usize {
+    let budget = if configured == 0 { (memory / 2).clamp(128 << 20, 8 << 30) } else { configured };
     // Sums with this number must not overflow.
-    usize::try_from(bytes).unwrap_or(usize::MAX).clamp(MIN_RESPONSE_MEMORY_BYTES as usize, usize::MAX / 4)
+    let budget = usize::try_from(budget)
+        .unwrap_or(usize::MAX)
+        .clamp(MIN_RESPONSE_MEMORY_BYTES as usize, usize::MAX / 4);
+    budget / front::grpc::OVERDRAFT_FACTOR
 }
 
 /// The minimum of `--response-memory-bytes`: a few pieces of long responses.
-pub(crate) const MIN_RESPONSE_MEMORY_BYTES: u64 = 4 << 20;
+pub(crate) const MIN_RESPONSE_MEMORY_BYTES: u64 = 16 << 20;
 
 /// While a request waits for memory, a response in pieces is ended if its client takes no piece for this long.
 pub(crate) const UNREAD_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

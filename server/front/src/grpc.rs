@@ -3,7 +3,7 @@
 pub use crate::call::errors::*;
 pub use crate::call::{
     Call, CallId, CallTimer, Claim, Code, Frame, FrameBuilder, Kind, LARGE_RESPONSE_BYTES, MemoryBudget,
-    Metadata, Method, NestedStream, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut,
-    StreamWaker, Timeout,
+    Metadata, Method, NestedStream, OVERDRAFT_FACTOR, Outcome, PieceSource, Reservation, Services, Status,
+    Stream, StreamOut, StreamWaker, Timeout,
 };
 pub use crate::deprecated::grpc::*;

@@ -324,7 +324,7 @@ pub const FLAGS: &[Flag] = &[
         "response-memory-bytes",
         Uint,
         "0",
-        "Memory for responses that are being built or sent; 0 is 1/8 of the memory, from 32 MiB to 2 GiB.",
+        "Most memory for responses that are being built or sent; 0 is half of the memory, from 128 MiB to 8 GiB.",
     ),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(

@@ -8,7 +8,7 @@ use super::Flags;
 pub struct StartOptions {
     /// Join etcd members of releases that apply some entries differently.
     pub allow_outdated_etcd: bool,
-    /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
+    /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
 }
 

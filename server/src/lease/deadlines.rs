@@ -189,12 +189,9 @@ impl Deadlines {
         Some(Remaining { ttl: lease.ttl, seconds })
     }
 
-    /// All leases by deadline, including expired ones that are not revoked yet.
-    pub(crate) fn by_deadline(&self) -> Vec<i64> {
-        let mut all: Vec<(Option<Instant>, i64)> =
-            self.leases.iter().map(|(&id, l)| (l.expiry, id)).collect();
-        all.sort_unstable();
-        all.into_iter().map(|(_, id)| id).collect()
+    /// All leases, including expired ones that are not revoked yet.
+    pub(crate) fn expiries(&self) -> Expiries {
+        Expiries(self.leases.iter().map(|(&id, l)| (l.expiry, id)).collect())
     }
 
     /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
@@ -245,6 +242,16 @@ fn spread(due: &mut [(Instant, i64)]) {
 /// A granted TTL is at most 9,000,000,000 s, which does not overflow an `Instant`.
 fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(ttl.max(0).unsigned_abs())
+}
+
+/// A copy of the deadlines, which can be sorted without the lessor's lock.
+pub(crate) struct Expiries(Vec<(Option<Instant>, i64)>);
+
+impl Expiries {
+    pub(crate) fn sorted_ids(mut self) -> Vec<i64> {
+        self.0.sort_unstable();
+        self.0.into_iter().map(|(_, id)| id).collect()
+    }
 }
 
 #[cfg(test)]
@@ -332,11 +339,11 @@ mod tests {
         for (id, ttl) in [(1, 30), (2, 10), (3, 20)] {
             d.granted(id, ttl, start);
         }
-        assert_eq!(d.by_deadline(), [2, 3, 1]);
+        assert_eq!(d.expiries().sorted_ids(), [2, 3, 1]);
         d.renew(2, start + 9 * SECOND + SECOND * 15);
-        assert_eq!(d.by_deadline(), [2, 3, 1]);
+        assert_eq!(d.expiries().sorted_ids(), [2, 3, 1]);
         d.renew(3, start + 15 * SECOND);
-        assert_eq!(d.by_deadline(), [2, 1, 3]);
+        assert_eq!(d.expiries().sorted_ids(), [2, 1, 3]);
     }
 
     #[test]

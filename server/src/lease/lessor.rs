@@ -161,7 +161,8 @@ impl Lessor {
 
     /// All leases by deadline.
     pub(crate) fn list(&self) -> Vec<i64> {
-        self.state().deadlines.by_deadline()
+        let expiries = self.state().deadlines.expiries();
+        expiries.sorted_ids()
     }
 
     /// Returns an expired lease. The caller proposes its revocation, and reports the outcome to `revocation_ended`. A

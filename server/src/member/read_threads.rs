@@ -8,7 +8,9 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use front::grpc::{CallId, Code, Frame, Status};
+use bytes::BytesMut;
+use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
+use prost::Message;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 
@@ -128,6 +130,33 @@ impl Member {
         // The thread runs until its sender is dropped.
         let _ = thread.jobs.send(job);
         state.calls.insert(id, cancel);
+    }
+
+    /// For a response whose size is known only once it is built. A large one is built again after waiting for memory.
+    pub(crate) fn respond_from_read_thread<M: Message>(
+        self: &Arc<Self>,
+        id: CallId,
+        read: impl Fn(&Member) -> Result<M, Status> + Send + 'static,
+    ) -> Outcome {
+        self.spawn_long_read(id, Start::InOrder, move |member| async move {
+            let (budget, mut granted) = (member.metrics.budget(), None);
+            let respond = async {
+                loop {
+                    let frame = Frame::encode(&read(&member)?, &mut BytesMut::new());
+                    let bytes = frame.len();
+                    if bytes < LARGE_RESPONSE_BYTES {
+                        return Ok(frame);
+                    }
+                    if let Some(reservation) = budget.try_reserve_with_overdraft(granted.take(), bytes)? {
+                        return Ok(frame.with_reservation(reservation));
+                    }
+                    drop(frame);
+                    granted = Some(budget.reserve_with_overdraft(bytes).await?);
+                }
+            };
+            member.complete_long_read(id, respond.await);
+        });
+        Outcome::Pending(self.request_timeout())
     }
 
     /// Runs `rest` on the call's event loop, unless the call has ended. From then on the read is not canceled.

@@ -126,7 +126,7 @@ families! {
 
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
-    response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "The memory budget for responses." [] ;
+    response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "Bytes of responses at which large requests wait: a quarter of the memory budget." [] ;
     response_memory_used_bytes: IntGauge "graven_response_memory_used_bytes" "Bytes of the budget in responses that are being built or are not yet sent." [] ;
     response_memory_waiting: IntGauge "graven_response_memory_waiting" "Requests and watch streams that wait for the memory budget." [] ;
 }

@@ -26,7 +26,7 @@ use tracing::info;
 
 use crate::auth::Authorizer;
 use crate::config::{Config, StartOptions};
-use crate::limits::response_memory_bytes;
+use crate::limits::response_memory_limit;
 use crate::logging::events;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -76,7 +76,7 @@ impl Server {
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        metrics.budget().set_limit(response_memory_bytes(options.response_memory_bytes, memory::bytes()));
+        metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
         let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
         let mut opened = storage::open(config, options, &client, &metrics)?;

@@ -53,13 +53,16 @@ impl Member {
         let Admitted { request, caller, .. } = admitted;
         let unknown =
             LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..LeaseTimeToLiveResponse::default() };
-        let response = |member: &Member, found: Option<_>| LeaseTimeToLiveResponse {
+        let response = move |member: &Member, found: Option<_>| LeaseTimeToLiveResponse {
             header: Some(member.header_now()),
-            ..found.unwrap_or(unknown)
+            ..found.unwrap_or_else(|| unknown.clone())
         };
         if self.can_read_locally() {
-            let found = self.local_time_to_live(request);
-            return Outcome::Ready(found.map(|found| Frame::encode(&response(self, found), call.buffer)));
+            let read = move |member: &Member| Ok(response(member, member.local_time_to_live(request)?));
+            return match request.keys {
+                true => self.respond_from_read_thread(call.id, read),
+                false => Outcome::Ready(read(self).map(|response| Frame::encode(&response, call.buffer))),
+            };
         }
         self.respond_from_task(call.id, async move |member| {
             let found = member.time_to_live(request).await?;
@@ -74,7 +77,9 @@ impl Member {
     }
 
     pub(crate) fn lease_leases(self: &Arc<Self>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {
-        let leases = self.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
-        Frame::encode(&LeaseLeasesResponse { header: Some(self.header_now()), leases }, call.buffer).into()
+        self.respond_from_read_thread(call.id, |member| {
+            let leases = member.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
+            Ok(LeaseLeasesResponse { header: Some(member.header_now()), leases })
+        })
     }
 }

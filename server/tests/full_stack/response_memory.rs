@@ -11,7 +11,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
-use front::grpc::MemoryBudget;
+use front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
 use test_support::TIMEOUT;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
@@ -241,7 +241,7 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         fill(&mut kv, 3000, 300).await;
         let mut events = watch(&member, 1).await;
         budget(&member, MIB);
-        let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576)";
+        let text = "etcdserver: request needs more memory than --response-memory-bytes (4194304) allows";
         let expected = (Code::ResourceExhausted, text.to_owned());
         assert_eq!(error_of(kv.delete_range(delete_all()).await), expected);
         let writing = txn([Request::RequestPut(put("written", "")), Request::RequestRange(get("k", "l"))]);
@@ -254,9 +254,9 @@ fn what_can_never_fit_is_rejected_before_it_has_an_effect() {
         assert_eq!(error_of(kv.txn(txn([own].into_iter().chain(reads))).await), expected);
         assert_eq!(kv.range(get("own", "")).await.unwrap().into_inner().count, 1);
 
-        // Sorts and watchers may use four times the budget.
+        // Sorts and watchers may use the whole budget, four times the limit.
         budget(&member, MIB / 4);
-        let text = "etcdserver: request needs more memory than --response-memory-bytes (262144)";
+        let text = "etcdserver: request needs more memory than --response-memory-bytes (1048576) allows";
         let sorted = kv.range(RangeRequest { sort_order: 2, ..get("k", "l") }).await;
         assert_eq!(error_of(sorted), (Code::ResourceExhausted, text.to_owned()));
         kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
@@ -364,6 +364,85 @@ fn the_long_reads_of_one_connection_do_not_fill_the_queue() {
         .await;
         drop(taken);
         assert_eq!(ranges.join_all().await, [1000; 101]);
+        member.stop();
+    });
+}
+
+#[test]
+fn long_lists_of_leases_and_of_their_keys_wait_for_memory() {
+    const LEASES: i64 = 8000;
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (mut kv, mut lease) = (client(&member).await, LeaseClient::new(member.channel().await));
+        let mut grants = tokio::task::JoinSet::new();
+        for first in (0..LEASES).step_by(100) {
+            let mut lease = lease.clone();
+            grants.spawn(async move {
+                for id in first..first + 100 {
+                    lease.lease_grant(LeaseGrantRequest { ttl: 3600, id: i64::MAX - id }).await.unwrap();
+                }
+            });
+        }
+        grants.join_all().await;
+        let attached =
+            |at| Request::RequestPut(PutRequest { lease: i64::MAX, ..put(&format!("{at:01000}"), "") });
+        kv.txn(txn((0..100).map(attached))).await.unwrap();
+        let budget = budget(&member, 16 * MIB);
+        let taken = budget.charge(16 * MIB);
+        let (mut first, mut second) = (lease.clone(), lease.clone());
+        let leases = tokio::spawn(async move { first.lease_leases(LeaseLeasesRequest {}).await });
+        let keys_of = |id| LeaseTimeToLiveRequest { id, keys: true };
+        let keys = tokio::spawn(async move { second.lease_time_to_live(keys_of(i64::MAX)).await });
+        until("both wait", || budget.waiting() == 2).await;
+        assert_eq!(
+            lease.lease_time_to_live(keys_of(i64::MAX - 1)).await.unwrap().into_inner().granted_ttl,
+            3600
+        );
+        drop(taken);
+        assert_eq!(leases.await.unwrap().unwrap().into_inner().leases.len(), LEASES as usize);
+        assert_eq!(keys.await.unwrap().unwrap().into_inner().keys.len(), 100);
+        until("the memory is returned", || budget.used_bytes() == 0).await;
+        member.stop();
+    });
+}
+
+/// Each connection sends all but the end of one large request, over HTTP/2 or to the gateway.
+#[test]
+fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let (budget, mut kv) = (budget(&member, 2 * MIB), client(&member).await);
+        let mut stalled = Vec::new();
+        for number in 1..=12 {
+            let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
+            let (sender, connection) = h2::client::handshake(socket).await.unwrap();
+            tokio::spawn(connection);
+            let head = http::Request::post("http://member/etcdserverpb.KV/Put")
+                .header("content-type", "application/grpc");
+            let (response, mut body) =
+                sender.ready().await.unwrap().send_request(head.body(()).unwrap(), false).unwrap();
+            let mut message = vec![0; MIB];
+            message[1..5].copy_from_slice(&(MIB as u32).to_be_bytes());
+            body.send_data(message.into(), false).unwrap();
+            let (response, sent) = (tokio::spawn(response), number * (MIB - LARGE_RESPONSE_BYTES));
+            until("it is held or reset", || response.is_finished() || budget.request_bytes() >= sent).await;
+            stalled.push((response, body));
+        }
+        assert!(budget.request_bytes() <= 4 * MIB + 2 * LARGE_RESPONSE_BYTES);
+        kv.put(put("small", "")).await.unwrap();
+        until("stalled requests are reset", || budget.request_bytes() <= 2 * MIB).await;
+        kv.put(put("large", &"v".repeat(MIB))).await.unwrap();
+        for (response, _) in stalled.into_iter().filter(|(response, _)| response.is_finished()) {
+            assert_eq!(response.await.unwrap().unwrap_err().reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));
+        }
+
+        // The server has read this whole body when it rejects it, so closing does not discard the response.
+        budget.set_limit(1);
+        let (address, body) =
+            (member.address, format!("{{\"key\":\"{}", "A".repeat(LARGE_RESPONSE_BYTES - 8)));
+        let request = format!("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {MIB}\r\n\r\n{body}");
+        let response = tokio::task::spawn_blocking(move || test_support::http::raw(address, request)).await;
+        assert!(response.unwrap().unwrap().starts_with("HTTP/1.1 429"));
         member.stop();
     });
 }

@@ -21,7 +21,7 @@ from harness import GRAVEN, Member, b64, member, run, temp_dir
 RANGE_MB = int(os.environ.get("GRAVEN_RANGE_MB", "1000"))
 LIMIT_MIB = 512
 # The settings that a member chooses in a container of that size.
-AS_IN_CONTAINER = f"--response-memory-bytes={LIMIT_MIB << 20 >> 3} --checkpoint-bytes={16 << 20}"
+AS_IN_CONTAINER = f"--response-memory-bytes={LIMIT_MIB << 20 >> 1} --checkpoint-bytes={16 << 20}"
 # A framed RangeRequest for all keys.
 ALL_KEYS = b"\0\0\0\0\x06\x0a\x01\0\x12\x01\0"
 

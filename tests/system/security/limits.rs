@@ -220,7 +220,7 @@ async fn s16_expensive_txns_use_bounded_memory() {
 async fn s16_unread_responses_use_bounded_memory() {
     const CLIENTS: usize = 60;
     const VALUES: usize = 8;
-    const BUDGET: usize = 96 << 20;
+    const BUDGET: usize = 384 << 20;
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(dir.path());
     command.arg(format!("--response-memory-bytes={BUDGET}"));
@@ -248,7 +248,7 @@ async fn s16_unread_responses_use_bounded_memory() {
         max = max.max(member.resident_bytes().saturating_sub(before));
     }
     println!("{} MiB more than before", max >> 20);
-    assert!(max < 3 * BUDGET as u64, "{} MiB more than before", max >> 20);
+    assert!(max < BUDGET as u64 * 3 / 4, "{} MiB more than before", max >> 20);
     // The stalled clients have not left, and together they asked for more than the budget.
     member.line(" does not read ");
     drop(greedy);
@@ -286,6 +286,6 @@ fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
     command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
     let process = test_support::Process::spawn(&mut command).unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));
-    assert!(process.log().contains("--response-memory-bytes must be 0 or at least 4194304"));
+    assert!(process.log().contains("--response-memory-bytes must be 0 or at least 16777216"));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }

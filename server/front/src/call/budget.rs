@@ -6,7 +6,10 @@
 //!
 //! A service reserves memory before it builds a large response. Small responses are not reserved, and count only once
 //! they add up on a connection. While a claim waits, clients that have stopped reading are disconnected (`unsent.rs`).
-//! Code that holds a reservation must not wait for another one, because the first claim may need the whole budget.
+//! Code that holds a reservation must not wait for another one, because the first claim may need the whole limit.
+//!
+//! Claims wait at the *limit*, which is a quarter of `--response-memory-bytes`. The rest is for *overdrafts*: work that
+//! cannot be split, and responses that cannot wait.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -23,8 +26,8 @@ use super::status::{Code, Status};
 
 /// A response of this size needs a reservation.
 pub const LARGE_RESPONSE_BYTES: usize = 64 << 10;
-/// A claim with an overdraft may be this many times the budget.
-const OVERDRAFT_FACTOR: usize = 4;
+/// With overdrafts, the memory in use may be this many times the limit.
+pub const OVERDRAFT_FACTOR: usize = 4;
 
 /// Shared by all loops and threads of a server. See [`Counters::budget`](crate::Counters::budget).
 #[derive(Debug)]
@@ -32,7 +35,7 @@ pub struct MemoryBudget {
     limit: AtomicUsize,
     unsent: AtomicUsize,
     reserved: AtomicUsize,
-    /// Has the same limit, but a total of its own: see `request_bytes.rs`.
+    /// A total of its own: see `request_bytes.rs`.
     requests: AtomicUsize,
     /// The length of `queue.claims`, to be read without the lock.
     waiting: AtomicUsize,
@@ -64,12 +67,12 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Sets the size of the budget, which should equal `Options::unsent_bytes`.
+    /// Sets the limit, which should equal `Options::unsent_bytes`.
     pub fn set_limit(&self, bytes: usize) {
         self.limit.store(bytes, SeqCst);
     }
 
-    /// The size of the budget in bytes.
+    /// The bytes in use at which claims wait.
     #[inline]
     pub fn limit(&self) -> usize {
         self.limit.load(SeqCst)
@@ -90,7 +93,7 @@ impl MemoryBudget {
         self.waiting() == 0 && bytes <= self.limit() && self.fits(bytes)
     }
 
-    /// Waits for `bytes`, after all earlier claims. Fails at once if they exceed the whole budget.
+    /// Waits for `bytes`, after all earlier claims. Fails at once if they exceed the limit.
     pub async fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, Status> {
         let mut claim = self.claim();
         poll_fn(|cx| claim.poll(bytes, cx.waker())).await
@@ -119,7 +122,7 @@ impl MemoryBudget {
         }
     }
 
-    /// The largest claim with an overdraft.
+    /// The whole budget, and the largest claim with an overdraft.
     pub fn overdraft_limit(&self) -> usize {
         self.limit().saturating_mul(OVERDRAFT_FACTOR)
     }
@@ -135,15 +138,16 @@ impl MemoryBudget {
         Reservation { budget: Arc::clone(self), bytes }
     }
 
-    /// Like `charge`, unless twice the budget is in use. For responses that cannot wait or should not.
+    /// Like `charge`, unless twice the limit is in use. For responses that cannot wait or should not.
     pub fn overdraw(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         (self.used_bytes() / 2 < self.limit()).then(|| self.charge(bytes))
     }
 
-    /// The error for a request that needs more than the whole budget.
+    /// The error for a request that can never fit.
     pub fn too_large(&self) -> Status {
-        let limit = self.limit();
-        let text = format!("etcdserver: request needs more memory than --response-memory-bytes ({limit})");
+        let bytes = self.overdraft_limit();
+        let text =
+            format!("etcdserver: request needs more memory than --response-memory-bytes ({bytes}) allows");
         Status::new(Code::ResourceExhausted, text)
     }
 
@@ -195,6 +199,11 @@ impl MemoryBudget {
         self.update(&self.unsent, before, after);
     }
 
+    /// The memory of incomplete requests, accurate to `LARGE_RESPONSE_BYTES` per connection.
+    pub fn request_bytes(&self) -> usize {
+        self.requests.load(SeqCst)
+    }
+
     /// A connection's share of the incomplete requests has changed. Returns the new total.
     pub(super) fn update_requests(&self, before: usize, after: usize) -> usize {
         let change = after.wrapping_sub(before);
@@ -241,11 +250,11 @@ impl Claim {
         self.poll_for_room(bytes, bytes, waker)
     }
 
-    /// Like `poll`, for work that cannot be split. It waits for at most half of the budget, and overdraws the rest.
-    /// While the budget is overdrawn no other claim is granted, so there is one overdraft at a time.
+    /// Like `poll`, for work that cannot be split. It waits for half of the limit, or for more if the whole budget
+    /// needs that, and overdraws the rest. Meanwhile no other claim is granted, so there is one overdraft at a time.
     pub fn poll_with_overdraft(&mut self, bytes: usize, waker: &Waker) -> Poll<Result<Reservation, Status>> {
-        let is_allowed = bytes <= self.budget.overdraft_limit();
-        let room = if is_allowed { bytes.min(self.budget.limit() / 2) } else { bytes };
+        let limit = self.budget.limit();
+        let room = bytes.min(limit / 2).max(bytes.saturating_sub(self.budget.overdraft_limit() - limit));
         self.poll_for_room(room, bytes, waker)
     }
 
@@ -388,7 +397,8 @@ mod tests {
     fn overdrafts_run_one_at_a_time_and_do_not_need_an_idle_budget() {
         let budget = budget(100);
         let _slow_reader = budget.charge(10);
-        let first = budget.try_reserve_with_overdraft(None, 400).unwrap().unwrap();
+        assert!(budget.try_reserve_with_overdraft(None, 391).unwrap().is_none());
+        let first = budget.try_reserve_with_overdraft(None, 390).unwrap().unwrap();
         let mut second = budget.claim();
         assert!(second.poll_with_overdraft(101, Waker::noop()).is_pending());
         drop(first);

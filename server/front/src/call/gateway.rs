@@ -174,6 +174,19 @@ impl<'a> GatewayCall<'a> {
         }
     }
 
+    /// The bytes of requests that are not yet decoded.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.input.len()
+    }
+
+    /// Ends the call because incomplete requests hold too much memory.
+    pub(crate) fn reject_input(&mut self) {
+        (self.input, self.input_ended) = (BytesMut::new(), true);
+        self.state
+            .finish
+            .get_or_insert(Status::new(Code::ResourceExhausted, "etcdserver: too many requests"));
+    }
+
     pub(crate) fn end_input(&mut self) {
         self.input_ended = true;
     }

@@ -42,7 +42,7 @@ mod timer;
 mod unsent;
 mod wakers;
 
-pub use budget::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, Reservation};
+pub use budget::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;

@@ -12,7 +12,8 @@ use super::gateway::Http1Gateway;
 use super::websocket;
 use super::websocket::WebSocketGateway;
 use crate::call::{
-    EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, UnsentBytes, http_date,
+    EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, RequestBytes, UnsentBytes,
+    http_date,
 };
 use crate::net::{NetStream, Origin};
 
@@ -158,7 +159,7 @@ impl Connection {
 
     async fn body(&mut self, mut body: Body) -> io::Result<Option<Result<Bytes, Rejection>>> {
         let deadline = Instant::now() + self.event_loop.options.head_timeout;
-        let mut whole = BytesMut::new();
+        let (mut whole, mut held) = (BytesMut::new(), RequestBytes::for_loop(&self.event_loop));
         loop {
             match body.take(&mut self.buffer) {
                 Ok(Some(chunk)) => whole.extend_from_slice(&chunk),
@@ -172,6 +173,9 @@ impl Connection {
             if whole.len() > self.event_loop.options.max_http_body {
                 return Ok(Some(Err(TOO_LARGE)));
             }
+            if !held.set(whole.len()) {
+                return Ok(Some(Err(Rejection(429, "Too Many Requests"))));
+            }
         }
     }
 
@@ -184,7 +188,8 @@ impl Connection {
             out.extend_from_slice(CONTINUE);
         }
         let Head { body, keep_alive, supports_chunked, .. } = head;
-        let gateway = Http1Gateway { call, stream, buffer, body, out, supports_chunked, keep_alive };
+        let held = RequestBytes::for_loop(event_loop);
+        let gateway = Http1Gateway { call, held, stream, buffer, body, out, supports_chunked, keep_alive };
         let (rest, keep_alive) = gateway.run().await?;
         let keep_alive = keep_alive && !event_loop.is_stopping();
         self.write(&rest).await?;

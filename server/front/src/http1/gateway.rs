@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::body::Body;
 use super::connection::{BodyFraming, Rejection, append_head};
-use crate::call::{GatewayCall, ResponsePart};
+use crate::call::{GatewayCall, RequestBytes, ResponsePart};
 use crate::net::NetStream;
 
 /// Reading pauses at this many buffered bytes. A disconnect then goes unnoticed.
@@ -18,6 +18,7 @@ const MAX_READ_AHEAD: usize = 64 << 10;
 
 pub(super) struct Http1Gateway<'c> {
     pub(super) call: GatewayCall<'c>,
+    pub(super) held: RequestBytes,
     pub(super) stream: &'c mut NetStream,
     /// Input that is not yet decoded.
     pub(super) buffer: &'c mut BytesMut,
@@ -65,6 +66,10 @@ impl Http1Gateway<'_> {
                 let _ = Pin::new(&mut *self.stream).poll_flush(cx)?;
             }
             progressed |= self.feed_input()?;
+            if !self.held.set(self.call.input_bytes()) {
+                self.call.reject_input();
+                continue;
+            }
             progressed |= self.read(cx)?;
             if !progressed {
                 return Poll::Pending;

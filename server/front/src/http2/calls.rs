@@ -224,7 +224,7 @@ impl Connection {
     }
 
     /// Ends a call whose stream is closed.
-    fn cancel(&mut self, stream: StreamKey) {
+    pub(super) fn cancel(&mut self, stream: StreamKey) {
         if let Some((key, state)) = self.take(stream) {
             self.end_call(key, state, &CLIENT_CANCELED);
         }

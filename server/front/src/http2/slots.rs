@@ -53,7 +53,7 @@ impl State {
     }
 
     /// The memory that the call holds for its request's headers and unhandled bytes.
-    fn request_bytes(&self) -> usize {
+    pub(super) fn request_bytes(&self) -> usize {
         match self {
             State::Reading(reading) => {
                 reading.request.head.bytes + reading.body.as_deref().map_or(0, Deframer::len)

@@ -4,14 +4,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use http2::frame::code;
 use tokio::time::{Sleep, sleep_until};
 
 use super::connection::{Connection, End};
 use super::slots::State;
 use crate::call::{REPORT_STEP, STOPPED};
 
-/// How often a client that does not read is checked.
-const SLOW_READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a client that does not read, or does not complete its requests, is checked.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for a client to read its last responses before the connection closes.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_millis(400);
 
@@ -73,6 +74,9 @@ impl Connection {
         if !self.protocol.is_established() {
             timeouts.schedule(timeouts.settings_deadline);
         }
+        if self.request_bytes.held_since().is_some() {
+            timeouts.schedule(self.turn.now + STALL_CHECK_INTERVAL);
+        }
         let Some(due) = timeouts.next_due else { return Poll::Pending };
         if timeouts.armed.is_some_and(|armed| self.turn.now < armed && armed <= due) {
             return Poll::Pending;
@@ -106,6 +110,7 @@ impl Connection {
             tracing::debug!("keepalive ping timed out");
             return Err(End::Abrupt);
         }
+        self.reset_stalled_requests();
         for slot in self.slots.indices() {
             match self.slots.at(slot).and_then(|call| Some((call.stream, call.state.due()?))) {
                 Some((stream, due)) if due <= now => self.on_due(stream),
@@ -126,6 +131,26 @@ impl Connection {
         Ok(())
     }
 
+    /// Resets the requests that a client has left incomplete while their memory is short.
+    fn reset_stalled_requests(&mut self) {
+        let timeout = self.event_loop.options.head_timeout;
+        let is_stalled =
+            self.request_bytes.held_since().is_some_and(|since| since + timeout <= self.turn.now);
+        if !is_stalled || !self.request_bytes.is_over_limit() {
+            return;
+        }
+        for slot in self.slots.indices() {
+            let is_incomplete =
+                |state: &State| matches!(state, State::Reading(_)) || state.request_bytes() >= REPORT_STEP;
+            if let Some(stream) =
+                self.slots.at(slot).filter(|call| is_incomplete(&call.state)).map(|call| call.stream)
+            {
+                self.protocol.reset(stream, code::ENHANCE_YOUR_CALM);
+                self.cancel(stream);
+            }
+        }
+    }
+
     fn stop_calls(&mut self, is_selected: impl Fn(&State) -> bool) {
         for slot in self.slots.indices() {
             if let Some(call) = self.slots.at(slot).filter(|call| is_selected(&call.state)) {
@@ -142,7 +167,7 @@ impl Connection {
             self.timeouts.backlog = None;
             return Ok(());
         }
-        let next_check = now + SLOW_READER_CHECK_INTERVAL;
+        let next_check = now + STALL_CHECK_INTERVAL;
         let backlog = self.timeouts.backlog.get_or_insert(Backlog { since: now, written, next_check });
         // Pongs and small responses do not count as progress.
         if written - backlog.written >= REPORT_STEP as u64 {

@@ -8,6 +8,8 @@ use http2::hpack::Encoder;
 use crate::echo::Server;
 use crate::raw::{call, call_with, connect, fields, literals, next_frame, next_message};
 
+/// The total counts the bytes of a connection in these steps.
+const STEP: usize = front::grpc::LARGE_RESPONSE_BYTES;
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
@@ -64,8 +66,8 @@ fn incomplete_requests_of_all_connections_share_a_memory_limit() {
     const TOKEN_BYTES: usize = 3800;
     let server = Server::with(|options| options.max_receive_bytes = 0, front::loops::Protocols::GRPC);
     let mut socket = connect(&server);
-    let (token, allowed) =
-        ("t".repeat(TOKEN_BYTES), (front::loops::Options::default().unsent_bytes / TOKEN_BYTES) as u32);
+    let limit = front::loops::Options::default().unsent_bytes + STEP - 1;
+    let (token, allowed) = ("t".repeat(TOKEN_BYTES), (limit / TOKEN_BYTES) as u32);
     let (mut encoder, mut wire) = (Encoder::new(), Vec::new());
     let mut encode = || {
         let mut block = Vec::new();
@@ -89,9 +91,13 @@ fn incomplete_requests_of_all_connections_share_a_memory_limit() {
 
     let mut other = connect(&server);
     wire.clear();
-    frame::write(kind::HEADERS, flag::END_HEADERS, 1, &first, &mut wire);
+    let uncounted = (STEP / TOKEN_BYTES) as u32;
+    for number in 0..=uncounted {
+        let block = if number == 0 { &first } else { &repeated };
+        frame::write(kind::HEADERS, flag::END_HEADERS, 2 * number + 1, block, &mut wire);
+    }
     other.write_all(&wire).unwrap();
     let (header, _) =
         std::iter::from_fn(|| next_frame(&mut other)).find(|(header, _)| header.stream != 0).unwrap();
-    assert_eq!((header.kind, header.stream), (kind::RST_STREAM, 1));
+    assert_eq!((header.kind, header.stream), (kind::RST_STREAM, 2 * uncounted + 1));
 }
