@@ -10,18 +10,25 @@ use test_support::{Server, http, server_binary};
 const WIDTH: usize = 120;
 
 /// The page that lists flags and metrics.
-const MANUAL: &str = "docs/RUNNING.md";
+const MANUAL: &str = "docs/reference/CONFIGURATION.md";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// The relative path and the text of README and of each page in docs.
+/// The relative path and the text of README and of each page below docs.
 fn pages() -> Vec<(String, String)> {
-    let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().file_name());
-    let docs = docs.map(|name| format!("docs/{}", name.to_str().unwrap()));
-    let mut names: Vec<String> = docs.filter(|name| name.ends_with(".md")).collect();
-    names.push("README.md".to_owned());
+    let (mut names, mut dirs) = (vec!["README.md".to_owned()], vec!["docs".to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(root().join(&dir)).unwrap() {
+            let name = format!("{dir}/{}", entry.unwrap().file_name().to_str().unwrap());
+            if root().join(&name).is_dir() {
+                dirs.push(name);
+            } else if name.ends_with(".md") {
+                names.push(name);
+            }
+        }
+    }
     names.sort();
     names.into_iter().map(|name| (name.clone(), fs::read_to_string(root().join(name)).unwrap())).collect()
 }

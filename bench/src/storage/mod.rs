@@ -65,7 +65,7 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let kinds = selected(&arguments.only)?;
     if arguments.only.iter().any(|name| name == OTHER_STORES) {
-        note("peers: other stores are not measured here; docs/PERFORMANCE.md has their figures");
+        note("peers: other stores are not measured here; docs/reference/PERFORMANCE.md has their figures");
     }
     if kinds.is_empty() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Checks docs/CONTINUOUS-BACKUP.md against the binaries.
+//! Checks docs/reference/CONTINUOUS-BACKUP.md against the binaries.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -7,7 +7,7 @@ use test_support::{Server, binary};
 
 use super::{metrics, succeeds, wait_for_metric};
 
-const PAGE: &str = include_str!("../../../docs/CONTINUOUS-BACKUP.md");
+const PAGE: &str = include_str!("../../../docs/reference/CONTINUOUS-BACKUP.md");
 
 #[test]
 fn the_documented_commands_work_and_the_documented_metrics_are_served() {

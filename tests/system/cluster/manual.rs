@@ -1,4 +1,4 @@
-//! Runs the shell session of docs/CLUSTER.md, with only its ports replaced.
+//! Runs the shell session of docs/MACHINES.md, with only its ports replaced.
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::{Reaper, within};
 use test_support::{Port, TIMEOUT, binary};
 
-const PAGE: &str = include_str!("../../../docs/CLUSTER.md");
+const PAGE: &str = include_str!("../../../docs/MACHINES.md");
 
 /// An upper bound of the member numbers in that session.
 const MEMBERS: usize = 7;

@@ -1,5 +1,5 @@
-//! Fault tests: power cuts, disk failures, corruption and planted faults. `docs/RELIABILITY.md` lists what they cover
-//! and how to run larger campaigns.
+//! Fault tests: power cuts, disk failures, corruption and planted faults. `docs/development/RELIABILITY.md`
+//! lists what they cover and how to run larger campaigns.
 
 mod corruption;
 mod disk_failures;

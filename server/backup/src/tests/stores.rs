@@ -84,7 +84,7 @@ fn a_write_whose_response_is_lost_is_not_repeated() {
     }
 }
 
-/// docs/CONTINUOUS-BACKUP.md has these numbers.
+/// docs/reference/CONTINUOUS-BACKUP.md has these numbers.
 #[test]
 fn an_idle_cluster_stays_healthy_with_few_requests() {
     let defaults = (10 * SECOND, 360 * MINUTE, 7 * LONG);

@@ -1,4 +1,4 @@
-//! Seeded trials of clusters of real processes. See `docs/CLUSTER-TESTS.md`.
+//! Seeded trials of clusters of real processes. See `docs/development/CLUSTER-TESTS.md`.
 
 #![expect(clippy::print_stdout, reason = "a program's report")]
 

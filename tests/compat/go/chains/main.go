@@ -1,7 +1,8 @@
 // Chains compares Graven's verdicts on generated certificate chains with those of crypto/tls and crypto/x509.
 //
 // Every chain is presented in four real handshakes: by a client to Go and to a member, and by a server to Go and to
-// gravenctl. The verdicts must be equal, except that Graven must reject the keys that docs/COMPATIBILITY.md lists.
+// gravenctl. The verdicts must be equal, except that Graven must reject the keys that
+// docs/reference/COMPATIBILITY.md lists.
 //
 // usage: chains -graven PROGRAM -gravenctl PROGRAM [-count N] [-seed N] [-only INDEX]
 package main

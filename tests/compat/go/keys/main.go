@@ -3,8 +3,8 @@
 //
 // usage: keys [-seed N] [-cases N] [-only N] [-lie] GRAVEN GRAVENCTL
 //
-// Graven may differ only as docs/COMPATIBILITY.md lists. Each such form is marked where it is generated. Whenever Graven
-// rejects a file, or a certificate in it, its output must name the file.
+// Graven may differ only as docs/reference/COMPATIBILITY.md lists. Each such form is marked where it is generated.
+// Whenever Graven rejects a file, or a certificate in it, its output must name the file.
 package main
 
 import (
