@@ -10,8 +10,10 @@ pub struct StartOptions {
     pub allow_outdated_etcd: bool,
     /// Serve the console below `/console/` on the client port.
     pub console: bool,
-    /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
+    /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
+    /// Do not count requests by prefix and by client.
+    pub skip_request_counts: bool,
 }
 
 impl StartOptions {
@@ -21,6 +23,7 @@ impl StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
             console: flags.bool("console"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
+            skip_request_counts: !flags.bool("count-requests"),
         }
     }
 }

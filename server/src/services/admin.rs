@@ -2,7 +2,7 @@
 
 use front::grpc::{Outcome, Status};
 
-use super::admission::Admission;
+use super::admission::{Admission, no_validation};
 use super::key_queries::KeyHistory;
 use crate::auth::Access;
 use crate::member::Member;
@@ -20,6 +20,21 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ),
         ("Keys", "Changes") => {
             admission.admit_unary(console::check_changes, |_| Access::Identity, Member::changes)
+        }
+        ("Usage", "Space") => {
+            admission.admit_unary(usage::check_space, |_| Access::Identity, Member::usage_space)
+        }
+        ("Usage", "Traffic") => {
+            admission.admit_unary(usage::check_traffic, |_| Access::Identity, Member::usage_traffic)
+        }
+        ("Usage", "Clients") => {
+            admission.admit_unary(usage::check_clients, |_| Access::Admin, Member::usage_clients)
+        }
+        ("Usage", "SlowRequests") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::usage_slow_requests)
+        }
+        ("Usage", "RevisionTimes") => {
+            admission.admit_unary(usage::check_times, |_| Access::Identity, Member::usage_revision_times)
         }
         (service, method) => Status::unknown_method(service, method).into(),
     }
