@@ -1,0 +1,154 @@
+//! The input of the rules, and the list of findings that they fill.
+
+use std::cmp::Reverse;
+
+use admin_api::gravenpb::finding::Severity;
+use admin_api::gravenpb::{Finding, MemberFacts, MemberReport, RecentFacts};
+
+use crate::migration::{self, EtcdSettings};
+use crate::rules;
+use crate::words::names;
+
+/// What is known about a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    members: Vec<MemberReport>,
+    pub(crate) endpoints: Vec<Endpoint>,
+}
+
+/// A client endpoint at which something is wrong.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Endpoint {
+    /// It does not respond.
+    Unreachable {
+        /// As the user gave it.
+        address: String,
+        /// The reason.
+        error: String,
+    },
+    /// It belongs to another cluster.
+    Foreign {
+        /// As the user gave it.
+        address: String,
+        /// The id of that cluster.
+        cluster_id: u64,
+    },
+    /// It reports only its metrics, because the caller is not authenticated.
+    Restricted {
+        /// As the user gave it.
+        address: String,
+        /// The reason.
+        error: String,
+    },
+}
+
+impl Cluster {
+    /// Sorts the members by name, and sets `is_leader` and `lag_entries` from their facts.
+    pub fn new(mut members: Vec<MemberReport>, endpoints: Vec<Endpoint>) -> Cluster {
+        members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
+        let facts = || members.iter().filter_map(|member| member.facts.as_ref());
+        let newest = facts().filter(|facts| facts.leader != 0).max_by_key(|facts| facts.term);
+        let leader = newest.map(|facts| facts.leader);
+        let of_leader = facts().find(|facts| Some(facts.member_id) == leader).map(|facts| facts.commit_index);
+        let commit_index = of_leader.or(facts().map(|facts| facts.commit_index).max()).unwrap_or(0);
+        for member in &mut members {
+            member.is_leader = Some(member.id) == leader;
+            member.lag_entries =
+                member.facts.as_ref().map_or(0, |facts| commit_index.saturating_sub(facts.applied_index));
+        }
+        Cluster { members, endpoints }
+    }
+
+    /// The rows of the table.
+    pub fn members(&self) -> &[MemberReport] {
+        &self.members
+    }
+
+    /// The findings, worst first.
+    pub fn diagnose(&self) -> Vec<Finding> {
+        let mut findings = Findings::default();
+        rules::apply(self, &mut findings);
+        findings.sorted()
+    }
+
+    /// Like [`Cluster::diagnose`], with the obstacles to replacing etcd members by Graven.
+    pub fn diagnose_before_migration(&self, settings: &[EtcdSettings]) -> Vec<Finding> {
+        let mut findings = Findings::default();
+        rules::apply(self, &mut findings);
+        migration::apply(self, settings, &mut findings);
+        findings.sorted()
+    }
+
+    /// The members that reported facts.
+    pub(crate) fn examined(&self) -> impl Iterator<Item = (&MemberReport, &MemberFacts)> {
+        self.members.iter().filter_map(|member| Some((member, member.facts.as_ref()?)))
+    }
+}
+
+pub(crate) fn recent(facts: &MemberFacts) -> RecentFacts {
+    facts.recent.unwrap_or_default()
+}
+
+/// A finding without its members.
+#[derive(PartialEq)]
+pub(crate) struct Problem {
+    pub(crate) severity: Severity,
+    pub(crate) code: &'static str,
+    /// Without the first capital and the final period, so that the members' names can precede it.
+    pub(crate) cause: String,
+    pub(crate) remedy: String,
+}
+
+impl Problem {
+    pub(crate) fn new(
+        severity: Severity,
+        code: &'static str,
+        cause: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Problem {
+        Problem { severity, code, cause: cause.into(), remedy: remedy.into() }
+    }
+}
+
+/// Findings of one severity stay in the order of the rules, which puts causes before their effects.
+#[derive(Default)]
+pub(crate) struct Findings(Vec<Finding>);
+
+impl Findings {
+    /// `members` is empty for a problem of the whole cluster.
+    pub(crate) fn add(&mut self, members: &[&MemberReport], problem: Problem) {
+        let Problem { severity, code, cause, remedy } = problem;
+        let mut letters = cause.chars();
+        let cause = match members {
+            [] => format!("{}{}.", letters.next().unwrap_or_default().to_uppercase(), letters.as_str()),
+            _ => format!("{}: {cause}.", names(members)),
+        };
+        let members = members.iter().map(|member| member.id).collect();
+        self.0.push(Finding { severity: severity.into(), code: code.to_owned(), members, cause, remedy });
+    }
+
+    /// Applies a rule to each member that reported facts. Members with the same problem share one finding.
+    pub(crate) fn for_each<P: IntoIterator<Item = Problem>>(
+        &mut self,
+        cluster: &Cluster,
+        rule: impl Fn(&MemberFacts) -> P,
+    ) {
+        let mut problems: Vec<(Vec<&MemberReport>, Problem)> = Vec::new();
+        for (member, facts) in cluster.examined() {
+            for problem in rule(facts) {
+                match problems.iter_mut().find(|(_, known)| *known == problem) {
+                    Some((members, _)) if members.last().is_some_and(|last| last.id == member.id) => {}
+                    Some((members, _)) => members.push(member),
+                    None => problems.push((vec![member], problem)),
+                }
+            }
+        }
+        problems.into_iter().for_each(|(members, problem)| self.add(&members, problem));
+    }
+
+    fn sorted(mut self) -> Vec<Finding> {
+        self.0.sort_by_key(|finding| Reverse(finding.severity));
+        self.0
+    }
+}

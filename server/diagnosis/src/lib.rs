@@ -1,0 +1,21 @@
+//! The rules of `gravenctl doctor` and of the RPC `Diagnose`: pure functions from facts about members to findings.
+//!
+//! This crate does no I/O and reads no clock. A member collects the facts from its peers, and `gravenctl` also from
+//! etcd's metrics ([`Scrape`]). Facts come from the network, so no rule may panic on any figure. A figure that a member
+//! does not report is 0, and causes no finding.
+//!
+//! Load alone is never a finding. A rule reports harm, such as a quota that will soon be full, and names the load that
+//! causes it.
+
+mod cluster;
+mod counters;
+mod migration;
+mod rules;
+mod scrape;
+mod words;
+
+pub use cluster::{Cluster, Endpoint};
+pub use counters::Counters;
+pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
+pub use scrape::Scrape;
+pub use words::{display_name, duration};

@@ -1,0 +1,206 @@
+//! The quorum, members that are down, and the connections between members.
+//!
+//! A member receives a peer's messages on a connection that it dials itself. So a member with a wrong peer URL still
+//! hears the leader, and posts its responses: it is active, although no peer is connected to it.
+
+use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use admin_api::gravenpb::{MemberFacts, MemberReport, PeerFacts};
+
+use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
+use crate::words::{display_name, names};
+
+/// A member that has just started may not be connected yet.
+const MIN_UPTIME_MS: u64 = 5000;
+/// In five minutes. A rolling restart of three members causes up to three.
+const MANY_LEADER_CHANGES: u64 = 4;
+
+pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
+    endpoints(cluster, findings);
+    if cluster.examined().next().is_none() {
+        return;
+    }
+    quorum(cluster, findings);
+    let mut misaddressed = Vec::new();
+    for member in cluster.members() {
+        if let Some(problem) = wrong_peer_url(cluster, member) {
+            misaddressed.push(member.id);
+            findings.add(&[member], problem);
+        } else if let Some(problem) = without_facts(cluster, member) {
+            findings.add(&[member], problem);
+        }
+    }
+    partition(cluster, &misaddressed, findings);
+    findings.for_each(cluster, lagging);
+    leader_changes(cluster, findings);
+}
+
+fn peer(facts: &MemberFacts, id: u64) -> Option<&PeerFacts> {
+    facts.peers.iter().find(|peer| peer.id == id)
+}
+
+/// Whether the member responds, to the caller or to the cluster. Connections to a frozen process stay open for some
+/// seconds, so they count only if the leader has not reported.
+fn is_running(cluster: &Cluster, member: &MemberReport) -> bool {
+    let is_heard = || match cluster.examined().find(|(other, _)| other.is_leader) {
+        Some((_, leader)) => peer(leader, member.id).is_some_and(|peer| peer.is_active),
+        None => cluster.examined().any(|(_, facts)| peer(facts, member.id).is_some_and(|peer| peer.is_connected)),
+    };
+    member.facts.is_some() || member.error.is_empty() || is_heard()
+}
+
+/// The voters that run, and those that do not.
+fn voters(cluster: &Cluster) -> (Vec<&MemberReport>, Vec<&MemberReport>) {
+    cluster.members().iter().filter(|member| !member.is_learner).partition(|member| is_running(cluster, member))
+}
+
+fn endpoints(cluster: &Cluster, findings: &mut Findings) {
+    let is_unreachable = |endpoint: &&Endpoint| matches!(endpoint, Endpoint::Unreachable { .. });
+    let down = cluster.members().iter().filter(|member| !is_running(cluster, member)).count();
+    // Endpoints and client URLs may be spelled differently, so only their numbers are compared.
+    let are_explained = cluster.endpoints.iter().filter(is_unreachable).count() <= down;
+    let mut restricted = Vec::new();
+    for endpoint in &cluster.endpoints {
+        let problem = match endpoint {
+            Endpoint::Unreachable { .. } if are_explained => continue,
+            Endpoint::Unreachable { address, error } => Problem::new(
+                if cluster.examined().next().is_none() { Critical } else { Warning },
+                "endpoint-unreachable",
+                format!("the endpoint {address} does not respond ({error})"),
+                "Check the address, the TLS flags, and that the member runs. A member that starts without a quorum \
+                 serves no clients until it has one.",
+            ),
+            Endpoint::Foreign { address, cluster_id } => Problem::new(
+                Critical,
+                "two-clusters",
+                format!("the endpoint {address} belongs to another cluster ({cluster_id:x}), which has other data"),
+                "Take it out of the clients' endpoints. If it was meant to join, save its data, and add it again with \
+                 an empty data directory and --initial-cluster-state existing.",
+            ),
+            Endpoint::Restricted { error, .. } => {
+                restricted.push(error);
+                continue;
+            }
+        };
+        findings.add(&[], problem);
+    }
+    if let Some(error) = restricted.first() {
+        let cause = format!("only metrics were examined, because the caller is not authenticated ({error})");
+        let remedy = "Pass --user. A login needs a quorum, whereas --cert and --auth-jwt-token also work without one.";
+        findings.add(&[], Problem::new(Note, "metrics-only", cause, remedy));
+    }
+}
+
+fn quorum(cluster: &Cluster, findings: &mut Findings) {
+    if cluster.examined().any(|(_, facts)| facts.leader != 0) {
+        return;
+    }
+    let (running, down) = voters(cluster);
+    let (count, all) = (running.len(), running.len() + down.len());
+    let quorum = all / 2 + 1;
+    let problem = if count < quorum {
+        let cause = format!(
+            "there is no quorum: {count} of {all} voters respond, and {quorum} are needed. Writes and linearizable \
+             reads fail"
+        );
+        let remedy = format!(
+            "Start or reconnect {}. Only if their data is lost, stop all members and continue from one with \
+             --force-new-cluster, or restore a backup.",
+            names(&down)
+        );
+        Problem::new(Critical, "no-quorum", cause, remedy)
+    } else {
+        let cause = format!("there is no leader, although {count} of {all} voters respond");
+        let remedy = "An election takes a few seconds. If this lasts, check the disks and the network between members.";
+        Problem::new(Critical, "no-leader", cause, remedy)
+    };
+    findings.add(&[], problem);
+}
+
+/// A running member that no other can dial, although it reaches them.
+fn wrong_peer_url(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
+    let observers = cluster.examined().filter(|(_, facts)| facts.uptime_ms >= MIN_UPTIME_MS);
+    let views: Vec<_> = observers.filter_map(|(_, facts)| peer(facts, member.id)).collect();
+    let reaches_others = match &member.facts {
+        Some(facts) => facts.uptime_ms >= MIN_UPTIME_MS && facts.peers.iter().any(|peer| peer.is_connected),
+        None => views.iter().any(|view| view.is_active),
+    };
+    if !reaches_others || views.is_empty() || views.iter().any(|view| view.is_connected) {
+        return None;
+    }
+    let mut cause = format!("the member runs, but no other can reach its peer URL {}", member.peer_urls.join(","));
+    let advertised = member.facts.as_ref().map_or(&[][..], |facts| &facts.advertised_peer_urls);
+    let update = format!("gravenctl member update {:x} --peer-urls", member.id);
+    let remedy = if advertised.iter().any(|url| !member.peer_urls.contains(url)) {
+        cause += &format!(". It advertises {}", advertised.join(","));
+        format!("Correct the member list: `{update} {}`.", advertised.join(","))
+    } else {
+        format!(
+            "Compare the URL with the member's --listen-peer-urls, its peer certificate, DNS and the firewall. \
+             `{update} URL` corrects the member list."
+        )
+    };
+    Some(Problem::new(Warning, "wrong-peer-url", cause.trim_end(), remedy))
+}
+
+fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
+    if member.facts.is_some() {
+        return None;
+    }
+    let (id, error) = (member.id, if member.error.is_empty() { "it reports no facts to peers" } else { &member.error });
+    if is_running(cluster, member) {
+        let cause = format!("the member runs, but was not examined ({error})");
+        let remedy = "Run `gravenctl doctor` with its client URL among the --endpoints.";
+        return Some(Problem::new(Note, "not-examined", cause, remedy));
+    }
+    let (running, down) = voters(cluster);
+    let is_at_limit = running.len() == (running.len() + down.len()) / 2 + 1 && !member.is_learner;
+    let risk = if is_at_limit { ". One more failure loses the quorum" } else { "" };
+    Some(if member.name.is_empty() && !member.peer_urls.is_empty() {
+        let cause = format!("the member was added at {}, but has never started{risk}", member.peer_urls.join(","));
+        let remedy = format!(
+            "Start it with --initial-cluster-state existing, or remove it: `gravenctl member remove {id:x}`."
+        );
+        Problem::new(Warning, "member-not-started", cause, remedy)
+    } else {
+        let cause = format!("the member is stopped, frozen or cut off ({error}){risk}");
+        let remedy = format!(
+            "Start it, or read the last line of its log. If its data is lost, run `gravenctl member remove {id:x}` and \
+             add it again."
+        );
+        Problem::new(Warning, "member-down", cause, remedy)
+    })
+}
+
+/// Running members that cannot dial each other.
+fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
+    let settled = || cluster.examined().filter(|(_, facts)| facts.uptime_ms >= MIN_UPTIME_MS);
+    let mut cuts = Vec::new();
+    for (from, facts) in settled() {
+        let is_cut = |to: &&MemberReport| peer(facts, to.id).is_some_and(|peer| !peer.is_connected);
+        let others = settled().map(|(to, _)| to).filter(|to| !misaddressed.contains(&to.id));
+        let unreachable: Vec<_> = others.filter(is_cut).collect();
+        if !unreachable.is_empty() {
+            cuts.push(format!("{} cannot reach {}", display_name(from), names(&unreachable)));
+        }
+    }
+    if !cuts.is_empty() {
+        let cause = format!("the network between members is cut: {}", cuts.join("; "));
+        let remedy = "Check firewalls, routes and peer certificates. The members' logs give the error of each attempt.";
+        findings.add(&[], Problem::new(Warning, "network-partition", cause, remedy));
+    }
+}
+
+fn lagging(facts: &MemberFacts) -> Option<Problem> {
+    let remedy = "This ends by itself after a restart or a snapshot. Otherwise check its disk, CPU and network.";
+    facts.is_lagging.then(|| Problem::new(Warning, "member-lagging", "the member is seconds behind the leader", remedy))
+}
+
+fn leader_changes(cluster: &Cluster, findings: &mut Findings) {
+    let changes = cluster.examined().map(|(_, facts)| recent(facts).leader_changes).max().unwrap_or(0);
+    if changes >= MANY_LEADER_CHANGES {
+        let cause = format!("the leader has changed {changes} times within five minutes");
+        let remedy = "Unless members were restarted, look for stalls of disks, CPU limits and packet loss. \
+                      --election-timeout should be ten round trips between members or more.";
+        findings.add(&[], Problem::new(Warning, "leader-changes", cause, remedy));
+    }
+}

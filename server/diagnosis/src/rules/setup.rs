@@ -1,0 +1,119 @@
+//! Certificates, clocks, backups, and members that are configured differently.
+
+use std::collections::BTreeSet;
+
+use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
+use admin_api::gravenpb::{MemberFacts, MemberReport};
+use text::byte_size;
+
+use crate::cluster::{Cluster, Findings, Problem};
+use crate::words::{millis, names};
+
+const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
+/// As in etcd.
+const MAX_CLOCK_DRIFT_MS: u64 = 1000;
+/// A backup is stale after this many times `--backup-max-lag`.
+const STALE_BACKUP_LAGS: u64 = 3;
+/// For a member that reports only its metrics.
+const ASSUMED_BACKUP_LAG_MS: u64 = 60_000;
+
+pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
+    findings.for_each(cluster, certificates);
+    clock_drift(cluster, findings);
+    stale_backup(cluster, findings);
+    differences(cluster, findings);
+}
+
+fn certificates(facts: &MemberFacts) -> Vec<Problem> {
+    let problems = facts.certificates.iter().filter_map(|certificate| {
+        let left = certificate.expires_at_ms.saturating_sub(facts.time_ms);
+        let time = millis(left.unsigned_abs());
+        let (severity, code, state) = match left {
+            ..=0 => (Critical, "certificate-expired", format!("expired {time} ago")),
+            1..CERTIFICATE_WARNING_MS => (Warning, "certificate-expiring", format!("expires in {time}")),
+            _ => return None,
+        };
+        let name = text::quote(certificate.common_name.as_bytes());
+        let cause = format!("the certificate {name} in {} {state}", certificate.file);
+        let remedy = "Renew it, or remove a CA that is no longer used. The member reloads the file by itself.";
+        Some(Problem::new(severity, code, cause, remedy))
+    });
+    problems.collect()
+}
+
+/// How far the member's clock is ahead of each clock that it disagrees with, by its own or the other's measurement.
+fn drifts(cluster: &Cluster, member: &MemberReport) -> Vec<i64> {
+    let seen = |observer: &MemberReport, id| {
+        let peer = observer.facts.as_ref()?.peers.iter().find(|peer| peer.id == id)?;
+        Some(peer.clock_drift_ms).filter(|drift| drift.unsigned_abs() > MAX_CLOCK_DRIFT_MS)
+    };
+    let drift = |other| seen(other, member.id).or_else(|| seen(member, other.id).map(i64::saturating_neg));
+    cluster.members().iter().filter_map(drift).collect()
+}
+
+/// Blames the members that disagree with the most others.
+fn clock_drift(cluster: &Cluster, findings: &mut Findings) {
+    let all: Vec<_> = cluster.members().iter().map(|member| (member, drifts(cluster, member))).collect();
+    let most = all.iter().map(|(_, drifts)| drifts.len()).max().unwrap_or(0);
+    for (member, drifts) in all.iter().filter(|(_, drifts)| most > 0 && drifts.len() == most) {
+        let direction = if drifts[0] > 0 { "ahead of" } else { "behind" };
+        let others = if most == 1 { "another member's" } else { "the other members'" };
+        let cause = format!("the clock is {} {direction} {others}", millis(drifts[0].unsigned_abs()));
+        let remedy = "Check NTP on that machine. Certificates, signed tokens and restores to a time depend on clocks.";
+        findings.add(&[member], Problem::new(Warning, "clock-drift", cause, remedy));
+    }
+}
+
+/// The backup is as recent as the newest state that any member knows of.
+fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
+    let backups = || cluster.examined().filter_map(|(_, facts)| Some((facts, facts.backup?)));
+    let Some(max_lag_ms) = backups().map(|(_, backup)| backup.max_lag_ms).max() else { return };
+    let limit_ms = if max_lag_ms == 0 { ASSUMED_BACKUP_LAG_MS } else { max_lag_ms }.saturating_mul(STALE_BACKUP_LAGS);
+    let restorable = backups().map(|(_, backup)| backup).filter(|backup| backup.is_restorable);
+    let mut cause = match restorable.min_by_key(|backup| backup.age_ms) {
+        Some(newest) if newest.age_ms > limit_ms => {
+            format!("the backup is {} old, and ends at revision {}", millis(newest.age_ms), newest.revision)
+        }
+        None if backups().any(|(facts, _)| facts.uptime_ms > limit_ms) => {
+            "the backup has no state that is known to be restorable".to_owned()
+        }
+        _ => return,
+    };
+    let leader = cluster.examined().find(|(member, _)| member.is_leader);
+    let remedy = if leader.is_some_and(|(_, facts)| facts.backup.is_none()) {
+        cause += ". Only the leader writes it, and the leader has no --backup-url";
+        "Give all members the same --backup-url."
+    } else {
+        "The leader's log gives the error. Check the address, the credentials and the space of --backup-url."
+    };
+    findings.add(&[], Problem::new(Warning, "backup-stale", cause, remedy));
+}
+
+fn differences(cluster: &Cluster, findings: &mut Findings) {
+    let distinct = |of: fn(&MemberFacts) -> String| {
+        let values: BTreeSet<String> = cluster.examined().map(|(_, facts)| of(facts)).collect();
+        (values.len() > 1).then(|| Vec::from_iter(values).join(", "))
+    };
+    let quota = |facts: &MemberFacts| if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) };
+    if let Some(quotas) = distinct(quota) {
+        let cause = format!("the members have different quotas ({quotas}), and the smallest stops writes on all");
+        findings.add(&[], Problem::new(Note, "quotas-differ", cause, "Give all the same --quota-backend-bytes."));
+    }
+    let version = |facts: &MemberFacts| match facts.graven_version.as_str() {
+        "" => format!("etcd {}", facts.etcd_version),
+        version => format!("Graven {version}"),
+    };
+    if let Some(versions) = distinct(version) {
+        let cause = format!("the members run different versions ({versions})");
+        findings.add(&[], Problem::new(Note, "versions-differ", cause, "Complete the upgrade or migration."));
+    }
+    let (learners, voters): (Vec<_>, Vec<_>) = cluster.members().iter().partition(|member| member.is_learner);
+    if !voters.is_empty() && voters.len().is_multiple_of(2) {
+        let cause = format!("{} voters survive no more failures than {}", voters.len(), voters.len() - 1);
+        let remedy = match learners.as_slice() {
+            [] => "Add or remove a member.".to_owned(),
+            learners => format!("Promote {} with `gravenctl member promote`.", names(learners)),
+        };
+        findings.add(&[], Problem::new(Note, "even-voters", cause, remedy));
+    }
+}

@@ -1,0 +1,242 @@
+//! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
+
+use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
+
+use crate::Counters;
+
+/// The series of one response to `GET /metrics`.
+#[derive(Clone, Debug, Default)]
+pub struct Scrape(Vec<Series>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct Series {
+    name: String,
+    labels: Vec<(String, String)>,
+    value: f64,
+}
+
+impl Series {
+    /// `None` for a comment or an invalid line.
+    fn parse(line: &str) -> Option<Series> {
+        let (name, mut rest) = line.split_at(line.find(['{', ' ']).filter(|_| !line.starts_with('#'))?);
+        let mut labels = Vec::new();
+        while let Some(pair) = rest.strip_prefix(['{', ',']) {
+            let Some((label, quoted)) = pair.split_once("=\"") else {
+                rest = pair;
+                break;
+            };
+            let value;
+            (value, rest) = unquote(quoted)?;
+            labels.push((label.to_owned(), value));
+        }
+        let value = rest.trim_start_matches('}').split_whitespace().next()?.parse().ok()?;
+        Some(Series { name: name.to_owned(), labels, value })
+    }
+
+    fn label(&self, name: &str) -> &str {
+        self.labels.iter().find(|(label, _)| label == name).map_or("", |(_, value)| value)
+    }
+
+    fn id(&self, label: &str) -> u64 {
+        u64::from_str_radix(self.label(label), 16).unwrap_or(0)
+    }
+}
+
+/// Reads a label's value up to its closing quote. Also returns the text after that.
+fn unquote(text: &str) -> Option<(String, &str)> {
+    let (mut value, mut letters) = (String::new(), text.chars());
+    loop {
+        match letters.next()? {
+            '"' => return Some((value, letters.as_str())),
+            '\\' => value.push(letters.next().map(|letter| if letter == 'n' { '\n' } else { letter })?),
+            letter => value.push(letter),
+        }
+    }
+}
+
+fn millis(seconds: f64) -> i64 {
+    (seconds * 1000.0) as i64
+}
+
+impl Scrape {
+    /// Skips invalid lines, and the many series of gRPC and Go.
+    pub fn parse(text: &str) -> Scrape {
+        let lines = text.lines().filter(|line| !line.starts_with("grpc_") && !line.starts_with("go_"));
+        Scrape(lines.filter_map(Series::parse).collect())
+    }
+
+    fn all(&self, name: &str) -> impl Iterator<Item = &Series> {
+        self.0.iter().filter(move |series| series.name == name)
+    }
+
+    fn value(&self, name: &str) -> Option<f64> {
+        self.all(name).next().map(|series| series.value)
+    }
+
+    /// 0 if it is missing or negative.
+    fn count(&self, name: &str) -> u64 {
+        self.value(name).unwrap_or(0.0) as u64
+    }
+
+    /// The series that are not 0.
+    fn set(&self, name: &str) -> impl Iterator<Item = &Series> {
+        self.all(name).filter(|series| series.value > 0.0)
+    }
+
+    fn label(&self, name: &str, label: &str) -> String {
+        self.set(name).next().map_or("", |series| series.label(label)).to_owned()
+    }
+
+    /// The ids of all listed members, its own first, each with whether it is known to be a learner.
+    pub fn members(&self) -> Vec<(u64, bool)> {
+        let own = self.member_id();
+        let others = self.set("etcd_network_known_peers").map(|series| series.id("Remote"));
+        let others = others.filter(|id| *id != own).map(|id| (id, false));
+        [(own, self.count("etcd_server_is_learner") > 0)].into_iter().chain(others).collect()
+    }
+
+    /// 0 if these are not the metrics of a member.
+    pub fn member_id(&self) -> u64 {
+        self.set("etcd_server_id").next().map_or(0, |series| series.id("server_id"))
+    }
+
+    /// Whether the member knows a leader. The metrics do not say which.
+    pub fn has_leader(&self) -> bool {
+        self.count("etcd_server_has_leader") > 0
+    }
+
+    /// etcd compares the length of its file with the quota.
+    fn quota_used_bytes(&self) -> u64 {
+        let file = || self.value("etcd_mvcc_db_total_size_in_bytes");
+        self.value("graven_quota_used_bytes").or_else(file).unwrap_or(0.0) as u64
+    }
+
+    /// The counters from which recent figures follow.
+    pub fn counters(&self) -> Counters {
+        let mut below = 0;
+        let syncs = self.all("etcd_disk_wal_fsync_duration_seconds_bucket").map(|series| {
+            let bound = series.label("le").parse().unwrap_or(f64::INFINITY);
+            let count = series.value as u64;
+            ((bound * 1e6).round() as u64, count.saturating_sub(std::mem::replace(&mut below, count)))
+        });
+        Counters {
+            syncs: syncs.collect(),
+            quota_used_bytes: self.quota_used_bytes(),
+            revision: self.count("etcd_debugging_mvcc_current_revision"),
+            leader_changes: self.count("etcd_server_leader_changes_seen_total"),
+            rejected_for_memory: self.count("graven_refused_for_memory_total"),
+            rejected_logins: self.count("graven_logins_refused_total"),
+            slow_watchers: self.count("etcd_debugging_mvcc_slow_watcher_total"),
+        }
+    }
+
+    /// The facts that the metrics contain. `time_ms` is the member's time.
+    pub fn facts(&self, time_ms: i64) -> MemberFacts {
+        let (member_id, is_leader) = (self.member_id(), self.count("etcd_server_is_leader") > 0);
+        let time = |name| self.value(name).map_or(0, millis);
+        let started_ms = self.value("process_start_time_seconds").map_or(time_ms, millis);
+        let stall_ms = time("graven_disk_stall_seconds").max(time("graven_database_stall_seconds"));
+        let alarms = self.set("etcd_debugging_server_alarms").map(|series| AlarmFacts {
+            member_id: series.id("server_id"),
+            name: series.label("alarm_type").to_owned(),
+        });
+        let certificates = self.all("graven_certificate_expiry_seconds").map(|series| CertificateFacts {
+            file: series.label("file").to_owned(),
+            common_name: series.label("common_name").to_owned(),
+            expires_at_ms: millis(series.value),
+        });
+        MemberFacts {
+            member_id,
+            graven_version: self.graven_version(),
+            etcd_version: self.label("etcd_server_version", "server_version"),
+            cluster_version: self.label("etcd_cluster_version", "cluster_version"),
+            time_ms,
+            uptime_ms: time_ms.saturating_sub(started_ms).max(0).cast_unsigned(),
+            leader: if is_leader { member_id } else { 0 },
+            commit_index: self.count("etcd_server_proposals_committed_total"),
+            applied_index: self.count("etcd_server_proposals_applied_total"),
+            peers: self.peers(is_leader),
+            alarms: alarms.collect(),
+            revision: self.count("etcd_debugging_mvcc_current_revision").cast_signed(),
+            compact_revision: self.count("etcd_debugging_mvcc_compact_revision").cast_signed(),
+            compacted_at_ms: time("etcd_debugging_mvcc_db_compaction_last"),
+            keys: self.count("etcd_debugging_mvcc_keys_total"),
+            file_bytes: self.count("etcd_mvcc_db_total_size_in_bytes"),
+            in_use_bytes: self.count("etcd_mvcc_db_total_size_in_use_in_bytes"),
+            quota_bytes: self.count("etcd_server_quota_backend_bytes"),
+            quota_used_bytes: self.quota_used_bytes(),
+            stall_ms: stall_ms.max(0).cast_unsigned(),
+            corruptions: self
+                .count("graven_scrub_damage_total")
+                .saturating_add(self.count("graven_log_renewals_total")),
+            repaired_at_ms: time("graven_last_repair_seconds"),
+            open_files: self.count("process_open_fds"),
+            max_open_files: self.count("process_max_fds"),
+            watchers: self.count("etcd_debugging_mvcc_watcher_total"),
+            certificates: certificates.collect(),
+            backup: self.backup(),
+            ..MemberFacts::default()
+        }
+    }
+
+    /// Releases before 0.2 do not report their version.
+    fn graven_version(&self) -> String {
+        match self.label("graven_build_info", "version") {
+            version if version.is_empty() && self.value("graven_disk_stalls_total").is_some() => "?".to_owned(),
+            version => version,
+        }
+    }
+
+    fn peers(&self, is_leader: bool) -> Vec<PeerFacts> {
+        let peers = self.members().into_iter().skip(1).map(|(id, _)| {
+            let is_connected = self.set("etcd_network_active_peers").any(|series| series.id("Remote") == id);
+            let drift = self.all("graven_peer_clock_drift_seconds").find(|series| series.id("To") == id);
+            let clock_drift_ms = drift.map_or(0, |series| millis(series.value));
+            PeerFacts { id, is_connected, is_active: is_leader && is_connected, clock_drift_ms }
+        });
+        peers.collect()
+    }
+
+    fn backup(&self) -> Option<BackupFacts> {
+        let age = self.value("graven_backup_age_seconds")?;
+        Some(BackupFacts {
+            is_restorable: age.is_finite(),
+            age_ms: if age.is_finite() { (age * 1000.0) as u64 } else { 0 },
+            revision: self.count("graven_backup_revision").cast_signed(),
+            max_lag_ms: 0,
+            failures: self.count("graven_backup_failures_total"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r#"# HELP etcd_server_id Server or member ID
+etcd_server_id{server_id="a"} 1
+etcd_server_is_leader 1
+etcd_server_quota_backend_bytes 2.147483648e+09
+etcd_network_known_peers{Local="a",Remote="a"} 1
+etcd_network_known_peers{Local="a",Remote="b"} 1
+etcd_network_known_peers{Local="a",Remote="c"} 0
+etcd_network_active_peers{Local="a",Remote="b",} 1 1700000000
+etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 3
+etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 5
+graven_peer_clock_drift_seconds{To="b"} -2.5
+graven_backup_age_seconds +Inf
+graven_certificate_expiry_seconds{common_name="é \"x\",y=\"} 1\n",file="a\\b"} 7
+"#;
+
+    #[test]
+    fn reads_labels_exponents_and_histograms() {
+        let scrape = Scrape::parse(TEXT);
+        let facts = scrape.facts(0);
+        assert_eq!((facts.member_id, facts.leader, facts.quota_bytes), (10, 10, 2 << 30));
+        assert_eq!(facts.peers, [PeerFacts { id: 11, is_connected: true, is_active: true, clock_drift_ms: -2500 }]);
+        assert!(!facts.backup.unwrap().is_restorable);
+        let (file, common_name) = ("a\\b".to_owned(), "é \"x\",y=\"} 1\n".to_owned());
+        assert_eq!(facts.certificates, [CertificateFacts { file, common_name, expires_at_ms: 7000 }]);
+        assert_eq!(scrape.counters().syncs, [(1000, 3), (u64::MAX, 2)]);
+    }
+}

@@ -1,0 +1,38 @@
+//! Names and durations in findings and tables.
+
+use admin_api::gravenpb::MemberReport;
+
+/// A member's name, or its id if it has none.
+pub fn display_name(member: &MemberReport) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+/// A duration in one unit, with about two digits.
+pub fn duration(micros: u64) -> String {
+    const SECOND: u64 = 1_000_000;
+    const MINUTE: u64 = 60 * SECOND;
+    const HOUR: u64 = 60 * MINUTE;
+    let units = [(48 * HOUR, 24 * HOUR, "days"), (2 * HOUR, HOUR, "h"), (2 * MINUTE, MINUTE, "min"), (SECOND, SECOND, "s")];
+    let (_, unit, name) = units.into_iter().find(|(from, ..)| micros >= *from).unwrap_or((0, 1000, "ms"));
+    let value = micros as f64 / unit as f64;
+    let decimals = if value < 1.0 { 2 } else { usize::from(value < 10.0 && unit <= SECOND) };
+    format!("{value:.decimals$} {name}")
+}
+
+pub(crate) fn millis(millis: u64) -> String {
+    duration(millis.saturating_mul(1000))
+}
+
+pub(crate) fn names(members: &[&MemberReport]) -> String {
+    members.iter().map(|member| display_name(member)).collect::<Vec<_>>().join(", ")
+}
+
+/// The name is empty if the caller may not see it.
+pub(crate) fn client(name: &str) -> String {
+    if name.is_empty() { "a client".to_owned() } else { format!("the client {name}") }
+}
+
+/// The prefix is empty if the caller may not see it.
+pub(crate) fn under(prefix: &[u8]) -> String {
+    if prefix.is_empty() { String::new() } else { format!(" under {}", text::quote(prefix)) }
+}
