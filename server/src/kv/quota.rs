@@ -47,6 +47,10 @@ impl Quota {
         self.bytes
     }
 
+    pub(crate) fn enforced_bytes(&self) -> Option<u64> {
+        self.is_enforced.then_some(self.bytes.unsigned_abs())
+    }
+
     pub(crate) fn has_capacity(&self, cost: u64) -> bool {
         cost == 0 || !self.is_enforced || self.sizes.data_bytes() + cost < self.bytes.unsigned_abs()
     }

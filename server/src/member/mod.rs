@@ -3,6 +3,7 @@
 mod availability;
 mod continuation;
 mod environment;
+mod health_history;
 mod hub_sink;
 #[cfg(test)]
 mod install_tests;

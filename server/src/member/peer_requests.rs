@@ -61,6 +61,18 @@ impl Member {
         self.environment().request(id, request, limit)
     }
 
+    /// Like [`Member::request_peer`], with the reason of a failure, and with one `limit` for all of the peer's URLs.
+    pub(crate) async fn request_peer_or_error(&self, id: u64, request: Request, limit: Duration) -> Result<Response, String> {
+        let peers = self.peering.peers.get().ok_or("this member is starting")?;
+        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
+        let response = timeout(limit, peers.request(id, &request, limit)).await;
+        response.unwrap_or(Err(peers::Error::Timeout)).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn is_connected_to(&self, id: u64) -> bool {
+        self.peering.peers.get().is_some_and(|peers| peers.active_since(id).is_some())
+    }
+
     /// Sends a request to all other members concurrently.
     pub(crate) async fn request_all_peers(
         &self,

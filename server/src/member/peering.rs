@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Member;
 use super::availability::Availability;
 use super::environment::{BoxFuture, Environment, ServerEnvironment};
+use super::health_history::HealthHistory;
 use super::peer_requests::ForwardLimiter;
 use super::read_threads::ReadThreads;
 use crate::apply::TaskNotifier;
@@ -33,6 +34,7 @@ pub struct Peering {
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
     pub(crate) availability: Availability,
+    pub(crate) health: HealthHistory,
     pub(super) forwarding: ForwardLimiter,
     pub(super) read_threads: ReadThreads,
     /// The calls for which a task runs. A message cancels the task.
@@ -52,6 +54,7 @@ impl Peering {
             peers,
             last_stall_transfer: Mutex::default(),
             availability: Availability::default(),
+            health: HealthHistory::default(),
             read_threads: ReadThreads::default(),
             calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.

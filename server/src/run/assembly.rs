@@ -113,6 +113,7 @@ pub(super) fn assemble(
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
+    member.start_health_history(config);
     Ok((
         Assembled { member, tasks, links, transport, driver, _watchdog: watchdog, _peers_file, data_dir },
         loops,

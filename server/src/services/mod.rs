@@ -7,6 +7,7 @@ mod auth_retry;
 mod cluster;
 mod concurrency;
 mod debug;
+mod doctor;
 mod error_precedence;
 mod health;
 mod http;

@@ -10,6 +10,7 @@ use front::grpc::{self, CallId, Metadata, Status};
 use front::http::{HttpRequest, HttpResponse};
 use prost::Message;
 
+use super::doctor::FACTS_PATH;
 use super::http::plain_error;
 use crate::auth::{Access, Credentials};
 use crate::cluster::GRAVEN_HEADER;
@@ -64,6 +65,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             member.catch_up().await.map_err(unavailable)?;
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
+        ("GET", FACTS_PATH) => Ok(protobuf(&member.facts().await)),
         ("POST", "/leases") => renew(member, request).await,
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {

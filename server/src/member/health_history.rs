@@ -1,0 +1,170 @@
+//! The last readings of the member's counters, so that `Diagnose` reports recent figures instead of totals.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::RecentFacts;
+use diagnosis::Counters;
+use tokio::sync::Semaphore;
+
+use super::Member;
+use crate::config::flag_table::DEFAULT_PEER_URL;
+use crate::config::{AutoCompaction, Config};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const WINDOW: Duration = Duration::from_secs(30);
+const LEADER_CHANGE_WINDOW: Duration = Duration::from_secs(300);
+
+/// A hung file system may not report its space.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The settings that findings depend on.
+#[derive(Clone, Default)]
+pub(crate) struct HealthSettings {
+    directories: Vec<PathBuf>,
+    pub(crate) started: Option<Instant>,
+    pub(crate) advertised_peer_urls: Vec<String>,
+    pub(crate) has_auto_compaction: bool,
+    pub(crate) backup_max_lag: Duration,
+}
+
+pub(crate) struct HealthHistory {
+    settings: OnceLock<HealthSettings>,
+    readings: Mutex<Readings>,
+    /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
+    disk_query: Arc<Semaphore>,
+}
+
+impl Default for HealthHistory {
+    fn default() -> HealthHistory {
+        let disk_query = Arc::new(Semaphore::new(1));
+        HealthHistory { settings: OnceLock::new(), readings: Mutex::default(), disk_query }
+    }
+}
+
+impl HealthHistory {
+    fn readings(&self) -> MutexGuard<'_, Readings> {
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn settings(&self) -> HealthSettings {
+        self.settings.get().cloned().unwrap_or_default()
+    }
+
+    /// The free and total bytes of the member's fullest file system.
+    pub(crate) async fn disk_space(&self) -> Option<(u64, u64)> {
+        let directories = self.settings().directories;
+        let query = async {
+            let permit = Arc::clone(&self.disk_query).acquire_owned().await.ok()?;
+            let fullest = move || {
+                let _permit = permit;
+                let disks = directories.iter().filter_map(|directory| rustix::fs::statvfs(directory).ok());
+                let bytes = |blocks: u64, size| blocks.saturating_mul(size);
+                disks.map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize))).min()
+            };
+            tokio::task::spawn_blocking(fullest).await.ok()?
+        };
+        tokio::time::timeout(DISK_TIMEOUT, query).await.ok()?
+    }
+}
+
+#[derive(Default)]
+struct Readings {
+    /// Oldest first.
+    counters: VecDeque<(Instant, Counters)>,
+    /// When the count of leader changes rose, and by how much. The first leader after the start is no change.
+    leader_changes: VecDeque<(Instant, u64)>,
+    slow_watchers_since: Option<Instant>,
+}
+
+impl Readings {
+    fn record(&mut self, now: Instant, counters: Counters) {
+        let before = self.counters.back().map_or(0, |(_, last)| last.leader_changes).max(1);
+        if counters.leader_changes > before {
+            self.leader_changes.push_back((now, counters.leader_changes - before));
+        }
+        self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.slow_watchers_since = (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
+        self.counters.push_back((now, counters));
+        self.counters.retain(|(at, _)| now - *at <= WINDOW);
+    }
+
+    fn recent(&self, now: Instant, counters: &Counters) -> Option<RecentFacts> {
+        let (start, oldest) = self.counters.front()?;
+        let slow_since = self.slow_watchers_since.filter(|_| counters.slow_watchers > 0);
+        Some(RecentFacts {
+            leader_changes: self.leader_changes.iter().map(|(_, count)| count).sum(),
+            slow_watchers_ms: slow_since.map_or(0, |since| (now - since).as_millis() as u64),
+            ..counters.since(oldest, now - *start)
+        })
+    }
+}
+
+impl Member {
+    /// Reads the counters every second, until the member stops.
+    pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
+        let peer_urls = config.cluster.peer_urls.iter();
+        self.peering.health.settings.get_or_init(|| HealthSettings {
+            directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
+            started: Some(Instant::now()),
+            advertised_peer_urls: peer_urls.filter(|url| *url != DEFAULT_PEER_URL).cloned().collect(),
+            has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
+            backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
+        });
+        let member = Arc::clone(self);
+        self.peering.spawn(async move {
+            loop {
+                let counters = member.health_counters();
+                member.peering.health.readings().record(Instant::now(), counters);
+                member.sleep(INTERVAL).await;
+            }
+        });
+    }
+
+    /// `None` before the first reading.
+    pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
+        let counters = self.health_counters();
+        self.peering.health.readings().recent(Instant::now(), &counters)
+    }
+
+    fn health_counters(&self) -> Counters {
+        let syncs = self.status.wal().map(|wal| wal.sync_latency).unwrap_or_default();
+        let micros = |bound: Option<Duration>| bound.map_or(u64::MAX, |bound| bound.as_micros() as u64);
+        Counters {
+            syncs: syncs.buckets().map(|(bound, count)| (micros(bound), count)).collect(),
+            quota_used_bytes: self.sizes.data_bytes(),
+            revision: self.reader.view().revision().unsigned_abs(),
+            leader_changes: self.status.leader_changes(),
+            rejected_for_memory: self.metrics.refused_for_memory_total.get(),
+            rejected_logins: self.rights.passwords.rejected(),
+            slow_watchers: self.hub.counters().lagging.load(Ordering::Relaxed).max(0).unsigned_abs(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn troubles_leave_their_windows() {
+        let (start, mut readings) = (Instant::now(), Readings::default());
+        let mut at = |second: u64| {
+            let counters = Counters {
+                leader_changes: second.min(5),
+                rejected_logins: second.min(10),
+                slow_watchers: u64::from(second < 50 && second != 3),
+                ..Counters::default()
+            };
+            let now = start + Duration::from_secs(second);
+            readings.record(now, counters.clone());
+            let recent = readings.recent(now, &counters).unwrap();
+            (recent.leader_changes, recent.rejected_logins, recent.slow_watchers_ms)
+        };
+        let all: Vec<_> = (0..=306).map(&mut at).collect();
+        assert_eq!([all[1], all[10], all[40], all[306]], [(0, 1, 1000), (4, 10, 6000), (4, 0, 36_000), (0, 0, 0)]);
+    }
+}

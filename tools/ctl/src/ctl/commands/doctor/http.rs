@@ -1,0 +1,52 @@
+//! `GET` on a client endpoint, over HTTP/1.1 and with the command's TLS settings.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use discovery::{Address, Stream, Target};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::header::{DATE, HOST};
+use hyper_util::rt::TokioIo;
+use tokio_rustls::TlsConnector;
+
+use super::super::super::client::Client;
+
+/// etcd's metrics take less than 1 MiB.
+const MAX_BODY_BYTES: usize = 16 << 20;
+
+pub(super) struct Page {
+    pub(super) text: String,
+    /// The server's time in milliseconds, rounded down to a second.
+    pub(super) date_ms: Option<i64>,
+}
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Fails unless the status is 200. Redirects are not followed.
+pub(super) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
+    let address = Address::parse(&client.endpoints()[0])?;
+    let stream = TokioIo::new(connect(client, &address).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    tokio::spawn(connection);
+    let host = match &address.place {
+        Target::Host(authority) => authority,
+        Target::Socket(_) => "localhost",
+    };
+    let request = hyper::Request::get(path).header(HOST, host).body(Empty::<Bytes>::new())?;
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    if head.status != 200 {
+        return Err(format!("HTTP status {}", head.status).into());
+    }
+    let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
+    let date = head.headers.get(DATE).and_then(|date| chrono::DateTime::parse_from_rfc2822(date.to_str().ok()?).ok());
+    Ok(Page { text: String::from_utf8_lossy(&body).into_owned(), date_ms: date.map(|date| date.timestamp_millis()) })
+}
+
+async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, Error> {
+    let (dialer, stream) = (client.dialer(), address.place.connect().await?);
+    let Some(config) = dialer.tls(address, address)? else { return Ok(stream) };
+    let mut config = Arc::unwrap_or_clone(config);
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let name = tls::server_name(dialer.server_name.as_deref().unwrap_or_else(|| address.server_name()));
+    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
+}

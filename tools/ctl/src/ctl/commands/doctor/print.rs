@@ -1,0 +1,141 @@
+//! The table and the findings, for a terminal and as JSON.
+
+use admin_api::gravenpb::{Finding, MemberFacts, MemberReport};
+use diagnosis::{display_name, duration};
+use serde_json::{Value, json};
+use text::byte_size;
+
+use crate::cli::table;
+
+const HEAD: [&str; 10] =
+    ["member", "id", "role", "version", "lag", "sync p50", "sync p99", "quota used", "disk free", "backup age"];
+
+/// Findings are wrapped at this column.
+const WIDTH: usize = 110;
+
+/// Names and errors come from the network.
+fn escape(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+}
+
+pub(super) fn text(members: &[MemberReport], findings: &[Finding]) -> String {
+    let rows: Vec<_> = members.iter().map(row).collect();
+    let mut out = if rows.is_empty() { String::new() } else { table::draw(&HEAD, &rows) };
+    if findings.is_empty() {
+        out += "\nNo findings.\n";
+    }
+    for finding in findings {
+        out += &format!("\n{} {}\n", finding.severity().as_str_name(), finding.code);
+        out += &wrap("  cause:  ", &escape(&finding.cause));
+        out += &wrap("  remedy: ", &escape(&finding.remedy));
+    }
+    out
+}
+
+/// Keeps a command in backticks on one line, so that it can be copied.
+fn wrap(label: &str, text: &str) -> String {
+    let (mut out, mut column, mut is_in_command) = (label.to_owned(), label.len(), false);
+    let words = text.split_inclusive(|letter| {
+        is_in_command ^= letter == '`';
+        letter == ' ' && !is_in_command
+    });
+    for word in words {
+        let width = word.chars().count();
+        if column + width > WIDTH && column > label.len() {
+            out = format!("{}\n{}", out.trim_end(), " ".repeat(label.len()));
+            column = label.len();
+        }
+        out += word;
+        column += width;
+    }
+    out + "\n"
+}
+
+fn role(member: &MemberReport) -> &'static str {
+    match &member.facts {
+        _ if member.is_leader => "leader",
+        None => "unknown",
+        Some(_) if member.is_learner => "learner",
+        Some(facts) if facts.leader == 0 => "no leader",
+        Some(_) => "follower",
+    }
+}
+
+fn row(member: &MemberReport) -> Vec<String> {
+    let mut cells = vec![Some(display_name(member)), Some(format!("{:x}", member.id)), Some(role(member).to_owned())];
+    if let Some(facts) = &member.facts {
+        let syncs = facts.recent.filter(|recent| recent.syncs > 0);
+        let backup = facts.backup.filter(|backup| backup.is_restorable);
+        let quota = if facts.quota_bytes == 0 { String::new() } else { format!(" of {}", byte_size(facts.quota_bytes)) };
+        cells.extend([
+            Some(match facts.graven_version.as_str() {
+                "" => format!("etcd {}", facts.etcd_version),
+                version => format!("Graven {version}"),
+            }),
+            Some(member.lag_entries.to_string()),
+            syncs.map(|recent| duration(recent.sync_p50_us)),
+            syncs.map(|recent| duration(recent.sync_p99_us)),
+            Some(byte_size(facts.quota_used_bytes) + &quota),
+            (facts.disk_bytes > 0).then(|| byte_size(facts.disk_free_bytes)),
+            backup.map(|backup| duration(backup.age_ms.saturating_mul(1000))),
+        ]);
+    }
+    cells.resize(HEAD.len(), None);
+    cells.iter().map(|cell| escape(cell.as_deref().unwrap_or("-"))).collect()
+}
+
+/// Ids are text, because jq and JavaScript round large numbers.
+fn id(id: u64) -> String {
+    format!("{id:x}")
+}
+
+pub(super) fn json(members: &[MemberReport], findings: &[Finding]) -> String {
+    let members = members.iter().map(|member| {
+        json!({
+            "id": id(member.id),
+            "name": member.name,
+            "role": role(member),
+            "peer_urls": member.peer_urls,
+            "client_urls": member.client_urls,
+            "error": Some(&member.error).filter(|error| !error.is_empty()),
+            "facts": member.facts.as_ref().map(|facts| facts_json(facts, member.lag_entries)),
+        })
+    });
+    let findings = findings.iter().map(|finding| {
+        json!({
+            "severity": finding.severity().as_str_name().to_lowercase(),
+            "code": finding.code,
+            "members": finding.members.iter().copied().map(id).collect::<Vec<_>>(),
+            "cause": finding.cause,
+            "remedy": finding.remedy,
+        })
+    });
+    let report = json!({ "members": members.collect::<Vec<_>>(), "findings": findings.collect::<Vec<_>>() });
+    // JSON leaves the control characters from U+007F on as they are.
+    let escape = |letter: char| if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() };
+    report.to_string().chars().map(escape).collect::<String>() + "\n"
+}
+
+/// A figure that the member does not report is `null`.
+fn facts_json(facts: &MemberFacts, lag_entries: u64) -> Value {
+    let syncs = facts.recent.filter(|recent| recent.syncs > 0);
+    json!({
+        "graven_version": Some(&facts.graven_version).filter(|version| !version.is_empty()),
+        "etcd_version": facts.etcd_version,
+        "term": facts.term,
+        "applied_index": facts.applied_index,
+        "lag_entries": lag_entries,
+        "revision": facts.revision,
+        "compact_revision": facts.compact_revision.max(0),
+        "keys": facts.keys,
+        "watchers": facts.watchers,
+        "file_bytes": facts.file_bytes,
+        "quota_bytes": Some(facts.quota_bytes).filter(|quota| *quota > 0),
+        "quota_used_bytes": facts.quota_used_bytes,
+        "disk_free_bytes": (facts.disk_bytes > 0).then_some(facts.disk_free_bytes),
+        "window_ms": facts.recent.map(|recent| recent.window_ms),
+        "sync_p50_us": syncs.map(|recent| recent.sync_p50_us),
+        "sync_p99_us": syncs.map(|recent| recent.sync_p99_us),
+        "backup_age_ms": facts.backup.filter(|backup| backup.is_restorable).map(|backup| backup.age_ms),
+    })
+}

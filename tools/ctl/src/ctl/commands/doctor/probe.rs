@@ -1,0 +1,238 @@
+//! Asks one endpoint, in the best way that it allows:
+//!
+//! 1. `Diagnose`, for which Graven reports the facts of all members.
+//! 2. `Status`, `MemberList` and `/metrics`, which etcd serves without a quorum. `Status` includes the alarms, whereas
+//!    the `Alarm` RPC would go through the log.
+//! 3. Only `/metrics`, if the caller is not authenticated. A login needs a quorum.
+
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::doctor_client::DoctorClient;
+use admin_api::gravenpb::{AlarmFacts, DiagnoseRequest, MemberFacts, MemberReport};
+use api::etcdserverpb::cluster_client::ClusterClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use api::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use diagnosis::{Counters, Endpoint, EtcdSettings, Scrape};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use super::super::super::client::{CallError, Client};
+use super::super::super::exit::Exit;
+use super::http::{self, Page};
+
+const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
+
+/// The methods above, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Diagnose,
+    Status,
+    Metrics,
+}
+
+/// The cluster as one member sees it.
+pub(super) struct View {
+    pub(super) source: Source,
+    pub(super) member_id: u64,
+    /// 0 if it is unknown.
+    pub(super) cluster_id: u64,
+    pub(super) members: Vec<MemberReport>,
+    /// The bounds of the member's clock minus this machine's, in milliseconds.
+    pub(super) clock_offset: Option<RangeInclusive<i64>>,
+    /// Why the facts are incomplete.
+    pub(super) limit: Option<Endpoint>,
+}
+
+impl View {
+    pub(super) fn member(&self, id: u64) -> Option<&MemberReport> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub(super) fn facts(&self, id: u64) -> Option<&MemberFacts> {
+        self.member(id)?.facts.as_ref()
+    }
+}
+
+pub(super) struct Probe {
+    /// For one endpoint.
+    pub(super) client: Client,
+    /// Of each request.
+    timeout: Duration,
+    login_error: Option<String>,
+    /// The previous reading of the metrics, with the commit index.
+    earlier: Option<(Instant, Counters, u64)>,
+    pub(super) view: Result<View, String>,
+}
+
+impl Probe {
+    pub(super) fn new(client: Client, timeout: Duration) -> Probe {
+        Probe { client, timeout, login_error: None, earlier: None, view: Err("not asked".to_owned()) }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.client.endpoints()[0]
+    }
+
+    /// Fails only for a wrong password.
+    pub(super) async fn log_in(&mut self) -> Result<(), Exit> {
+        // The client would retry a refused connection until the timeout.
+        if !self.client.has_password() || self.client.dial().await.is_err() {
+            return Ok(());
+        }
+        self.login_error = match self.within(self.client.log_in(None)).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) if error.has_message(WRONG_PASSWORD) => return Err(Exit::error(error)),
+            Ok(Err(error)) => Some(format!("the login failed: {error}")),
+            Err(error) => Some(format!("the login got {error}")),
+        };
+        Ok(())
+    }
+
+    pub(super) async fn ask(&mut self) {
+        self.view = self.try_ask().await;
+    }
+
+    async fn try_ask(&mut self) -> Result<View, String> {
+        let connection = self.client.dial().await?;
+        let channel = &connection.channel;
+        let rejection = match self.diagnose(channel).await? {
+            Ok(view) => return Ok(view),
+            Err(status) if status.code() == Code::Unimplemented => match self.status(channel).await? {
+                Ok((status, members)) => return Ok(self.view_with_status(&status, members).await),
+                Err(status) => status,
+            },
+            Err(status) => status,
+        };
+        if !is_about_permission(&rejection) {
+            return Err(connection.rejection().unwrap_or_else(|| CallError::from(rejection).to_string()));
+        }
+        let error = self.login_error.clone().unwrap_or_else(|| rejection.message().to_owned());
+        let view = self.view_of_metrics().await.map_err(|why| format!("{error}; /metrics: {why}"))?;
+        Ok(View { limit: Some(Endpoint::Restricted { error }), ..view })
+    }
+
+    async fn within<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        tokio::time::timeout(self.timeout, work).await.map_err(|_| format!("no response within {:?}", self.timeout))
+    }
+
+    async fn get(&self, path: &str) -> Result<Page, String> {
+        self.within(http::get(&self.client, path)).await?.map_err(|error| error.to_string())
+    }
+
+    async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
+        let request = self.client.request(DiagnoseRequest {}, None);
+        let response = self.within(DoctorClient::new(channel.clone()).diagnose(request)).await?;
+        Ok(response.map(Response::into_inner).map(|response| {
+            let header = response.header.unwrap_or_default();
+            let (member_id, cluster_id, members) = (header.member_id, header.cluster_id, response.members);
+            View { source: Source::Diagnose, member_id, cluster_id, members, clock_offset: None, limit: None }
+        }))
+    }
+
+    /// A learner of etcd does not list the members.
+    async fn status(&self, channel: &Channel) -> Result<Result<(StatusResponse, Vec<Member>), Status>, String> {
+        let request = self.client.request(StatusRequest {}, None);
+        let status = self.within(MaintenanceClient::new(channel.clone()).status(request)).await?;
+        let request = self.client.request(MemberListRequest { linearizable: false }, None);
+        let list = self.within(ClusterClient::new(channel.clone()).member_list(request)).await;
+        let members = list.ok().and_then(Result::ok).map(|list| list.into_inner().members).unwrap_or_default();
+        Ok(status.map(|status| (status.into_inner(), members)))
+    }
+
+    async fn view_of_metrics(&mut self) -> Result<View, String> {
+        let now_ms = || chrono::Utc::now().timestamp_millis();
+        let sent_ms = now_ms();
+        let Page { text, date_ms } = self.get("/metrics").await?;
+        let (received_ms, now, scrape) = (now_ms(), Instant::now(), Scrape::parse(&text));
+        let (mut facts, counters) = (scrape.facts(date_ms.unwrap_or(received_ms)), scrape.counters());
+        let member_id = Some(facts.member_id).filter(|id| *id != 0).ok_or("these are not a member's metrics")?;
+        if let Some((at, earlier, commit_index)) = self.earlier.replace((now, counters.clone(), facts.commit_index)) {
+            facts.recent = Some(counters.since(&earlier, now - at));
+            facts.is_lagging = now - at >= Duration::from_secs(2) && facts.applied_index < commit_index;
+        }
+        let report = |(id, is_learner)| MemberReport { id, is_learner, ..MemberReport::default() };
+        let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
+        members[0].facts = Some(facts);
+        let clock_offset = date_ms.map(|date| date - received_ms..=date + 1000 - sent_ms);
+        Ok(View { source: Source::Metrics, member_id, cluster_id: 0, members, clock_offset, limit: None })
+    }
+
+    async fn view_with_status(&mut self, status: &StatusResponse, listed: Vec<Member>) -> View {
+        let header = status.header.unwrap_or_default();
+        let (member_id, cluster_id) = (header.member_id, header.cluster_id);
+        // Behind a load balancer, the two requests may reach different members.
+        let is_same = |view: View| if view.member_id == member_id { Ok(view) } else { Err("another member sent them".to_owned()) };
+        let (mut members, clock_offset, limit) = match self.view_of_metrics().await.and_then(is_same) {
+            Ok(view) => (view.members, view.clock_offset, None),
+            Err(error) => {
+                let own = MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
+                (vec![own], None, Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error }))
+            }
+        };
+        let facts = with_status(members[0].facts.take().unwrap_or_default(), status);
+        if !listed.is_empty() {
+            let report = |Member { id, name, peer_urls, client_urls, is_learner }| MemberReport {
+                id,
+                name,
+                peer_urls,
+                client_urls,
+                is_learner,
+                ..MemberReport::default()
+            };
+            members = listed.into_iter().map(report).collect();
+        }
+        if let Some(own) = members.iter_mut().find(|member| member.id == member_id) {
+            own.facts = Some(facts);
+        }
+        View { source: Source::Status, member_id, cluster_id, members, clock_offset, limit }
+    }
+
+    /// `None` unless the endpoint is etcd.
+    pub(super) async fn etcd_settings(&self) -> Option<EtcdSettings> {
+        let view = self.view.as_ref().ok()?;
+        view.facts(view.member_id).filter(|facts| facts.graven_version.is_empty())?;
+        let command_line = self.get("/debug/vars").await.ok().and_then(|page| {
+            let mut variables: serde_json::Value = serde_json::from_str(&page.text).ok()?;
+            serde_json::from_value(variables.get_mut("cmdline")?.take()).ok()
+        });
+        let serves_v2 = self.get("/v2/stats/self").await.is_ok();
+        Some(EtcdSettings { member_id: view.member_id, command_line, serves_v2 })
+    }
+}
+
+/// etcd has several codes for a missing login.
+fn is_about_permission(status: &Status) -> bool {
+    let endings = ["user name is empty", "invalid auth token", "permission denied", "revision of auth store is old"];
+    endings.iter().any(|ending| status.message().ends_with(ending))
+}
+
+fn with_status(facts: MemberFacts, status: &StatusResponse) -> MemberFacts {
+    let header = status.header.unwrap_or_default();
+    let bytes = |size: i64| size.max(0).cast_unsigned();
+    let downgrade = status.downgrade_info.as_ref().filter(|downgrade| downgrade.enabled);
+    let has_metrics = facts.member_id != 0;
+    MemberFacts {
+        member_id: header.member_id,
+        cluster_id: header.cluster_id,
+        etcd_version: status.version.clone(),
+        downgrade_version: downgrade.map(|downgrade| downgrade.target_version.clone()).unwrap_or_default(),
+        leader: status.leader,
+        term: status.raft_term,
+        commit_index: status.raft_index,
+        applied_index: status.raft_applied_index,
+        alarms: status.errors.iter().filter_map(|error| alarm(error)).collect(),
+        file_bytes: bytes(status.db_size),
+        in_use_bytes: bytes(status.db_size_in_use),
+        quota_bytes: if has_metrics { facts.quota_bytes } else { bytes(status.db_size_quota) },
+        quota_used_bytes: if has_metrics { facts.quota_used_bytes } else { bytes(status.db_size) },
+        ..facts
+    }
+}
+
+/// Reads `memberID:123 alarm:NOSPACE`, in which the spaces and the id may be missing.
+fn alarm(error: &str) -> Option<AlarmFacts> {
+    let (member, name) = error.split_once("alarm:")?;
+    let member_id = member.trim().strip_prefix("memberID:").and_then(|id| id.trim().parse().ok()).unwrap_or(0);
+    Some(AlarmFacts { member_id, name: name.trim().to_owned() })
+}

@@ -1,0 +1,138 @@
+//! Asks the given endpoints, then the client URLs of members without facts, and merges the responses.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use admin_api::gravenpb::{MemberFacts, MemberReport};
+use diagnosis::{Cluster, Endpoint, EtcdSettings};
+
+use super::super::super::client::Client;
+use super::super::super::exit::Exit;
+use super::probe::{Probe, Source, View};
+
+pub(super) struct Survey {
+    /// Those of `--endpoints` come first.
+    probes: Vec<Probe>,
+    given: usize,
+}
+
+/// Runs `step` for all probes concurrently, so that a dead endpoint delays no other.
+async fn for_all(
+    probes: Vec<Probe>,
+    step: impl AsyncFn(&mut Probe) -> Result<(), Exit> + Copy + 'static,
+) -> Result<Vec<Probe>, Exit> {
+    let start = |mut probe| tokio::task::spawn_local(async move { step(&mut probe).await.map(|()| probe) });
+    let mut done = Vec::new();
+    for task in probes.into_iter().map(start).collect::<Vec<_>>() {
+        done.push(task.await.map_err(Exit::error)??);
+    }
+    Ok(done)
+}
+
+async fn ask(probe: &mut Probe) -> Result<(), Exit> {
+    probe.ask().await;
+    Ok(())
+}
+
+impl Survey {
+    /// Must run in a `LocalSet`. If a member reports only totals, all are asked again after `sample`.
+    pub(super) async fn run(client: &Client, timeout: Duration, sample: Duration) -> Result<Survey, Exit> {
+        let probe = |client: &Client, address: &String| Ok(Probe::new(client.to_endpoint(address)?, timeout));
+        let given = client.endpoints().iter().map(|address| probe(client, address)).collect::<Result<_, Exit>>()?;
+        let probes = for_all(given, async |probe| {
+            probe.log_in().await?;
+            ask(probe).await
+        })
+        .await?;
+        let mut survey = Survey { given: probes.len(), probes };
+
+        // As with `endpoint status --cluster`, the listed URLs get the token but not the password.
+        let mut clients = survey.probes.iter().map(|probe| &probe.client);
+        let logged_in = clients.find(|client| client.token().is_some()).unwrap_or(client);
+        let members = survey.members();
+        let urls = members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
+        let listed = urls.filter(|url| survey.probe_at(url).is_none()).map(|url| probe(logged_in, url));
+        let listed = listed.collect::<Result<_, Exit>>()?;
+        survey.probes.extend(for_all(listed, ask).await?);
+
+        if survey.views().any(|view| view.source != Source::Diagnose) && !sample.is_zero() {
+            tokio::time::sleep(sample).await;
+            let ask_again = async |probe: &mut Probe| if probe.view.is_ok() { ask(probe).await } else { Ok(()) };
+            survey.probes = for_all(survey.probes, ask_again).await?;
+        }
+        Ok(survey)
+    }
+
+    pub(super) fn cluster(&self) -> Cluster {
+        let mut endpoints: Vec<_> = self.views().filter_map(|view| view.limit.clone()).collect();
+        for probe in &self.probes[..self.given] {
+            let address = probe.address().to_owned();
+            endpoints.extend(match &probe.view {
+                Err(error) => Some(Endpoint::Unreachable { address, error: error.clone() }),
+                Ok(view) if self.is_foreign(view) => Some(Endpoint::Foreign { address, cluster_id: view.cluster_id }),
+                Ok(_) => None,
+            });
+        }
+        Cluster::new(self.members(), endpoints)
+    }
+
+    pub(super) async fn etcd_settings(&self) -> Vec<EtcdSettings> {
+        let mut settings = Vec::new();
+        for probe in self.probes.iter().filter(|probe| probe.view.as_ref().is_ok_and(|view| !self.is_foreign(view))) {
+            settings.extend(probe.etcd_settings().await);
+        }
+        settings
+    }
+
+    fn probe_at(&self, url: &str) -> Option<&Probe> {
+        let without_scheme = url.split_once("://").map(|(_, rest)| rest);
+        self.probes.iter().find(|probe| probe.address() == url || Some(probe.address()) == without_scheme)
+    }
+
+    /// The cluster is that of most given endpoints, or else of the first.
+    fn is_foreign(&self, view: &View) -> bool {
+        let given = self.probes[..self.given].iter().filter_map(|probe| probe.view.as_ref().ok());
+        let ids: Vec<u64> = given.map(|view| view.cluster_id).filter(|id| *id != 0).collect();
+        let chosen = ids.iter().min_by_key(|id| Reverse(ids.iter().filter(|other| other == id).count()));
+        view.cluster_id != 0 && chosen.is_some_and(|id| *id != view.cluster_id)
+    }
+
+    fn views(&self) -> impl Iterator<Item = &View> {
+        self.probes.iter().filter_map(|probe| probe.view.as_ref().ok()).filter(|view| !self.is_foreign(view))
+    }
+
+    /// The newest member list that has names, with the best facts about each member.
+    fn members(&self) -> Vec<MemberReport> {
+        let newest = self.views().max_by_key(|view| {
+            let has_names = view.members.iter().any(|member| !member.name.is_empty());
+            (has_names, view.facts(view.member_id).map(|facts| facts.applied_index))
+        });
+        let complete = |listed: &MemberReport| {
+            let facts = self.facts(listed.id);
+            let error = if facts.is_some() { String::new() } else { self.error(listed) };
+            MemberReport { facts, error, ..listed.clone() }
+        };
+        newest.map(|view| view.members.iter().map(complete).collect()).unwrap_or_default()
+    }
+
+    fn facts(&self, id: u64) -> Option<MemberFacts> {
+        let view = self.views().filter(|view| view.facts(id).is_some()).min_by_key(|view| view.source)?;
+        let mut facts = view.facts(id)?.clone();
+        // etcd does not export the drift between its members, but it dates its responses.
+        for peer in facts.peers.iter_mut().filter(|peer| peer.clock_drift_ms == 0) {
+            let other = self.views().find(|view| view.member_id == peer.id).and_then(|view| view.clock_offset.as_ref());
+            if let Some((own, other)) = view.clock_offset.as_ref().zip(other) {
+                peer.clock_drift_ms = (other.start() - own.end()).max(0) + (other.end() - own.start()).min(0);
+            }
+        }
+        Some(facts)
+    }
+
+    /// Why a member has no facts. Empty if it responds to its peers.
+    fn error(&self, member: &MemberReport) -> String {
+        let peers = self.views().filter(|view| view.source == Source::Diagnose);
+        let of_peers = peers.filter_map(|view| Some(&view.member(member.id)?.error)).min();
+        let direct = member.client_urls.iter().find_map(|url| self.probe_at(url)?.view.as_ref().err());
+        of_peers.or(direct).cloned().unwrap_or_else(|| "no endpoint leads to it".to_owned())
+    }
+}
