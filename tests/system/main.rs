@@ -16,6 +16,7 @@ mod cluster;
 mod ctl;
 mod damage;
 mod docs;
+mod doctor;
 mod gateway;
 mod import_export;
 mod kill9;

@@ -34,10 +34,15 @@ pub enum Endpoint {
         /// The id of that cluster.
         cluster_id: u64,
     },
-    /// It reports only its metrics, because the caller is not authenticated.
-    Restricted {
+    /// It does not serve metrics, so only its status is known.
+    WithoutMetrics {
         /// As the user gave it.
         address: String,
+        /// The reason.
+        error: String,
+    },
+    /// It reports only its metrics, because the caller is not authenticated.
+    Restricted {
         /// The reason.
         error: String,
     },
@@ -48,7 +53,7 @@ impl Cluster {
     pub fn new(mut members: Vec<MemberReport>, endpoints: Vec<Endpoint>) -> Cluster {
         members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
         let facts = || members.iter().filter_map(|member| member.facts.as_ref());
-        let newest = facts().filter(|facts| facts.leader != 0).max_by_key(|facts| facts.term);
+        let newest = facts().filter(|facts| facts.leader != 0).max_by_key(|facts| (facts.term, facts.leader == facts.member_id));
         let leader = newest.map(|facts| facts.leader);
         let of_leader = facts().find(|facts| Some(facts.member_id) == leader).map(|facts| facts.commit_index);
         let commit_index = of_leader.or(facts().map(|facts| facts.commit_index).max()).unwrap_or(0);

@@ -4,6 +4,9 @@ use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts
 
 use crate::Counters;
 
+/// A follower's metrics say that it has a leader, but not which.
+const UNKNOWN_LEADER: u64 = u64::MAX;
+
 /// The series of one response to `GET /metrics`.
 #[derive(Clone, Debug, Default)]
 pub struct Scrape(Vec<Series>);
@@ -100,11 +103,6 @@ impl Scrape {
         self.set("etcd_server_id").next().map_or(0, |series| series.id("server_id"))
     }
 
-    /// Whether the member knows a leader. The metrics do not say which.
-    pub fn has_leader(&self) -> bool {
-        self.count("etcd_server_has_leader") > 0
-    }
-
     /// etcd compares the length of its file with the quota.
     fn quota_used_bytes(&self) -> u64 {
         let file = || self.value("etcd_mvcc_db_total_size_in_bytes");
@@ -152,7 +150,11 @@ impl Scrape {
             cluster_version: self.label("etcd_cluster_version", "cluster_version"),
             time_ms,
             uptime_ms: time_ms.saturating_sub(started_ms).max(0).cast_unsigned(),
-            leader: if is_leader { member_id } else { 0 },
+            leader: match self.count("etcd_server_has_leader") {
+                _ if is_leader => member_id,
+                0 => 0,
+                _ => UNKNOWN_LEADER,
+            },
             commit_index: self.count("etcd_server_proposals_committed_total"),
             applied_index: self.count("etcd_server_proposals_applied_total"),
             peers: self.peers(is_leader),

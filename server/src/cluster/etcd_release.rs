@@ -17,9 +17,6 @@ use peers::Response;
 /// The header of `/version` that identifies a Graven member to its peers.
 pub(crate) const GRAVEN_HEADER: &str = "X-Graven-Version";
 
-/// For each minor version, the first release that applies entries as Graven does.
-const FIRST_MATCHING: [EtcdRelease; 3] = [EtcdRelease(3, 5, 36), EtcdRelease(3, 6, 14), EtcdRelease(3, 7, 1)];
-
 /// The major, minor and patch version of an etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EtcdRelease(u32, u32, u32);
@@ -43,7 +40,8 @@ impl EtcdRelease {
 
     /// The release to upgrade to, if this one is outdated.
     pub(crate) fn required_upgrade(self) -> Option<EtcdRelease> {
-        let first = FIRST_MATCHING.into_iter().find(|first| (self.0, self.1) <= (first.0, first.1))?;
+        let matching = diagnosis::FIRST_MATCHING_ETCD.map(|(major, minor, patch)| EtcdRelease(major, minor, patch));
+        let first = matching.into_iter().find(|first| (self.0, self.1) <= (first.0, first.1))?;
         (self < first).then_some(first)
     }
 

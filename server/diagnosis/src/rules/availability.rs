@@ -76,7 +76,13 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
                 "Take it out of the clients' endpoints. If it was meant to join, save its data, and add it again with \
                  an empty data directory and --initial-cluster-state existing.",
             ),
-            Endpoint::Restricted { error, .. } => {
+            Endpoint::WithoutMetrics { address, error } => Problem::new(
+                Note,
+                "no-metrics",
+                format!("the disk, peers and load of {address} were not examined: /metrics failed ({error})"),
+                "A member with --listen-client-http-urls does not serve its metrics on the gRPC port.",
+            ),
+            Endpoint::Restricted { error } => {
                 restricted.push(error);
                 continue;
             }

@@ -329,6 +329,12 @@ impl Client {
         }
     }
 
+    /// Makes one attempt to connect to the first endpoint.
+    pub(crate) async fn dial(&self) -> Result<Connection, String> {
+        let endpoint = &self.settings.endpoints[0];
+        self.dialer.dial(endpoint, endpoint, &self.settings).await
+    }
+
     /// Waits for a connection, without a deadline. Returns the index of the endpoint and the channel.
     pub(crate) async fn connected(&self) -> (usize, Channel) {
         let (at, connection) = self.connection().await;

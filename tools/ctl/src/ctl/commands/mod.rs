@@ -7,6 +7,7 @@ mod child;
 mod compaction;
 mod defrag;
 mod del;
+mod doctor;
 mod downgrade;
 mod elect;
 mod endpoint;
