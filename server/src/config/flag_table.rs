@@ -326,6 +326,7 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Most memory for responses that are being built or sent; 0 is half of the memory, from 128 MiB to 8 GiB.",
     ),
+    own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
         "auto-defragment",

@@ -37,6 +37,7 @@ pub struct Peering {
     pub(crate) health: HealthHistory,
     pub(super) forwarding: ForwardLimiter,
     pub(super) read_threads: ReadThreads,
+    pub(crate) space: usage::SpaceWorker,
     /// The calls for which a task runs. A message cancels the task.
     calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
     tasks: mpsc::UnboundedSender<Task>,
@@ -56,6 +57,7 @@ impl Peering {
             availability: Availability::default(),
             health: HealthHistory::default(),
             read_threads: ReadThreads::default(),
+            space: usage::SpaceWorker::default(),
             calls: Arc::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
