@@ -13,11 +13,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls usage wal",
+        "admin-api api backup bolt diagnosis discovery engine etcd files front mutants peers replication snapshot spans text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
+    ("server/diagnosis", "admin-api text"),
     ("server/formats/bolt", ""),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
@@ -36,7 +37,7 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt discovery engine etcd files replication snapshot text tls wal",
+        "admin-api api backup bench bolt diagnosis discovery engine etcd files replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),

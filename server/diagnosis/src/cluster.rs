@@ -53,7 +53,9 @@ impl Cluster {
     pub fn new(mut members: Vec<MemberReport>, endpoints: Vec<Endpoint>) -> Cluster {
         members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
         let facts = || members.iter().filter_map(|member| member.facts.as_ref());
-        let newest = facts().filter(|facts| facts.leader != 0).max_by_key(|facts| (facts.term, facts.leader == facts.member_id));
+        let newest = facts()
+            .filter(|facts| facts.leader != 0)
+            .max_by_key(|facts| (facts.term, facts.leader == facts.member_id));
         let leader = newest.map(|facts| facts.leader);
         let of_leader = facts().find(|facts| Some(facts.member_id) == leader).map(|facts| facts.commit_index);
         let commit_index = of_leader.or(facts().map(|facts| facts.commit_index).max()).unwrap_or(0);

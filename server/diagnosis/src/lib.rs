@@ -9,6 +9,7 @@
 
 mod cluster;
 mod counters;
+mod loads;
 mod migration;
 mod rules;
 mod scrape;
@@ -16,6 +17,7 @@ mod words;
 
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
+pub use loads::summarize_loads;
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 pub use scrape::Scrape;
 pub use words::{display_name, duration};

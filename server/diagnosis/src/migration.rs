@@ -29,7 +29,9 @@ impl EtcdSettings {
         let words = self.command_line.as_deref()?;
         words.iter().enumerate().rev().find_map(|(at, word)| {
             match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(name)? {
-                "" => Some(words.get(at + 1).filter(|next| !next.starts_with('-')).map_or("true", String::as_str)),
+                "" => Some(
+                    words.get(at + 1).filter(|next| !next.starts_with('-')).map_or("true", String::as_str),
+                ),
                 rest => rest.strip_prefix('='),
             }
         })
@@ -55,12 +57,16 @@ pub(crate) fn apply(cluster: &Cluster, settings: &[EtcdSettings], findings: &mut
     let unknown = members(|member| member.facts.is_none());
     if !unknown.is_empty() {
         let remedy = "Every member must run and be examined before the first one is replaced.";
-        findings.add(&unknown, Problem::new(Critical, "migration-unknown-member", "the version is unknown", remedy));
+        findings.add(
+            &unknown,
+            Problem::new(Critical, "migration-unknown-member", "the version is unknown", remedy),
+        );
     }
     let learners = members(|member| member.is_learner);
     if !learners.is_empty() {
         let cause = "a new member joins as a learner, and by default the cluster accepts only one";
-        findings.add(&learners, Problem::new(Warning, "migration-learner", cause, "Promote or remove it first."));
+        findings
+            .add(&learners, Problem::new(Warning, "migration-learner", cause, "Promote or remove it first."));
     }
     if let Some(problem) = new_members(cluster, settings) {
         findings.add(&[], problem);
@@ -78,7 +84,8 @@ fn version(facts: &MemberFacts) -> Option<Problem> {
     let first = FIRST_MATCHING_ETCD.into_iter().find(|first| (first.0, first.1) == (release.0, release.1));
     let Some((major, minor, patch)) = first else {
         let cause = format!("Graven can be in one cluster with etcd 3.5 to 3.7, but not with {version}");
-        let remedy = "Bring etcd to one of those versions, or stop it and move its data with `gravenutl import`.";
+        let remedy =
+            "Bring etcd to one of those versions, or stop it and move its data with `gravenutl import`.";
         return Some(Problem::new(Critical, "migration-etcd-version", cause, remedy));
     };
     (release.2 < patch).then(|| {
@@ -94,19 +101,29 @@ fn version(facts: &MemberFacts) -> Option<Problem> {
 fn downgrade(facts: &MemberFacts) -> Option<Problem> {
     (!facts.downgrade_version.is_empty()).then(|| {
         let cause = format!("a downgrade to {} is in progress", facts.downgrade_version);
-        Problem::new(Critical, "migration-downgrade", cause, "Complete it, or run `gravenctl downgrade cancel`.")
+        Problem::new(
+            Critical,
+            "migration-downgrade",
+            cause,
+            "Complete it, or run `gravenctl downgrade cancel`.",
+        )
     })
 }
 
 fn flags(settings: &EtcdSettings) -> Vec<Problem> {
-    let flag = |severity: Severity, cause: &str, remedy: &str| Problem::new(severity, "migration-flag", cause, remedy);
+    let flag = |severity: Severity, cause: &str, remedy: &str| {
+        Problem::new(severity, "migration-flag", cause, remedy)
+    };
     let has_config_file = settings.flag("config-file").is_some();
     let suites = settings.flag("cipher-suites").unwrap_or_default();
-    let is_supported = |suite: &str| suite.starts_with("TLS_ECDHE_") && (suite.contains("_GCM_") || suite.contains("CHACHA20"));
+    let is_supported = |suite: &str| {
+        suite.starts_with("TLS_ECDHE_") && (suite.contains("_GCM_") || suite.contains("CHACHA20"))
+    };
     let problems = [
         settings.serves_v2.then(|| {
             let cause = "etcd serves the v2 API, and a Graven member stops at a v2 write in the log";
-            let remedy = "Move its clients to the v3 API, delete the v2 keys, and restart etcd without --enable-v2.";
+            let remedy =
+                "Move its clients to the v3 API, delete the v2 keys, and restart etcd without --enable-v2.";
             Problem::new(Critical, "migration-v2", cause, remedy)
         }),
         (settings.number("max-request-bytes") > Some(MAX_REQUEST_BYTES)).then(|| {
@@ -114,15 +131,24 @@ fn flags(settings: &EtcdSettings) -> Vec<Problem> {
             flag(Critical, cause, "Lower it on all etcd members, and delete and compact larger values.")
         }),
         (settings.switch("unsafe-no-fsync") == Some(true)).then(|| {
-            flag(Warning, "Graven rejects --unsafe-no-fsync", "Leave it out on the new members, and test their disks.")
+            flag(
+                Warning,
+                "Graven rejects --unsafe-no-fsync",
+                "Leave it out on the new members, and test their disks.",
+            )
         }),
         (!suites.is_empty() && !suites.split(',').any(is_supported)).then(|| {
             let cause = "Graven supports none of the --cipher-suites, and would accept only TLS 1.3";
-            flag(Warning, cause, "Add a suite with ECDHE and GCM or ChaCha20, and check that the clients have it.")
+            flag(
+                Warning,
+                cause,
+                "Add a suite with ECDHE and GCM or ChaCha20, and check that the clients have it.",
+            )
         }),
         (settings.command_line.is_none() || has_config_file).then(|| {
             let cause = "the flags were not checked, because /debug/vars does not show them";
-            let remedy = "Compare them with `graven --help`, which marks those that are rejected or have no effect.";
+            let remedy =
+                "Compare them with `graven --help`, which marks those that are rejected or have no effect.";
             Problem::new(Note, "migration-flags-unknown", cause, remedy)
         }),
     ];
@@ -183,7 +209,10 @@ mod tests {
             ("3.7.1", "etcd --config-file f", false, "migration-flags-unknown"),
         ] {
             let found = findings(version, line, serves_v2);
-            assert!(found.first().is_some_and(|worst| worst.contains(expected)), "{version} {line}: {found:?}");
+            assert!(
+                found.first().is_some_and(|worst| worst.contains(expected)),
+                "{version} {line}: {found:?}"
+            );
         }
     }
 }

@@ -184,7 +184,9 @@ impl Scrape {
     /// Releases before 0.2 do not report their version.
     fn graven_version(&self) -> String {
         match self.label("graven_build_info", "version") {
-            version if version.is_empty() && self.value("graven_disk_stalls_total").is_some() => "?".to_owned(),
+            version if version.is_empty() && self.value("graven_disk_stalls_total").is_some() => {
+                "?".to_owned()
+            }
             version => version,
         }
     }
@@ -235,7 +237,10 @@ graven_certificate_expiry_seconds{common_name="é \"x\",y=\"} 1\n",file="a\\b"} 
         let scrape = Scrape::parse(TEXT);
         let facts = scrape.facts(0);
         assert_eq!((facts.member_id, facts.leader, facts.quota_bytes), (10, 10, 2 << 30));
-        assert_eq!(facts.peers, [PeerFacts { id: 11, is_connected: true, is_active: true, clock_drift_ms: -2500 }]);
+        assert_eq!(
+            facts.peers,
+            [PeerFacts { id: 11, is_connected: true, is_active: true, clock_drift_ms: -2500 }]
+        );
         assert!(!facts.backup.unwrap().is_restorable);
         let (file, common_name) = ("a\\b".to_owned(), "é \"x\",y=\"} 1\n".to_owned());
         assert_eq!(facts.certificates, [CertificateFacts { file, common_name, expires_at_ms: 7000 }]);

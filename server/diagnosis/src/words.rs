@@ -12,7 +12,12 @@ pub fn duration(micros: u64) -> String {
     const SECOND: u64 = 1_000_000;
     const MINUTE: u64 = 60 * SECOND;
     const HOUR: u64 = 60 * MINUTE;
-    let units = [(48 * HOUR, 24 * HOUR, "days"), (2 * HOUR, HOUR, "h"), (2 * MINUTE, MINUTE, "min"), (SECOND, SECOND, "s")];
+    let units = [
+        (48 * HOUR, 24 * HOUR, "days"),
+        (2 * HOUR, HOUR, "h"),
+        (2 * MINUTE, MINUTE, "min"),
+        (SECOND, SECOND, "s"),
+    ];
     let (_, unit, name) = units.into_iter().find(|(from, ..)| micros >= *from).unwrap_or((0, 1000, "ms"));
     let value = micros as f64 / unit as f64;
     let decimals = if value < 1.0 { 2 } else { usize::from(value < 10.0 && unit <= SECOND) };

@@ -40,7 +40,8 @@ impl EtcdRelease {
 
     /// The release to upgrade to, if this one is outdated.
     pub(crate) fn required_upgrade(self) -> Option<EtcdRelease> {
-        let matching = diagnosis::FIRST_MATCHING_ETCD.map(|(major, minor, patch)| EtcdRelease(major, minor, patch));
+        let matching =
+            diagnosis::FIRST_MATCHING_ETCD.map(|(major, minor, patch)| EtcdRelease(major, minor, patch));
         let first = matching.into_iter().find(|first| (self.0, self.1) <= (first.0, first.1))?;
         (self < first).then_some(first)
     }

@@ -63,7 +63,9 @@ impl HealthHistory {
                 let _permit = permit;
                 let disks = directories.iter().filter_map(|directory| rustix::fs::statvfs(directory).ok());
                 let bytes = |blocks: u64, size| blocks.saturating_mul(size);
-                disks.map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize))).min()
+                disks
+                    .map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize)))
+                    .min()
             };
             tokio::task::spawn_blocking(fullest).await.ok()?
         };
@@ -87,7 +89,8 @@ impl Readings {
             self.leader_changes.push_back((now, counters.leader_changes - before));
         }
         self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
-        self.slow_watchers_since = (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
+        self.slow_watchers_since =
+            (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
         self.counters.push_back((now, counters));
         self.counters.retain(|(at, _)| now - *at <= WINDOW);
     }
@@ -165,6 +168,9 @@ mod tests {
             (recent.leader_changes, recent.rejected_logins, recent.slow_watchers_ms)
         };
         let all: Vec<_> = (0..=306).map(&mut at).collect();
-        assert_eq!([all[1], all[10], all[40], all[306]], [(0, 1, 1000), (4, 10, 6000), (4, 0, 36_000), (0, 0, 0)]);
+        assert_eq!(
+            [all[1], all[10], all[40], all[306]],
+            [(0, 1, 1000), (4, 10, 6000), (4, 0, 36_000), (0, 0, 0)]
+        );
     }
 }

@@ -62,7 +62,12 @@ impl Member {
     }
 
     /// Like [`Member::request_peer`], with the reason of a failure, and with one `limit` for all of the peer's URLs.
-    pub(crate) async fn request_peer_or_error(&self, id: u64, request: Request, limit: Duration) -> Result<Response, String> {
+    pub(crate) async fn request_peer_or_error(
+        &self,
+        id: u64,
+        request: Request,
+        limit: Duration,
+    ) -> Result<Response, String> {
         let peers = self.peering.peers.get().ok_or("this member is starting")?;
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
         let response = timeout(limit, peers.request(id, &request, limit)).await;

@@ -9,7 +9,9 @@ use crate::member::Member;
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
-        ("Doctor", "Diagnose") => admission.admit_unary(no_validation, |_| Access::Identity, Member::diagnose),
+        ("Doctor", "Diagnose") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::diagnose)
+        }
         ("Usage", "Space") => {
             admission.admit_unary(usage::check_space, |_| Access::Identity, Member::usage_space)
         }

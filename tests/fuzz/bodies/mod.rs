@@ -8,6 +8,7 @@
 mod client;
 mod database;
 mod dns;
+mod doctor;
 mod entry;
 mod etcd;
 mod hpack;
@@ -54,6 +55,7 @@ pub const ALL: &[Target] = &[
     Target { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
     Target { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
     Target { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
+    Target { name: "metrics", feed: doctor::metrics, examples: doctor::pages, rounds: 10_000 },
     Target { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
     Target {
         name: "backup",

@@ -16,7 +16,10 @@ pub(super) async fn enable_authentication(cluster: &Cluster) -> Result<Client> {
             let user = AuthUserAddRequest { name: name.into(), password: name.into(), ..Default::default() };
             _ = client.auth().user_add(user).await;
         }
-        _ = client.auth().user_grant_role(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }).await;
+        _ = client
+            .auth()
+            .user_grant_role(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() })
+            .await;
         _ = client.auth().auth_enable(AuthEnableRequest {}).await;
         client.login("alice", "alice").await?;
         client.login("root", "root").await
@@ -29,20 +32,20 @@ async fn only_root_sees_clients_and_prefixes() -> Result<()> {
     let fixture = Fixture::start(graven(3).flags(&["--bcrypt-cost=4"])).await?;
     let cluster = &fixture.cluster;
     hammer(&enable_authentication(cluster).await?).await?;
-    expect_first(cluster, &[1], &["--user=root:root"], "hammering-reader", &["root at 127.0.0.1", "/pods"]).await?;
+    expect_first(cluster, &[1], &["--user=root:root"], "hammering-reader", &["root at 127.0.0.1", "/pods"])
+        .await?;
     expect_first(cluster, &[1], &["--user=alice:alice"], "hammering-reader", &["A client reads"]).await?;
 
     // The member itself hides them, also in the facts. In base64, "/po" is "L3Bv".
     for (user, sees_names) in [("root", true), ("alice", false)] {
         let client = eventually("a login", async || cluster[1].client().login(user, user).await).await?;
-        let request = format!(
-            "POST /v3/graven/doctor/diagnose HTTP/1.1\r\nHost: localhost\r\nAuthorization: {}\r\n\
-             Content-Length: 2\r\n\r\n{{}}",
-            client.token().context("no token")?
-        );
+        let token = client.token().context("no token")?.to_owned();
         let body = eventually("the member names the reader", async || {
-            let (endpoint, request) = (cluster[1].endpoint(), request.clone());
-            let body = tokio::task::spawn_blocking(move || http::send(endpoint, request.as_bytes())).await??.body;
+            let (endpoint, token) = (cluster[1].endpoint(), token.clone());
+            let call = move || {
+                http::call(endpoint, "POST", "/v3/graven/doctor/diagnose", &[("Authorization", &token)], "{}")
+            };
+            let body = tokio::task::spawn_blocking(call).await??.body;
             ensure!(body.contains("hammering-reader"), "{body}");
             Ok(body)
         })
@@ -58,7 +61,8 @@ async fn only_root_sees_clients_and_prefixes() -> Result<()> {
 async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() -> Result<()> {
     let mut fixture = Fixture::start(graven(3).flags(&["--bcrypt-cost=4"])).await?;
     let cluster = &mut fixture.cluster;
-    let token = format!("--auth-jwt-token={}", enable_authentication(cluster).await?.token().context("no token")?);
+    let token =
+        format!("--auth-jwt-token={}", enable_authentication(cluster).await?.token().context("no token")?);
     eventually("an anonymous caller gets no verdict", async || {
         let output = doctor(cluster, &[0, 1, 2], &["--sample=0"]).await?;
         ensure!(output.code == 3 && output.stdout.contains("NOTE metrics-only"), "{output:?}");

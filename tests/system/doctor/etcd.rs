@@ -13,7 +13,8 @@ const SAMPLE: &str = "--sample=1s";
 const MIGRATION: [&str; 2] = ["--before-migration", "--sample=0"];
 
 fn program(name: &str) -> Result<PathBuf> {
-    let peers = std::env::var_os("GRAVEN_PEERS").context("GRAVEN_PEERS must name the directory of bin/etcd")?;
+    let peers =
+        std::env::var_os("GRAVEN_PEERS").context("GRAVEN_PEERS must name the directory of bin/etcd")?;
     Ok(PathBuf::from(peers).join("bin").join(name))
 }
 
@@ -22,9 +23,12 @@ fn program(name: &str) -> Result<PathBuf> {
 async fn each_version_from_health_to_no_quorum() -> Result<()> {
     for name in ["etcd", "etcd-3.6.17", "etcd-3.5.36"] {
         let etcd = program(name)?;
-        let mut fixture = Fixture::start(Plan::mix(&[&*etcd; 3]).flags(&["--quota-backend-bytes=8000000"])).await?;
+        let mut fixture =
+            Fixture::start(Plan::mix(&[&*etcd; 3]).flags(&["--quota-backend-bytes=8000000"])).await?;
         let cluster = &mut fixture.cluster;
-        repeat(&cluster[0].client(), 20, async |client, round| client.put(&format!("/app/{round}"), "v").await);
+        repeat(&cluster[0].client(), 20, async |client, round| {
+            client.put(&format!("/app/{round}"), "v").await
+        });
         let report = expect_none(cluster, &[0], &[SAMPLE]).await?;
         for member in report["members"].as_array().context("no members")? {
             let facts = &member["facts"];
@@ -32,7 +36,9 @@ async fn each_version_from_health_to_no_quorum() -> Result<()> {
         }
         cluster[2].kill()?;
         expect_first(cluster, &[0], &[SAMPLE], "member-down", &["m2: "]).await?;
-        repeat(&cluster[0].client(), 100, async |client, _| client.put("/large", &"x".repeat(1_000_000)).await);
+        repeat(&cluster[0].client(), 100, async |client, _| {
+            client.put("/large", &"x".repeat(1_000_000)).await
+        });
         expect_first(cluster, &[0], &[SAMPLE], "quota-exceeded", &["NOSPACE"]).await?;
         cluster[1].kill()?;
         expect_first(cluster, &[0], &[SAMPLE], "no-quorum", &["reconnect m1, m2"]).await?;
@@ -48,7 +54,9 @@ async fn with_authentication_and_without_a_quorum() -> Result<()> {
     enable_authentication(cluster).await?;
     expect_none(cluster, &[0], &[SAMPLE, "--user=root:root"]).await?;
     cluster[1..].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(cluster, &[0], &[SAMPLE, "--user=root:root"], "no-quorum", &["1 of 3 voters"]).await.map(drop)
+    expect_first(cluster, &[0], &[SAMPLE, "--user=root:root"], "no-quorum", &["1 of 3 voters"])
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -58,7 +66,9 @@ async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
     let fixture = Fixture::start(Plan::mix(&[&etcd, &etcd, server_binary()])).await?;
     fill(&fixture.cluster[0].client(), "/app/", 10, 10).await?;
     for asked in [0, 2] {
-        let report = expect_first(&fixture.cluster, &[asked], &[SAMPLE], "versions-differ", &["etcd 3.7", "Graven"]).await?;
+        let report =
+            expect_first(&fixture.cluster, &[asked], &[SAMPLE], "versions-differ", &["etcd 3.7", "Graven"])
+                .await?;
         assert!(report["findings"][1].is_null(), "{report:#}");
     }
     Ok(())
@@ -71,7 +81,12 @@ async fn obstacles_to_a_migration() -> Result<()> {
         ("etcd-3.6.5", "--name=m0", "migration-etcd-outdated", "Upgrade etcd to 3.6.14"),
         ("etcd-3.5.36", "--enable-v2=true", "migration-v2", "--enable-v2"),
         ("etcd-3.5.36", "--name=m0", "migration-settings", "--reported-version 3.5"),
-        ("etcd-3.6.17", "--quota-backend-bytes=4000000000", "migration-settings", "3.6 --quota-backend-bytes 4000000000"),
+        (
+            "etcd-3.6.17",
+            "--quota-backend-bytes=4000000000",
+            "migration-settings",
+            "3.6 --quota-backend-bytes 4000000000",
+        ),
         ("etcd", "--max-request-bytes=100000000", "migration-flag", "63 MiB"),
         ("etcd", "--unsafe-no-fsync=true", "migration-flag", "--unsafe-no-fsync"),
     ] {

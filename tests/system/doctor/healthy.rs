@@ -15,11 +15,16 @@ fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
     for client in cluster.iter().map(|member| member.client()) {
         for writer in 0..writers {
             let key = move |round: u64| format!("/app/{writer}/{}", round % 100);
-            repeat(&client, pause, move |client, round| async move { client.put(&key(round), &"x".repeat(500)).await });
+            repeat(&client, pause, move |client, round| async move {
+                client.put(&key(round), &"x".repeat(500)).await
+            });
             repeat(&client, pause, move |client, round| async move { client.get(&key(round)).await });
         }
         repeat(&client, 2000, async |client, _| {
-            client.kv().range(RangeRequest { key: "/".into(), range_end: "0".into(), ..Default::default() }).await
+            client
+                .kv()
+                .range(RangeRequest { key: "/".into(), range_end: "0".into(), ..Default::default() })
+                .await
         });
         repeat(&client, 100, async |client, _| {
             let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
@@ -41,7 +46,12 @@ async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
     let (start, mut runs) = (Instant::now(), 0);
     while start.elapsed() < duration {
         let output = doctor(cluster, &[runs % 3], &[]).await?;
-        ensure!(output.code == 0 && output.stdout.ends_with("\nNo findings.\n"), "{}{}", output.stdout, output.stderr);
+        ensure!(
+            output.code == 0 && output.stdout.ends_with("\nNo findings.\n"),
+            "{}{}",
+            output.stdout,
+            output.stderr
+        );
         let count = |word| output.stdout.matches(word).count();
         ensure!((count(" leader "), count(" follower ")) == (1, 2), "{}", output.stdout);
         runs += 1;
@@ -55,9 +65,11 @@ async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
 async fn a_cluster_under_load_has_no_findings() -> Result<()> {
     let fixture = Fixture::start(graven(3)).await?;
     start_load(&fixture.cluster, 2, 20);
-    eventually("no findings for longer than any rule waits", async || stays_quiet(&fixture.cluster, Duration::from_secs(7)).await)
-        .await
-        .map(drop)
+    eventually("no findings for longer than any rule waits", async || {
+        stays_quiet(&fixture.cluster, Duration::from_secs(7)).await
+    })
+    .await
+    .map(drop)
 }
 
 #[tokio::test]

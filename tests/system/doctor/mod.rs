@@ -67,7 +67,13 @@ async fn report(cluster: &Cluster, members: &[usize], flags: &[&str]) -> Result<
 }
 
 /// Waits until the first finding has this code and contains these texts, and checks the exit code. Returns the report.
-async fn expect_first(cluster: &Cluster, members: &[usize], flags: &[&str], code: &str, texts: &[&str]) -> Result<Value> {
+async fn expect_first(
+    cluster: &Cluster,
+    members: &[usize],
+    flags: &[&str],
+    code: &str,
+    texts: &[&str],
+) -> Result<Value> {
     let (report, exit_code) = eventually(&format!("doctor names {code} first"), async || {
         let (report, exit_code) = report(cluster, members, flags).await?;
         let first = &report["findings"][0];
@@ -77,7 +83,8 @@ async fn expect_first(cluster: &Cluster, members: &[usize], flags: &[&str], code
     })
     .await?;
     println!("{:#}", report["findings"]);
-    let severity = ["note", "warning", "critical"].iter().position(|name| report["findings"][0]["severity"] == *name);
+    let severity =
+        ["note", "warning", "critical"].iter().position(|name| report["findings"][0]["severity"] == *name);
     assert_eq!(severity, usize::try_from(exit_code).ok());
     Ok(report)
 }
@@ -110,7 +117,8 @@ fn repeat<F: Future<Output: Send> + Send>(
 /// Puts this many keys `PREFIX0`, `PREFIX1` and so on, with values of `bytes`.
 async fn fill(client: &Client, prefix: &str, keys: usize, bytes: usize) -> Result<()> {
     for n in 0..keys {
-        eventually("a put", async || Ok(client.put(&format!("{prefix}{n}"), &"x".repeat(bytes)).await?)).await?;
+        eventually("a put", async || Ok(client.put(&format!("{prefix}{n}"), &"x".repeat(bytes)).await?))
+            .await?;
     }
     Ok(())
 }
@@ -119,7 +127,10 @@ async fn fill(client: &Client, prefix: &str, keys: usize, bytes: usize) -> Resul
 async fn hammer(client: &Client) -> Result<()> {
     fill(client, "/pods/", 20, 100_000).await?;
     repeat(client, 20, async |client, _| {
-        client.kv().range(RangeRequest { key: "/pods/".into(), range_end: "/pods0".into(), ..Default::default() }).await
+        client
+            .kv()
+            .range(RangeRequest { key: "/pods/".into(), range_end: "/pods0".into(), ..Default::default() })
+            .await
     });
     Ok(())
 }

@@ -22,7 +22,8 @@ const QUOTA_OF_8_MB: &str = "--quota-backend-bytes=8000000";
 
 /// Small writes to a few keys, which are no trouble.
 fn background_load(fixture: &Fixture, member: usize) {
-    let put = async |client: cluster_tests::Client, round| client.put(&format!("/app/{}", round % 50), "v").await;
+    let put =
+        async |client: cluster_tests::Client, round| client.put(&format!("/app/{}", round % 50), "v").await;
     repeat(&fixture.cluster[member].client(), 20, put);
 }
 
@@ -113,7 +114,8 @@ struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     fn mount(dir: &Path) -> Result<SmallDisk> {
-        let status = Command::new("mount").args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(dir).status()?;
+        let status =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(dir).status()?;
         ensure!(status.success(), "cannot mount");
         Ok(SmallDisk(dir.to_owned()))
     }
@@ -161,7 +163,9 @@ async fn no_compaction() -> Result<()> {
     for _ in 0..40 {
         fill(&fixture.cluster[0].client(), "/app/", 5, 10_000).await?;
     }
-    expect_first(&fixture.cluster, &[0], &[], "no-compaction", &["never compacted", "of 5 keys"]).await.map(drop)
+    expect_first(&fixture.cluster, &[0], &[], "no-compaction", &["never compacted", "of 5 keys"])
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -187,7 +191,8 @@ async fn clock_drift() -> Result<()> {
     let variables = [("LD_PRELOAD", &*library), ("FAKETIME", "+30"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     fixture.cluster[1].environment = variables.map(|(name, value)| (name.into(), value.into())).into();
     fixture.cluster.start().await?;
-    let report = expect_first(&fixture.cluster, &[0], &[], "clock-drift", &["m1: the clock is 30 s ahead"]).await?;
+    let report =
+        expect_first(&fixture.cluster, &[0], &[], "clock-drift", &["m1: the clock is 30 s ahead"]).await?;
     assert!(report["findings"][1]["code"] != "clock-drift");
     Ok(())
 }
@@ -199,10 +204,14 @@ async fn wrong_peer_url() -> Result<()> {
     let cluster = &fixture.cluster;
     let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
     let request = MemberUpdateRequest { id: cluster[follower].id().await?, peer_urls: vec![wrong.clone()] };
-    let update = async || Ok(cluster[cluster.leader().await?].client().cluster().member_update(request.clone()).await?);
+    let update = async || {
+        Ok(cluster[cluster.leader().await?].client().cluster().member_update(request.clone()).await?)
+    };
     eventually("the member list changes", update).await?;
     let remedy = format!("member update {:x} --peer-urls {}", request.id, cluster[follower].peer_url());
-    expect_first(cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy]).await.map(drop)
+    expect_first(cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy])
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -224,7 +233,8 @@ async fn stopped_follower() -> Result<()> {
 async fn no_quorum() -> Result<()> {
     let mut fixture = Fixture::start(graven(3)).await?;
     fixture.cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(&fixture.cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"]).await?;
+    expect_first(&fixture.cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"])
+        .await?;
     fixture.cluster[2].kill()?;
     expect_first(&fixture.cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
 }
@@ -259,7 +269,8 @@ async fn network_partition() -> Result<()> {
     let fixture = Fixture::start(graven(3).proxied()).await?;
     fixture.cluster.network().isolate(&[2]);
     for asked in [0, 2] {
-        expect_first(&fixture.cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"]).await?;
+        expect_first(&fixture.cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"])
+            .await?;
     }
     Ok(())
 }
@@ -293,7 +304,11 @@ async fn member_that_was_added_and_never_started() -> Result<()> {
 async fn client_that_leaks_connections() -> Result<()> {
     let fixture = Fixture::start(graven(3)).await?;
     let pid = fixture.cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-    prlimit(Some(pid.context("not running")?), Resource::Nofile, Rlimit { current: Some(500), maximum: Some(500) })?;
+    prlimit(
+        Some(pid.context("not running")?),
+        Resource::Nofile,
+        Rlimit { current: Some(500), maximum: Some(500) },
+    )?;
     let connect = |_| {
         let mut stream = TcpStream::connect(fixture.cluster[1].endpoint())?;
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").map(|()| stream)

@@ -43,14 +43,20 @@ fn peer(facts: &MemberFacts, id: u64) -> Option<&PeerFacts> {
 fn is_running(cluster: &Cluster, member: &MemberReport) -> bool {
     let is_heard = || match cluster.examined().find(|(other, _)| other.is_leader) {
         Some((_, leader)) => peer(leader, member.id).is_some_and(|peer| peer.is_active),
-        None => cluster.examined().any(|(_, facts)| peer(facts, member.id).is_some_and(|peer| peer.is_connected)),
+        None => {
+            cluster.examined().any(|(_, facts)| peer(facts, member.id).is_some_and(|peer| peer.is_connected))
+        }
     };
     member.facts.is_some() || member.error.is_empty() || is_heard()
 }
 
 /// The voters that run, and those that do not.
 fn voters(cluster: &Cluster) -> (Vec<&MemberReport>, Vec<&MemberReport>) {
-    cluster.members().iter().filter(|member| !member.is_learner).partition(|member| is_running(cluster, member))
+    cluster
+        .members()
+        .iter()
+        .filter(|member| !member.is_learner)
+        .partition(|member| is_running(cluster, member))
 }
 
 fn endpoints(cluster: &Cluster, findings: &mut Findings) {
@@ -72,7 +78,9 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
             Endpoint::Foreign { address, cluster_id } => Problem::new(
                 Critical,
                 "two-clusters",
-                format!("the endpoint {address} belongs to another cluster ({cluster_id:x}), which has other data"),
+                format!(
+                    "the endpoint {address} belongs to another cluster ({cluster_id:x}), which has other data"
+                ),
                 "Take it out of the clients' endpoints. If it was meant to join, save its data, and add it again with \
                  an empty data directory and --initial-cluster-state existing.",
             ),
@@ -91,7 +99,8 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
     }
     if let Some(error) = restricted.first() {
         let cause = format!("only metrics were examined, because the caller is not authenticated ({error})");
-        let remedy = "Pass --user. A login needs a quorum, whereas --cert and --auth-jwt-token also work without one.";
+        let remedy =
+            "Pass --user. A login needs a quorum, whereas --cert and --auth-jwt-token also work without one.";
         findings.add(&[], Problem::new(Note, "metrics-only", cause, remedy));
     }
 }
@@ -133,7 +142,8 @@ fn wrong_peer_url(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     if !reaches_others || views.is_empty() || views.iter().any(|view| view.is_connected) {
         return None;
     }
-    let mut cause = format!("the member runs, but no other can reach its peer URL {}", member.peer_urls.join(","));
+    let mut cause =
+        format!("the member runs, but no other can reach its peer URL {}", member.peer_urls.join(","));
     let advertised = member.facts.as_ref().map_or(&[][..], |facts| &facts.advertised_peer_urls);
     let update = format!("gravenctl member update {:x} --peer-urls", member.id);
     let remedy = if advertised.iter().any(|url| !member.peer_urls.contains(url)) {
@@ -152,7 +162,8 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     if member.facts.is_some() {
         return None;
     }
-    let (id, error) = (member.id, if member.error.is_empty() { "it reports no facts to peers" } else { &member.error });
+    let (id, error) =
+        (member.id, if member.error.is_empty() { "it reports no facts to peers" } else { &member.error });
     if is_running(cluster, member) {
         let cause = format!("the member runs, but was not examined ({error})");
         let remedy = "Run `gravenctl doctor` with its client URL among the --endpoints.";
@@ -162,7 +173,8 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     let is_at_limit = running.len() == (running.len() + down.len()) / 2 + 1 && !member.is_learner;
     let risk = if is_at_limit { ". One more failure loses the quorum" } else { "" };
     Some(if member.name.is_empty() && !member.peer_urls.is_empty() {
-        let cause = format!("the member was added at {}, but has never started{risk}", member.peer_urls.join(","));
+        let cause =
+            format!("the member was added at {}, but has never started{risk}", member.peer_urls.join(","));
         let remedy = format!(
             "Start it with --initial-cluster-state existing, or remove it: `gravenctl member remove {id:x}`."
         );
@@ -197,8 +209,11 @@ fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
 }
 
 fn lagging(facts: &MemberFacts) -> Option<Problem> {
-    let remedy = "This ends by itself after a restart or a snapshot. Otherwise check its disk, CPU and network.";
-    facts.is_lagging.then(|| Problem::new(Warning, "member-lagging", "the member is seconds behind the leader", remedy))
+    let remedy =
+        "This ends by itself after a restart or a snapshot. Otherwise check its disk, CPU and network.";
+    facts
+        .is_lagging
+        .then(|| Problem::new(Warning, "member-lagging", "the member is seconds behind the leader", remedy))
 }
 
 fn leader_changes(cluster: &Cluster, findings: &mut Findings) {

@@ -28,7 +28,10 @@ fn corrupt(facts: &MemberFacts) -> Option<Problem> {
     let cause = if facts.corruptions > 0 {
         "the member has found corrupt data on its disk".to_owned()
     } else if facts.repaired_at_ms > 0 && (0..RECENT_REPAIR_MS).contains(&since_repair) {
-        format!("the member replaced corrupt files with its peers' data {} ago", millis(since_repair.cast_unsigned()))
+        format!(
+            "the member replaced corrupt files with its peers' data {} ago",
+            millis(since_repair.cast_unsigned())
+        )
     } else {
         return None;
     };
@@ -43,8 +46,9 @@ fn full(facts: &MemberFacts) -> Option<Problem> {
     if facts.is_disk_full || (size > 0 && free < FULL_BYTES) {
         return Some(Problem::new(Critical, "disk-full", format!("the disk is full: {space}"), remedy));
     }
-    (free < NEARLY_FULL_BYTES.min(size / 10))
-        .then(|| Problem::new(Warning, "disk-nearly-full", format!("the disk is nearly full: {space}"), remedy))
+    (free < NEARLY_FULL_BYTES.min(size / 10)).then(|| {
+        Problem::new(Warning, "disk-nearly-full", format!("the disk is nearly full: {space}"), remedy)
+    })
 }
 
 fn stalled(facts: &MemberFacts) -> Option<Problem> {
@@ -53,7 +57,10 @@ fn stalled(facts: &MemberFacts) -> Option<Problem> {
         (Critical, format!("the disk does not respond: a write has hung for {}", millis(facts.stall_ms)))
     } else if recent.stalled_syncs > 0 {
         let (count, window) = (recent.stalled_syncs, millis(recent.window_ms));
-        (Warning, format!("the disk stalls: {count} of the log's writes in the last {window} took over a second"))
+        (
+            Warning,
+            format!("the disk stalls: {count} of the log's writes in the last {window} took over a second"),
+        )
     } else {
         return None;
     };
@@ -77,8 +84,10 @@ fn checkpoints_behind(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.rejected_for_memory > 0).then(|| {
         let (count, window) = (recent.rejected_for_memory, millis(recent.window_ms));
-        let cause = format!("checkpoints do not keep up, so {count} writes were rejected in the last {window}");
-        let remedy = "Use a faster disk for the database, or raise --checkpoint-bytes if there is memory for it.";
+        let cause =
+            format!("checkpoints do not keep up, so {count} writes were rejected in the last {window}");
+        let remedy =
+            "Use a faster disk for the database, or raise --checkpoint-bytes if there is memory for it.";
         Problem::new(Warning, "checkpoints-behind", cause, remedy)
     })
 }

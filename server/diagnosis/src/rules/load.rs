@@ -1,12 +1,11 @@
 //! Clients that harm the cluster.
 
-use std::collections::BTreeMap;
-
 use admin_api::gravenpb::finding::Severity::Warning;
 use admin_api::gravenpb::{LoadFacts, MemberFacts};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::summarize_loads;
 use crate::words::{client, millis, under};
 
 /// Growth is a finding if it fills the quota within two of Kubernetes' compaction intervals.
@@ -15,16 +14,15 @@ const FILL_HORIZON_MS: u64 = 10 * 60 * 1000;
 const MIN_GROWTH_WINDOW_MS: u64 = 5000;
 const MIN_GROWTH_REVISIONS: u64 = 50;
 const ETCD_FILE_STEP_BYTES: u64 = 17 << 20;
-/// A reader hammers if it receives this much a second, in responses of this size on average.
+/// A reader hammers if it receives this much a second in large responses.
 const HAMMER_BYTES_PER_SECOND: u64 = 5_000_000;
-const HAMMER_RESPONSE_BYTES: u64 = 100_000;
 /// A watcher that starts in the past is behind for a moment too.
 const STUCK_WATCHER_MS: u64 = 5000;
 const STUCK_WATCHER_REVISIONS: u64 = 100;
 const MAX_OPEN_FILES_PERCENT: u64 = 80;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
-    let loads = loads(cluster);
+    let loads = summarize_loads(cluster.examined().flat_map(|(_, facts)| &facts.loads));
     growth(cluster, &loads, findings);
     loads.iter().filter_map(hammering).for_each(|problem| findings.add(&[], problem));
     for rule in [stuck_watcher, open_files, wrong_passwords] {
@@ -32,28 +30,15 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     }
 }
 
-/// The loads of all members, added up by prefix and client. Loads whose names are hidden stay apart.
-fn loads(cluster: &Cluster) -> Vec<LoadFacts> {
-    let mut sums = BTreeMap::new();
-    for (at, load) in cluster.examined().flat_map(|(_, facts)| &facts.loads).enumerate() {
-        let key = (&load.prefix, &load.client, load.client.is_empty().then_some(at));
-        let add = |sum: &mut LoadFacts| {
-            sum.reads = sum.reads.saturating_add(load.reads);
-            sum.read_bytes = sum.read_bytes.saturating_add(load.read_bytes);
-            sum.writes = sum.writes.saturating_add(load.writes);
-            sum.write_bytes = sum.write_bytes.saturating_add(load.write_bytes);
-        };
-        sums.entry(key).and_modify(add).or_insert_with(|| load.clone());
-    }
-    sums.into_values().collect()
-}
-
 /// The time until the member reaches its quota, and its growth per second.
 fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
     let recent = recent(facts);
     let growth = u64::try_from(recent.growth_bytes).ok()?;
     let min_growth = if facts.graven_version.is_empty() { ETCD_FILE_STEP_BYTES } else { 0 };
-    if recent.window_ms < MIN_GROWTH_WINDOW_MS || recent.revisions < MIN_GROWTH_REVISIONS || growth <= min_growth {
+    if recent.window_ms < MIN_GROWTH_WINDOW_MS
+        || recent.revisions < MIN_GROWTH_REVISIONS
+        || growth <= min_growth
+    {
         return None;
     }
     let per_second = growth.saturating_mul(1000) / recent.window_ms;
@@ -63,15 +48,22 @@ fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
 
 fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
     let soonest = cluster.examined().filter_map(|(_, facts)| time_to_fill(facts)).min();
-    let Some((left_ms, per_second)) = soonest.filter(|(left_ms, _)| *left_ms <= FILL_HORIZON_MS) else { return };
-    let effect =
-        format!("the data grows by {}/s, and reaches the quota in about {}", byte_size(per_second), millis(left_ms));
+    let Some((left_ms, per_second)) = soonest.filter(|(left_ms, _)| *left_ms <= FILL_HORIZON_MS) else {
+        return;
+    };
+    let effect = format!(
+        "the data grows by {}/s, and reaches the quota in about {}",
+        byte_size(per_second),
+        millis(left_ms)
+    );
     let all = loads.iter().fold(0_u64, |sum, load| sum.saturating_add(load.write_bytes));
     let problem = match loads.iter().find(|load| load.write_bytes > all / 2) {
         Some(load) => {
-            let (who, place, bytes) = (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
+            let (who, place, bytes) =
+                (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
             let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
-            let remedy = "Stop or fix that client, or revoke its permission. Then delete what it wrote, and compact.";
+            let remedy =
+                "Stop or fix that client, or revoke its permission. Then delete what it wrote, and compact.";
             Problem::new(Warning, "runaway-writer", cause, remedy)
         }
         None => {
@@ -85,7 +77,7 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
 
 fn hammering(load: &LoadFacts) -> Option<Problem> {
     let average = load.read_bytes / load.reads.max(1);
-    (load.read_bytes >= HAMMER_BYTES_PER_SECOND && average >= HAMMER_RESPONSE_BYTES).then(|| {
+    (load.read_bytes >= HAMMER_BYTES_PER_SECOND).then(|| {
         let (who, place) = (client(&load.client), under(&load.prefix));
         let (bytes, average) = (byte_size(load.read_bytes), byte_size(average));
         let cause = format!("{who} reads {bytes}/s{place}, in responses of about {average}");
@@ -105,7 +97,8 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
         }
         None => format!("watchers have been behind the store for {}", millis(behind_ms)),
     };
-    let remedy = "The client acts on outdated data, and a compaction will cancel its watch. Restart or fix it.";
+    let remedy =
+        "The client acts on outdated data, and a compaction will cancel its watch. Restart or fix it.";
     Some(Problem::new(Warning, "stuck-watcher", cause, remedy))
 }
 
@@ -122,7 +115,8 @@ fn wrong_passwords(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.rejected_logins > 0).then(|| {
         let (count, window) = (recent.rejected_logins, millis(recent.window_ms));
-        let cause = format!("{count} logins in the last {window} were rejected after too many wrong passwords");
+        let cause =
+            format!("{count} logins in the last {window} were rejected after too many wrong passwords");
         let remedy = "A client may be guessing passwords. The member's log names the user.";
         Problem::new(Warning, "wrong-passwords", cause, remedy)
     })

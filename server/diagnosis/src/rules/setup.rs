@@ -35,7 +35,8 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
         };
         let name = text::quote(certificate.common_name.as_bytes());
         let cause = format!("the certificate {name} in {} {state}", certificate.file);
-        let remedy = "Renew it, or remove a CA that is no longer used. The member reloads the file by itself.";
+        let remedy =
+            "Renew it, or remove a CA that is no longer used. The member reloads the file by itself.";
         Some(Problem::new(severity, code, cause, remedy))
     });
     problems.collect()
@@ -59,7 +60,8 @@ fn clock_drift(cluster: &Cluster, findings: &mut Findings) {
         let direction = if drifts[0] > 0 { "ahead of" } else { "behind" };
         let others = if most == 1 { "another member's" } else { "the other members'" };
         let cause = format!("the clock is {} {direction} {others}", millis(drifts[0].unsigned_abs()));
-        let remedy = "Check NTP on that machine. Certificates, signed tokens and restores to a time depend on clocks.";
+        let remedy =
+            "Check NTP on that machine. Certificates, signed tokens and restores to a time depend on clocks.";
         findings.add(&[member], Problem::new(Warning, "clock-drift", cause, remedy));
     }
 }
@@ -68,7 +70,8 @@ fn clock_drift(cluster: &Cluster, findings: &mut Findings) {
 fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
     let backups = || cluster.examined().filter_map(|(_, facts)| Some((facts, facts.backup?)));
     let Some(max_lag_ms) = backups().map(|(_, backup)| backup.max_lag_ms).max() else { return };
-    let limit_ms = if max_lag_ms == 0 { ASSUMED_BACKUP_LAG_MS } else { max_lag_ms }.saturating_mul(STALE_BACKUP_LAGS);
+    let limit_ms =
+        if max_lag_ms == 0 { ASSUMED_BACKUP_LAG_MS } else { max_lag_ms }.saturating_mul(STALE_BACKUP_LAGS);
     let restorable = backups().map(|(_, backup)| backup).filter(|backup| backup.is_restorable);
     let mut cause = match restorable.min_by_key(|backup| backup.age_ms) {
         Some(newest) if newest.age_ms > limit_ms => {
@@ -94,10 +97,14 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
         let values: BTreeSet<String> = cluster.examined().map(|(_, facts)| of(facts)).collect();
         (values.len() > 1).then(|| Vec::from_iter(values).join(", "))
     };
-    let quota = |facts: &MemberFacts| if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) };
+    let quota = |facts: &MemberFacts| {
+        if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) }
+    };
     if let Some(quotas) = distinct(quota) {
-        let cause = format!("the members have different quotas ({quotas}), and the smallest stops writes on all");
-        findings.add(&[], Problem::new(Note, "quotas-differ", cause, "Give all the same --quota-backend-bytes."));
+        let cause =
+            format!("the members have different quotas ({quotas}), and the smallest stops writes on all");
+        findings
+            .add(&[], Problem::new(Note, "quotas-differ", cause, "Give all the same --quota-backend-bytes."));
     }
     let version = |facts: &MemberFacts| match facts.graven_version.as_str() {
         "" => format!("etcd {}", facts.etcd_version),

@@ -27,7 +27,8 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     }
     let fullest = cluster.examined().map(|(_, facts)| facts).max_by_key(|facts| quota_percent(facts));
     let Some(fullest) = fullest else { return };
-    let history = cluster.examined().map(|(_, facts)| facts).all(is_history_unbounded).then(|| history(fullest));
+    let history =
+        cluster.examined().map(|(_, facts)| facts).all(is_history_unbounded).then(|| history(fullest));
     for problem in [history, quota(fullest, with_alarm(cluster, "NOSPACE").is_some())].into_iter().flatten() {
         findings.add(&[], problem);
     }
@@ -53,7 +54,8 @@ fn quota(facts: &MemberFacts, has_alarm: bool) -> Option<Problem> {
         let remedy = format!("{FREE_SPACE}. Then run `gravenctl alarm disarm`.");
         return Some(Problem::new(Critical, "quota-exceeded", cause, remedy));
     }
-    (percent >= NEAR_QUOTA_PERCENT).then(|| Problem::new(Warning, "quota-near", usage, format!("{FREE_SPACE}.")))
+    (percent >= NEAR_QUOTA_PERCENT)
+        .then(|| Problem::new(Warning, "quota-near", usage, format!("{FREE_SPACE}.")))
 }
 
 fn kept_revisions(facts: &MemberFacts) -> u64 {
@@ -69,12 +71,17 @@ fn is_history_unbounded(facts: &MemberFacts) -> bool {
     };
     let size = facts.quota_used_bytes.min(facts.in_use_bytes);
     let is_large = size >= LARGE_HISTORY_BYTES || (facts.quota_bytes > 0 && size >= facts.quota_bytes / 10);
-    let is_mostly_history = kept_revisions(facts) >= facts.keys.saturating_mul(REVISIONS_PER_KEY).max(MIN_REVISIONS);
+    let is_mostly_history =
+        kept_revisions(facts) >= facts.keys.saturating_mul(REVISIONS_PER_KEY).max(MIN_REVISIONS);
     !facts.has_auto_compaction && age_ms > MAX_COMPACTION_AGE_MS && is_large && is_mostly_history
 }
 
 fn history(facts: &MemberFacts) -> Problem {
-    let when = if facts.compact_revision <= 0 { "was never compacted" } else { "has not been compacted for over an hour" };
+    let when = if facts.compact_revision <= 0 {
+        "was never compacted"
+    } else {
+        "has not been compacted for over an hour"
+    };
     let (revisions, keys, size) = (kept_revisions(facts), facts.keys, byte_size(facts.quota_used_bytes));
     let cause = format!("history {when}: {revisions} revisions of {keys} keys take {size}");
     let remedy = format!(
@@ -89,7 +96,8 @@ fn history(facts: &MemberFacts) -> Problem {
 fn fragmented(facts: &MemberFacts) -> Option<Problem> {
     let free = facts.file_bytes.saturating_sub(facts.in_use_bytes);
     (facts.graven_version.is_empty() && free >= FRAGMENTED_BYTES.max(facts.in_use_bytes)).then(|| {
-        let cause = format!("{} of etcd's file are free pages, which count against the quota", byte_size(free));
+        let cause =
+            format!("{} of etcd's file are free pages, which count against the quota", byte_size(free));
         let remedy = "Run `gravenctl defrag` on one member at a time. etcd does not serve meanwhile.";
         Problem::new(Note, "fragmented", cause, remedy)
     })

@@ -1,7 +1,8 @@
 //! Each rule on both sides of its threshold. `tests/system/doctor` plants the troubles on real processes.
 
 use admin_api::gravenpb::{
-    AlarmFacts, BackupFacts, CertificateFacts, LoadFacts, MemberFacts, MemberReport, PeerFacts, RecentFacts, WatcherFacts,
+    AlarmFacts, BackupFacts, CertificateFacts, LoadFacts, MemberFacts, MemberReport, PeerFacts, RecentFacts,
+    WatcherFacts,
 };
 
 use crate::{Cluster, Endpoint};
@@ -13,7 +14,13 @@ const NOW_MS: i64 = 20_000 * DAY_MS;
 pub(crate) fn healthy() -> Vec<MemberReport> {
     let member = |id| {
         let peer = |other| PeerFacts { id: other, is_connected: true, is_active: id == 1, clock_drift_ms: 0 };
-        let load = LoadFacts { client: "app".into(), reads: 90_000, read_bytes: 50_000_000, writes: 9000, ..LoadFacts::default() };
+        let load = LoadFacts {
+            client: "app".into(),
+            reads: 90_000,
+            read_bytes: 50_000_000,
+            writes: 9000,
+            ..LoadFacts::default()
+        };
         let facts = MemberFacts {
             member_id: id,
             graven_version: "0.2.0".into(),
@@ -26,7 +33,12 @@ pub(crate) fn healthy() -> Vec<MemberReport> {
             quota_bytes: 2 << 30,
             quota_used_bytes: 300 << 20,
             in_use_bytes: 400 << 20,
-            recent: Some(RecentFacts { window_ms: 30_000, syncs: 1000, revisions: 1000, ..RecentFacts::default() }),
+            recent: Some(RecentFacts {
+                window_ms: 30_000,
+                syncs: 1000,
+                revisions: 1000,
+                ..RecentFacts::default()
+            }),
             loads: vec![load],
             ..MemberFacts::default()
         };
@@ -153,6 +165,7 @@ fn the_clock_that_disagrees_with_the_majority_is_blamed() {
         let offset = |id| if id == 2 { -5000 } else { 0 };
         f.peers.iter_mut().for_each(|peer| peer.clock_drift_ms = offset(peer.id) - offset(f.member_id));
     });
-    let causes: Vec<_> = Cluster::new(members, Vec::new()).diagnose().into_iter().map(|found| found.cause).collect();
+    let causes: Vec<_> =
+        Cluster::new(members, Vec::new()).diagnose().into_iter().map(|found| found.cause).collect();
     assert_eq!(causes, ["m2: the clock is 5.0 s behind the other members'."]);
 }

@@ -1,15 +1,24 @@
 //! This member's own facts. Most are its metrics, read as `gravenctl doctor` reads those of etcd.
 
+use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use admin_api::gravenpb::{AlarmFacts, LoadFacts, MemberFacts, WatcherFacts};
-use diagnosis::Scrape;
+use admin_api::gravenpb::clients_request::Order;
+use admin_api::gravenpb::{
+    AlarmFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, TrafficRequest, WatcherFacts,
+};
+use diagnosis::{Scrape, summarize_loads};
 use replication::Lag;
 use rustix::io::Errno;
+use usage::Scope;
 use wal::NextSegment;
 
 use crate::alarm::AlarmName;
 use crate::member::Member;
+
+/// A row has 2 % of the load or more, so these are all.
+const TRAFFIC_ROWS: u32 = 64;
+const SLOW_CLIENTS: u32 = 5;
 
 impl Member {
     pub(crate) async fn facts(&self) -> MemberFacts {
@@ -35,7 +44,9 @@ impl Member {
             leader: self.status.leader(),
             term: self.status.term(),
             is_lagging: self.status.lag().is_some(),
-            alarms: alarms.map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() }).collect(),
+            alarms: alarms
+                .map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() })
+                .collect(),
             has_auto_compaction: settings.has_auto_compaction,
             quota_bytes: self.quota.enforced_bytes().unwrap_or(0),
             disk_bytes,
@@ -56,10 +67,41 @@ impl Member {
     }
 
     fn loads(&self) -> Vec<LoadFacts> {
-        Vec::new()
+        let request = TrafficRequest { limit: TRAFFIC_ROWS, ..TrafficRequest::default() };
+        let traffic = self.metrics.accounts.traffic(&request, &Scope::ROOT);
+        let rate = |sum: u64| sum.saturating_mul(1000).div_ceil(traffic.duration_ms.max(1000));
+        let loads = traffic.rows.iter().map(|row| {
+            let sums = row.sums.unwrap_or_default();
+            LoadFacts {
+                prefix: row.prefix.clone(),
+                client: client_name(row.top_client.as_ref()),
+                reads: rate(sums.reads),
+                read_bytes: rate(sums.read_bytes),
+                writes: rate(sums.writes),
+                write_bytes: rate(sums.write_bytes),
+            }
+        });
+        summarize_loads(&loads.collect::<Vec<_>>())
     }
 
     fn slow_watchers(&self) -> Vec<WatcherFacts> {
-        Vec::new()
+        if self.hub.counters().lagging.load(Ordering::Relaxed) == 0 {
+            return Vec::new();
+        }
+        let request = ClientsRequest { order: Order::Lag.into(), limit: SLOW_CLIENTS, by_connection: false };
+        let clients = self.clients(&request).clients.into_iter().filter(|client| client.slow_watchers > 0);
+        let slow = clients.map(|client| WatcherFacts {
+            client: client_name(client.name.as_ref()),
+            watchers: client.slow_watchers,
+            lag_revisions: client.watch_lag_revisions,
+        });
+        slow.collect()
+    }
+}
+
+fn client_name(name: Option<&ClientName>) -> String {
+    match name {
+        Some(ClientName { address, user }) if !user.is_empty() => format!("{user} at {address}"),
+        name => name.map(|name| name.address.clone()).unwrap_or_default(),
     }
 }

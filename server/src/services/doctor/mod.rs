@@ -44,9 +44,22 @@ impl Member {
             let member = Arc::clone(self);
             requests.spawn(async move {
                 let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
-                let facts = if id == member.member_id { Ok(Some(member.facts().await)) } else { member.facts_of(id).await };
+                let facts = if id == member.member_id {
+                    Ok(Some(member.facts().await))
+                } else {
+                    member.facts_of(id).await
+                };
                 let (facts, error) = facts.map_or_else(|error| (None, error), |facts| (facts, String::new()));
-                MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..Default::default() }
+                MemberReport {
+                    id,
+                    name,
+                    peer_urls,
+                    client_urls,
+                    is_learner,
+                    facts,
+                    error,
+                    ..Default::default()
+                }
             });
         }
         requests.join_all().await

@@ -38,8 +38,14 @@ pub(super) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
         return Err(format!("HTTP status {}", head.status).into());
     }
     let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
-    let date = head.headers.get(DATE).and_then(|date| chrono::DateTime::parse_from_rfc2822(date.to_str().ok()?).ok());
-    Ok(Page { text: String::from_utf8_lossy(&body).into_owned(), date_ms: date.map(|date| date.timestamp_millis()) })
+    let date = head
+        .headers
+        .get(DATE)
+        .and_then(|date| chrono::DateTime::parse_from_rfc2822(date.to_str().ok()?).ok());
+    Ok(Page {
+        text: String::from_utf8_lossy(&body).into_owned(),
+        date_ms: date.map(|date| date.timestamp_millis()),
+    })
 }
 
 async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, Error> {

@@ -71,7 +71,8 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
         Format::Json => print::json,
         format => return Err(format.unsupported()),
     };
-    let timeout = Duration::from_nanos(u64::try_from(invocation.flags.duration("command-timeout")).unwrap_or(0));
+    let timeout =
+        Duration::from_nanos(u64::try_from(invocation.flags.duration("command-timeout")).unwrap_or(0));
     let (cluster, findings) = session.run(tokio::task::LocalSet::new().run_until(async {
         let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
         let cluster = survey.cluster();

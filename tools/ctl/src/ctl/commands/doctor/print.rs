@@ -5,18 +5,24 @@ use diagnosis::{display_name, duration};
 use serde_json::{Value, json};
 use text::byte_size;
 
+use crate::cli::output::printable;
 use crate::cli::table;
 
-const HEAD: [&str; 10] =
-    ["member", "id", "role", "version", "lag", "sync p50", "sync p99", "quota used", "disk free", "backup age"];
+const HEAD: [&str; 10] = [
+    "member",
+    "id",
+    "role",
+    "version",
+    "lag",
+    "sync p50",
+    "sync p99",
+    "quota used",
+    "disk free",
+    "backup age",
+];
 
 /// Findings are wrapped at this column.
 const WIDTH: usize = 110;
-
-/// Names and errors come from the network.
-fn escape(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
-}
 
 pub(super) fn text(members: &[MemberReport], findings: &[Finding]) -> String {
     let rows: Vec<_> = members.iter().map(row).collect();
@@ -26,8 +32,8 @@ pub(super) fn text(members: &[MemberReport], findings: &[Finding]) -> String {
     }
     for finding in findings {
         out += &format!("\n{} {}\n", finding.severity().as_str_name(), finding.code);
-        out += &wrap("  cause:  ", &escape(&finding.cause));
-        out += &wrap("  remedy: ", &escape(&finding.remedy));
+        out += &wrap("  cause:  ", &printable(&finding.cause));
+        out += &wrap("  remedy: ", &printable(&finding.remedy));
     }
     out
 }
@@ -62,11 +68,16 @@ fn role(member: &MemberReport) -> &'static str {
 }
 
 fn row(member: &MemberReport) -> Vec<String> {
-    let mut cells = vec![Some(display_name(member)), Some(format!("{:x}", member.id)), Some(role(member).to_owned())];
+    let mut cells =
+        vec![Some(display_name(member)), Some(format!("{:x}", member.id)), Some(role(member).to_owned())];
     if let Some(facts) = &member.facts {
         let syncs = facts.recent.filter(|recent| recent.syncs > 0);
         let backup = facts.backup.filter(|backup| backup.is_restorable);
-        let quota = if facts.quota_bytes == 0 { String::new() } else { format!(" of {}", byte_size(facts.quota_bytes)) };
+        let quota = if facts.quota_bytes == 0 {
+            String::new()
+        } else {
+            format!(" of {}", byte_size(facts.quota_bytes))
+        };
         cells.extend([
             Some(match facts.graven_version.as_str() {
                 "" => format!("etcd {}", facts.etcd_version),
@@ -81,7 +92,7 @@ fn row(member: &MemberReport) -> Vec<String> {
         ]);
     }
     cells.resize(HEAD.len(), None);
-    cells.iter().map(|cell| escape(cell.as_deref().unwrap_or("-"))).collect()
+    cells.iter().map(|cell| printable(cell.as_deref().unwrap_or("-"))).collect()
 }
 
 /// Ids are text, because jq and JavaScript round large numbers.
@@ -112,7 +123,9 @@ pub(super) fn json(members: &[MemberReport], findings: &[Finding]) -> String {
     });
     let report = json!({ "members": members.collect::<Vec<_>>(), "findings": findings.collect::<Vec<_>>() });
     // JSON leaves the control characters from U+007F on as they are.
-    let escape = |letter: char| if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() };
+    let escape = |letter: char| {
+        if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
+    };
     report.to_string().chars().map(escape).collect::<String>() + "\n"
 }
 

@@ -113,7 +113,9 @@ impl Probe {
     }
 
     async fn within<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
-        tokio::time::timeout(self.timeout, work).await.map_err(|_| format!("no response within {:?}", self.timeout))
+        tokio::time::timeout(self.timeout, work)
+            .await
+            .map_err(|_| format!("no response within {:?}", self.timeout))
     }
 
     async fn get(&self, path: &str) -> Result<Page, String> {
@@ -131,12 +133,16 @@ impl Probe {
     }
 
     /// A learner of etcd does not list the members.
-    async fn status(&self, channel: &Channel) -> Result<Result<(StatusResponse, Vec<Member>), Status>, String> {
+    async fn status(
+        &self,
+        channel: &Channel,
+    ) -> Result<Result<(StatusResponse, Vec<Member>), Status>, String> {
         let request = self.client.request(StatusRequest {}, None);
         let status = self.within(MaintenanceClient::new(channel.clone()).status(request)).await?;
         let request = self.client.request(MemberListRequest { linearizable: false }, None);
         let list = self.within(ClusterClient::new(channel.clone()).member_list(request)).await;
-        let members = list.ok().and_then(Result::ok).map(|list| list.into_inner().members).unwrap_or_default();
+        let members =
+            list.ok().and_then(Result::ok).map(|list| list.into_inner().members).unwrap_or_default();
         Ok(status.map(|status| (status.into_inner(), members)))
     }
 
@@ -146,8 +152,11 @@ impl Probe {
         let Page { text, date_ms } = self.get("/metrics").await?;
         let (received_ms, now, scrape) = (now_ms(), Instant::now(), Scrape::parse(&text));
         let (mut facts, counters) = (scrape.facts(date_ms.unwrap_or(received_ms)), scrape.counters());
-        let member_id = Some(facts.member_id).filter(|id| *id != 0).ok_or("these are not a member's metrics")?;
-        if let Some((at, earlier, commit_index)) = self.earlier.replace((now, counters.clone(), facts.commit_index)) {
+        let member_id =
+            Some(facts.member_id).filter(|id| *id != 0).ok_or("these are not a member's metrics")?;
+        if let Some((at, earlier, commit_index)) =
+            self.earlier.replace((now, counters.clone(), facts.commit_index))
+        {
             facts.recent = Some(counters.since(&earlier, now - at));
             facts.is_lagging = now - at >= Duration::from_secs(2) && facts.applied_index < commit_index;
         }
@@ -162,12 +171,19 @@ impl Probe {
         let header = status.header.unwrap_or_default();
         let (member_id, cluster_id) = (header.member_id, header.cluster_id);
         // Behind a load balancer, the two requests may reach different members.
-        let is_same = |view: View| if view.member_id == member_id { Ok(view) } else { Err("another member sent them".to_owned()) };
+        let is_same = |view: View| {
+            if view.member_id == member_id { Ok(view) } else { Err("another member sent them".to_owned()) }
+        };
         let (mut members, clock_offset, limit) = match self.view_of_metrics().await.and_then(is_same) {
             Ok(view) => (view.members, view.clock_offset, None),
             Err(error) => {
-                let own = MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
-                (vec![own], None, Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error }))
+                let own =
+                    MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
+                (
+                    vec![own],
+                    None,
+                    Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error }),
+                )
             }
         };
         let facts = with_status(members[0].facts.take().unwrap_or_default(), status);
@@ -203,7 +219,8 @@ impl Probe {
 
 /// etcd has several codes for a missing login.
 fn is_about_permission(status: &Status) -> bool {
-    let endings = ["user name is empty", "invalid auth token", "permission denied", "revision of auth store is old"];
+    let endings =
+        ["user name is empty", "invalid auth token", "permission denied", "revision of auth store is old"];
     endings.iter().any(|ending| status.message().ends_with(ending))
 }
 
@@ -233,6 +250,7 @@ fn with_status(facts: MemberFacts, status: &StatusResponse) -> MemberFacts {
 /// Reads `memberID:123 alarm:NOSPACE`, in which the spaces and the id may be missing.
 fn alarm(error: &str) -> Option<AlarmFacts> {
     let (member, name) = error.split_once("alarm:")?;
-    let member_id = member.trim().strip_prefix("memberID:").and_then(|id| id.trim().parse().ok()).unwrap_or(0);
+    let member_id =
+        member.trim().strip_prefix("memberID:").and_then(|id| id.trim().parse().ok()).unwrap_or(0);
     Some(AlarmFacts { member_id, name: name.trim().to_owned() })
 }

@@ -38,7 +38,8 @@ impl Survey {
     /// Must run in a `LocalSet`. If a member reports only totals, all are asked again after `sample`.
     pub(super) async fn run(client: &Client, timeout: Duration, sample: Duration) -> Result<Survey, Exit> {
         let probe = |client: &Client, address: &String| Ok(Probe::new(client.to_endpoint(address)?, timeout));
-        let given = client.endpoints().iter().map(|address| probe(client, address)).collect::<Result<_, Exit>>()?;
+        let given =
+            client.endpoints().iter().map(|address| probe(client, address)).collect::<Result<_, Exit>>()?;
         let probes = for_all(given, async |probe| {
             probe.log_in().await?;
             ask(probe).await
@@ -50,14 +51,16 @@ impl Survey {
         let mut clients = survey.probes.iter().map(|probe| &probe.client);
         let logged_in = clients.find(|client| client.token().is_some()).unwrap_or(client);
         let members = survey.members();
-        let urls = members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
+        let urls =
+            members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
         let listed = urls.filter(|url| survey.probe_at(url).is_none()).map(|url| probe(logged_in, url));
         let listed = listed.collect::<Result<_, Exit>>()?;
         survey.probes.extend(for_all(listed, ask).await?);
 
         if survey.views().any(|view| view.source != Source::Diagnose) && !sample.is_zero() {
             tokio::time::sleep(sample).await;
-            let ask_again = async |probe: &mut Probe| if probe.view.is_ok() { ask(probe).await } else { Ok(()) };
+            let ask_again =
+                async |probe: &mut Probe| if probe.view.is_ok() { ask(probe).await } else { Ok(()) };
             survey.probes = for_all(survey.probes, ask_again).await?;
         }
         Ok(survey)
@@ -69,7 +72,9 @@ impl Survey {
             let address = probe.address().to_owned();
             endpoints.extend(match &probe.view {
                 Err(error) => Some(Endpoint::Unreachable { address, error: error.clone() }),
-                Ok(view) if self.is_foreign(view) => Some(Endpoint::Foreign { address, cluster_id: view.cluster_id }),
+                Ok(view) if self.is_foreign(view) => {
+                    Some(Endpoint::Foreign { address, cluster_id: view.cluster_id })
+                }
                 Ok(_) => None,
             });
         }
@@ -78,7 +83,9 @@ impl Survey {
 
     pub(super) async fn etcd_settings(&self) -> Vec<EtcdSettings> {
         let mut settings = Vec::new();
-        for probe in self.probes.iter().filter(|probe| probe.view.as_ref().is_ok_and(|view| !self.is_foreign(view))) {
+        for probe in
+            self.probes.iter().filter(|probe| probe.view.as_ref().is_ok_and(|view| !self.is_foreign(view)))
+        {
             settings.extend(probe.etcd_settings().await);
         }
         settings
@@ -120,7 +127,10 @@ impl Survey {
         let mut facts = view.facts(id)?.clone();
         // etcd does not export the drift between its members, but it dates its responses.
         for peer in facts.peers.iter_mut().filter(|peer| peer.clock_drift_ms == 0) {
-            let other = self.views().find(|view| view.member_id == peer.id).and_then(|view| view.clock_offset.as_ref());
+            let other = self
+                .views()
+                .find(|view| view.member_id == peer.id)
+                .and_then(|view| view.clock_offset.as_ref());
             if let Some((own, other)) = view.clock_offset.as_ref().zip(other) {
                 peer.clock_drift_ms = (other.start() - own.end()).max(0) + (other.end() - own.start()).min(0);
             }

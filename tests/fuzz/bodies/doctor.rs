@@ -1,0 +1,39 @@
+//! What `gravenctl doctor` reads from members: metrics, and the figures in them.
+
+use std::time::Duration;
+
+use admin_api::gravenpb::MemberReport;
+use diagnosis::{Cluster, Scrape};
+
+pub(super) fn pages() -> Vec<Vec<u8>> {
+    let page = r#"etcd_server_id{server_id="a"} 1
+etcd_server_has_leader 1
+etcd_server_version{server_version="3.6.5"} 1
+etcd_server_quota_backend_bytes 2.1e+19
+etcd_mvcc_db_total_size_in_bytes 1e19
+etcd_debugging_mvcc_current_revision 1e19
+etcd_debugging_mvcc_db_compaction_last -1e19
+etcd_network_known_peers{Local="a",Remote="b"} 1
+etcd_disk_wal_fsync_duration_seconds_bucket{le="0.5"} 1e19
+etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 2e19
+process_start_time_seconds -1e19
+process_open_fds 1e19
+process_max_fds 1
+graven_peer_clock_drift_seconds{To="b"} -1e19
+graven_backup_age_seconds NaN
+graven_certificate_expiry_seconds{common_name="\"\\\n",file="f"} -1e19
+"#;
+    vec![page.into()]
+}
+
+/// No text and no figure makes a rule panic.
+pub(super) fn metrics(bytes: &[u8]) {
+    let scrape = Scrape::parse(&String::from_utf8_lossy(bytes));
+    let mut facts = scrape.facts(1 << 40);
+    facts.recent = Some(scrape.counters().since(&Default::default(), Duration::from_secs(10)));
+    let report = |(id, is_learner)| MemberReport { id, is_learner, ..MemberReport::default() };
+    let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
+    members[0].facts = Some(facts);
+    let findings = Cluster::new(members, Vec::new()).diagnose_before_migration(&[]);
+    assert!(findings.is_sorted_by(|worse, better| worse.severity >= better.severity));
+}
