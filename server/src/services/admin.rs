@@ -10,6 +10,9 @@ use crate::member::Member;
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
+        ("Doctor", "Diagnose") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::diagnose)
+        }
         ("Keys", "Search") => {
             admission.admit_unary(console::check_search, |_| Access::Identity, Member::search)
         }

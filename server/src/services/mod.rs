@@ -9,6 +9,7 @@ mod cluster;
 mod concurrency;
 mod console;
 mod debug;
+mod doctor;
 mod error_precedence;
 mod health;
 mod http;

@@ -16,6 +16,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Keys/Search", Requirement::Identity, r#"{"text":"aw=="}"#),
     ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
+    ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
