@@ -237,7 +237,8 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
     for route, place in [(key_route("/config/limits"), "#value"), ("#/usage", "#clients")]:
         tab.go(route)
         tab.wait_for_text(place, "no permission")
-    tab.click("#log-out")
+    tab.browser.evaluate("setTimeout(() => document.getElementById('log-out').click())")
+    tab.browser.wait_for("Page.loadEventFired")
     log_in("root", "secret")
     tab.wait_for_text("#clients", "root at 127.0.0.1")
     tokens = {request["headers"].get("Authorization") for request in tab.requests()} - {None}

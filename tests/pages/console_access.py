@@ -40,14 +40,14 @@ def test_it_is_off_by_default():
 
 
 def test_hosts_origins_and_headers():
-    flags = "--enable-grpc-gateway=false --cors=https://listed.example"
+    flags = "--enable-grpc-gateway=false --cors=https://listed.example:1"
     with cluster(1, flags, ADVERTISE_CLIENT_URLS="http://own.example:1") as [member]:
         requests = [("GET", "/console/"), ("GET", "/console/main.js"), ("POST", "/console/api/range", RANGE)]
         for headers, status in [
             ({}, 200),
             ({"Host": "own.example:2", "Origin": "http://own.example:2"}, 200),
             ({"Host": "rebound.example", "Origin": "http://rebound.example"}, 421),
-            ({"Origin": "https://listed.example"}, 403),
+            ({"Origin": "https://listed.example:1"}, 403),
             ({"Origin": "null"}, 403),
         ]:
             for request in requests:

@@ -17,7 +17,12 @@ new Promise(done => {
   const $ = selector => document.querySelector(selector);
   const texts = selector => [...document.querySelectorAll(selector)].map(element => element.textContent);
   const text = selector => texts(selector).join(' ');
-  const check = () => { const value = (CONDITION); if (value) { observer.disconnect(); done(value); } };
+  const check = () => {
+    const value = (CONDITION);
+    if (!value) return;
+    observer.disconnect();
+    done(value instanceof Node || value);
+  };
   const observer = new MutationObserver(check);
   observer.observe(document, {subtree: true, childList: true, characterData: true, attributes: true});
   setTimeout(() => done(null), TIMEOUT);

@@ -9,6 +9,9 @@ import { askForLogin } from "../views/login.js";
 /** @import { Child, Children } from "../lib/dom.js" */
 /** @import { Resource } from "../lib/resources.js" */
 
+/** The folders of a longer key are plain text. */
+const MAX_LINKED_BYTES = 512;
+
 /** @param {{id: string, title: Child, note?: Child, tools?: Child}} head @param {Children} body */
 export function card({ id, title, note, tools }, ...body) {
   const head = html("header", {}, html("h2", {}, title), html("p.note", {}, note), html("div.tools", {}, tools));
@@ -71,7 +74,7 @@ export function keyName(bytes, href, hiddenBytes = 0) {
 
 /** A key or prefix whose folders are links. @param {string} view @param {Bytes} path */
 export function breadcrumbs(view, path) {
-  const parents = folders(path).filter((folder) => folder !== path);
+  const parents = folders(path.slice(0, MAX_LINKED_BYTES)).filter((folder) => folder !== path);
   const step = (/** @type {Bytes} */ prefix, /** @type {number} */ at) => show(prefix.slice(parents[at - 1]?.length));
   return html(
     "h1.path",

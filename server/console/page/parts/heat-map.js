@@ -60,7 +60,7 @@ function grid(traffic, { fields, format }, period, withClients) {
   const peak = Math.max(...rows.flatMap(({ rates }) => rates.map(({ value }) => value)));
   const level = (/** @type {number} */ value) =>
     value > 0 ? Math.max(1, LEVELS + Math.ceil(Math.log2(value / peak))) : 0;
-  const lines = rows.map(({ row, rates, prefix }) => {
+  const lines = rows.map(({ row, rates, prefix, sum }) => {
     const cells = rates.map(({ time, value }) =>
       html(`i.heat-${level(value)}`, { title: `${clock(time)}: ${format(value)}/s` }),
     );
@@ -70,7 +70,7 @@ function grid(traffic, { fields, format }, period, withClients) {
       {},
       keyName(prefix, link("keys", { prefix })),
       html("div.cells", {}, unknown, cells),
-      html("span.number", {}, `${format(rates[rates.length - 1].value)}/s`),
+      html("span.number", {}, `${format(sum / rates.length)}/s`),
       withClients && html("span.key.note", {}, row.top_client && clientName(row.top_client)),
     );
   });
@@ -81,7 +81,7 @@ function grid(traffic, { fields, format }, period, withClients) {
     {},
     html("span"),
     html("div", {}, html("span", {}, `${period} ago`), scale, html("span", {}, "now")),
-    html("span"),
+    html("span.number", {}, "average"),
     withClients && html("span", {}, "busiest client"),
   );
   return html(withClients ? "div.heat-map.with-clients" : "div.heat-map", {}, lines, axis);

@@ -65,7 +65,7 @@ function childRows(parent, { name, is_key, sums }, level, isOnlyChild) {
   const path = bytesOf(name);
   const { key, prefix = "", filter } = currentRoute().parameters;
   const isSelected = is_key ? path === key : key === undefined && path === prefix;
-  const opensByItself = (isOnlyChild && level < MAX_AUTO_LEVEL) || (key ?? prefix).startsWith(path);
+  const opensByItself = level < MAX_AUTO_LEVEL && (isOnlyChild || (key ?? prefix).startsWith(path));
   const isOpen = !is_key && (opened.get(path) ?? opensByItself);
   const setOpen = (/** @type {boolean} */ wanted) => (opened.set(path, wanted), redraw());
   const row = html(

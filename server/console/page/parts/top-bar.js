@@ -1,12 +1,12 @@
 // The bar above every screen: the views, the search, the cluster's health, the theme and the visitor.
 
-import { session } from "../lib/api.js";
+import { logOut, session } from "../lib/api.js";
 import { fromText, show, visible } from "../lib/bytes.js";
 import { html, submitted } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { health, ownMember } from "../lib/health.js";
 import { currentRoute, link } from "../lib/route.js";
-import { askForLogin, isLoginOpen } from "../views/login.js";
+import { isLoginOpen } from "../views/login.js";
 import { badge } from "./card.js";
 import { memberName, toneOf } from "./members.js";
 
@@ -21,6 +21,12 @@ export function switchTheme() {
   const other = matchMedia("(prefers-color-scheme: dark)").matches ? "light" : "dark";
   localStorage.setItem(THEME, localStorage.getItem(THEME) === other ? "" : other);
   applyTheme();
+}
+
+/** A new page holds nothing of what this visitor has seen. */
+function leave() {
+  logOut();
+  location.reload();
 }
 
 function status() {
@@ -71,6 +77,6 @@ export function topBar(views, current) {
       "aria-label": "Light or dark",
       onclick: switchTheme,
     }),
-    user && html("button", { id: "log-out", onclick: askForLogin }, `Log out ${visible(user)}`),
+    user && html("button", { id: "log-out", onclick: leave }, `Log out ${visible(user)}`),
   );
 }
