@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import time
+from pathlib import Path
 from urllib.parse import quote
 
 from browser import Browser
@@ -20,6 +21,7 @@ from look import CHECK_SCRIPT, VIEWPORTS
 POD = "/registry/pods/shop/web-1"
 SECRET = "/registry/secrets/shop/db"
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)<&sol;script>"
+SEED = 1
 # Every request counts as slow. Elections are rare on a busy machine.
 FLAGS = "--warning-apply-duration=1us --warning-unary-request-duration=1us --election-timeout=3000"
 
@@ -39,12 +41,13 @@ def fill(member):
 
 def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait("texts('#members tbody tr').length == 3 && texts('#members .badge.accent').join() == 'leader'")
-    tab.wait_for_text("#members", "graven-0", "graven-2", "this member", "of 2.00 GiB", "3 of 3 members responding")
+    tab.wait_for_text("#members", "<s>graven-0", "<s>graven-2", "this member", "of 2.00 GiB", "3 of 3 members responding")
     tab.wait("/\\d/.test(text('#syncs .figure')) && /KiB/.test(text('#size .figure')) && $('#writes .line')")
     tab.wait_for_text("#heat-map", "/registry/")
-    tab.click("#space-map .label", "events/")
-    tab.wait_for_text("#space-table", "/registry/events/shop/", "250")
-    assert tab.route() == "#/usage?prefix=/registry/events/"
+    tab.wait_for_text("#space-map", "254 keys, mostly below /registry/events/")
+    tab.click("#space-map .label", "shop/")
+    tab.wait_for_text("#space-table", "/registry/events/shop/ single keys", "250")
+    assert tab.route() == "#/usage?prefix=/registry/events/shop/"
     tab.wait_for_text("#clients", "127.0.0.1")
     tab.wait_for_text("#slow-requests", "Txn")
 
@@ -67,6 +70,18 @@ def test_a_value_is_shown_in_its_forms_with_its_history(tab, _):
     tab.wait("/^00000000  00 ff 41 +\\.\\.A$/.test(text('#lines'))")
     tab.click("#value a", "Text")
     tab.wait_for_text("#lines", "\\x00\\xffA")
+
+
+def test_a_pod_of_the_api_server_is_decoded(tab, members):
+    """pod.pb is what kube-apiserver stored for a pod."""
+    put(members[0], {"/real/pod": (Path(__file__).parent / "pod.pb").read_bytes()})
+    tab.go(key_route("/real/pod"))
+    tab.wait_for_text(".facts", "Pod v1", "default", "web")
+    tab.wait_for_text("#lines", '"generation": 2,', '"app": "web"', '"#2": "web:1.1"', '"creationTimestamp": "20')
+    print("seed", SEED)
+    script = (Path(__file__).parent / "random_values.js").read_text()
+    assert tab.browser.evaluate(f"{script}; checkRandomValues({SEED}, '/real/pod')") == []
+    members[0].request("kv/deleterange", **prefix_range("/real/"))
 
 
 def test_the_keyboard_reaches_a_key_and_its_link_leads_there(tab, members):
@@ -205,7 +220,24 @@ def test_every_view_renders_well(tab, _):
             tab.browser.emulate(width, scheme)
             found = tab.browser.evaluate(CHECK_SCRIPT.replace("WIDTH", str(width)))
             problems += [(route, name, what) for what in found if route == "#/cluster" or what != "shows no picture"]
-    assert problems == []
+    assert problems == [], problems
+
+
+def test_history_ends_at_a_compaction(tab, members):
+    member = members[0]
+    first, second = (put(member, {"/old": value}) for value in ("first", "second"))
+    compacted = put(member, {"/other": ""})
+    member.request("kv/compaction", revision=compacted)
+    tab.go(key_route("/old"))
+    tab.wait("text('#lines') == 'second' && texts('#history tbody tr').length == 1 && !$('#undo')")
+    tab.click("#value a", "Differences")
+    tab.wait_for_text("#value", "The version before this one is compacted")
+    tab.go(key_route("/old", f"&revision={first}"))
+    tab.wait_for_text("#value", "the revision is compacted")
+    put(member, {"/old": "third"})
+    tab.wait("texts('#history tbody tr').length == 2")
+    tab.click("#history a", str(second))
+    tab.wait(f"text('#lines') == 'second' && text('#undo code').endsWith('--to-revision {compacted}')")
 
 
 def test_a_visitor_sees_what_its_user_may_read(tab, members):
@@ -261,6 +293,7 @@ def test_it_works_without_a_quorum(tab, members):
         member.program.stop(signal.SIGKILL)
     tab.wait_for_text("#members", "1 of 3 members responding", "no response")
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
+    tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
     tab.go(key_route(POD))
     tab.wait_for_text("#lines", "two")
 
@@ -269,7 +302,7 @@ def main():
     chosen = os.environ.get("GRAVEN_TESTS", "")
     tests = [test for name, test in globals().items() if name.startswith("test_") and chosen in name]
     assert tests, f"no test is named {chosen}"
-    with Browser("chromium") as browser, cluster(3, FLAGS) as members:
+    with Browser("chromium") as browser, cluster(3, FLAGS, stem="<s>graven") as members:
         fill(members[0])
         for test in tests:
             start = time.monotonic()

@@ -5,15 +5,21 @@ usage: tests/pages/console_picture.py GRAVEN
 GRAVEN_SCHEME   light or dark, by default dark
 """
 
+import http.client
+import json
 import math
 import os
 import random
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from browser import Browser
-from console_tab import Tab, cluster, encoded, put
-from kubernetes_data import objects, value
+from console_tab import Tab, cluster, encoded, prefix_range, put
+from kubernetes_data import NAMESPACES, objects, value
+
+# isort: split
+from harness import Member
 
 PICTURE = Path(__file__).resolve().parents[2] / "docs" / "console.png"
 MAX_PICTURE_BYTES = 300_000
@@ -45,29 +51,47 @@ LOADS = {
 }
 
 
-def load(member, keys, rng, seconds):
-    below = {prefix: [key for key in keys if key.startswith(f"/registry/{prefix}")] for prefix in LOADS}
-    start = last = time.monotonic()
-    while last - start < seconds:
-        time.sleep(0.1)
-        elapsed, last = min(1, time.monotonic() - last), time.monotonic()
-        for prefix, rates in LOADS.items():
-            writes, reads = (int(rate * elapsed + rng.random()) for rate in rates((last - start) % SECONDS))
-            for key in rng.choices(below[prefix], k=writes):
-                member.request("kv/put", key=encoded(key), value=encoded(value(rng, key, *keys[key])))
-            for key in rng.choices(below[prefix], k=reads):
-                member.request("kv/range", key=encoded(key))
+def load_prefix(member, keys, prefix, start):
+    client, rng = Member(member.program, member.connection.port), random.Random(prefix)
+    below = [key for key in keys if key.startswith(f"/registry/{prefix}")]
+    due = start
+    while due < start + SECONDS:
+        time.sleep(max(0, due - time.monotonic()))
+        writes, reads = LOADS[prefix](due - start)
+        key = rng.choice(below)
+        if rng.random() < writes / (writes + reads):
+            client.request("kv/put", key=encoded(key), value=encoded(value(rng, key, *keys[key])))
+        else:
+            client.request("kv/range", key=encoded(key))
+        due += 1 / (writes + reads)
+
+
+def load(member, keys):
+    start = time.monotonic()
+    with ThreadPoolExecutor(len(LOADS)) as pool:
+        list(pool.map(lambda prefix: load_prefix(member, keys, prefix, start), LOADS))
+
+
+def watch(member, prefixes):
+    """The watchers last as long as the returned connection. Their prefixes must be quiet, because nothing reads it."""
+    connection = http.client.HTTPConnection(member.endpoint)
+    connection.request("POST", "/v3/watch", "".join(json.dumps({"create_request": prefix_range(p)}) for p in prefixes))
+    return connection
 
 
 def main():
     keys, rng = objects(seed=1), random.Random(2)
     with cluster(3, FLAGS) as members, Browser("chromium") as browser:
         put(members[1], {key: value(rng, key, *shape) for key, shape in keys.items()})
+        quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
+        watches = [watch(member, quiet) for member in members]
         with Tab(browser, members[0]) as tab:
             browser.emulate(1440, os.environ.get("GRAVEN_SCHEME", "dark"), height=880, scale=1.25)
-            load(members[0], keys, rng, SECONDS)
+            load(members[0], keys)
             tab.wait_until_loaded()
             picture = tab.screenshot()
+        for connection in watches:
+            connection.close()
     PICTURE.write_bytes(picture)
     print(f"{PICTURE}: {len(picture):,} bytes")
     assert len(picture) < MAX_PICTURE_BYTES

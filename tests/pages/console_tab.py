@@ -33,15 +33,15 @@ KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27}
 
 
 @contextmanager
-def cluster(size, flags="", **variables):
+def cluster(size, flags="", stem="graven", **variables):
     """Starts members named graven-0, graven-1 and so on. In a variable of `ETCD_`, `{0}` is the member's address."""
     envs = environments(BIN, size)
     for number, env in enumerate(envs):
-        env.update(ETCD_NAME=f"graven-{number}", ETCD_INITIAL_ADVERTISE_PEER_URLS=env["ETCD_LISTEN_PEER_URLS"])
+        env.update(ETCD_NAME=f"{stem}-{number}", ETCD_INITIAL_ADVERTISE_PEER_URLS=env["ETCD_LISTEN_PEER_URLS"])
         for name, value in {"CONSOLE": "true", **variables}.items():
             env[f"ETCD_{name}"] = value.format(env["ETCDCTL_ENDPOINTS"])
     peers = ",".join(f"{env['ETCD_NAME']}={env['ETCD_LISTEN_PEER_URLS']}" for env in envs)
-    command = f"'{GRAVEN}' --initial-cluster={peers} {flags}"
+    command = f"'{GRAVEN}' --initial-cluster='{peers}' {flags}"
     with temp_dir() as directory, running(command, envs, directory) as members:
         yield members
 

@@ -16,7 +16,7 @@ RESOURCES = [
     ("endpointslices", "EndpointSlice", 420, 1900, True),
     ("minions", "Node", 120, 7500, False),
     ("leases/kube-node-lease", "Lease", 120, 300, False),
-    ("argoproj.io/workflows", "Workflow", 260, 9000, True),
+    ("argoproj.io/workflows", "Workflow", 200, 9000, True),
 ]
 
 

@@ -44,7 +44,7 @@ CHECK_SCRIPT = """
   }
   const bright = color => {
     const [r, g, b] = color.match(/[\\d.]+/g).map(part => {
-      const share = part / 255;
+      const share = color.startsWith('color(srgb') ? part : part / 255;
       return share <= 0.04045 ? share / 12.92 : ((share + 0.055) / 1.055) ** 2.4;
     });
     return 0.2126 * r + 0.7152 * g + 0.0722 * b;

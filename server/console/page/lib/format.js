@@ -19,7 +19,7 @@ export const integer = (value) => Math.round(value).toLocaleString("en-US");
 export const count = (value) => (value < 100_000 ? integer(value) : scaled(value, 1000, ["", "k", "M", "G", "T"]));
 
 /** @param {number} value */
-export const rate = (value) => (value > 0 && value < 9.95 ? value.toFixed(1) : count(value));
+export const rate = (value) => (value > 0 && value < 9.95 ? Math.max(0.1, value).toFixed(1) : count(value));
 
 /** @param {number} value */
 export const size = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
@@ -35,7 +35,7 @@ export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "
 
 /** @param {number} seconds */
 export function span(seconds) {
-  if (seconds < 120) return `${Math.max(0, Math.round(seconds))} s`;
+  if (seconds < 100) return `${Math.max(0, Math.round(seconds))} s`;
   if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
   return seconds < 172_800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86_400)} days`;
 }

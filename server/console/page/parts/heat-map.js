@@ -1,6 +1,7 @@
 // The traffic of the busiest prefixes over time.
 
 import { bytesOf, numberOf } from "../lib/api.js";
+import { folders, show } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { clock, rate, size } from "../lib/format.js";
 import { query } from "../lib/resources.js";
@@ -15,7 +16,7 @@ import { clientName } from "./clients.js";
 const REFRESH_MS = 2000;
 const ROWS = 12;
 const COLUMNS = 60;
-/** The number of colors. Each stands for twice as much as the one before. */
+/** The number of colors. They follow the square root of the rate, so that quiet rows stay visible. */
 const LEVELS = 9;
 /** @type {Map<string, Measure>} */
 const MEASURES = new Map([
@@ -57,9 +58,14 @@ function grid(traffic, { fields, format }, period, withClients) {
   if (rows.length === 0) return empty("This member has served no such requests lately.");
   // By name, so that a row keeps its place.
   rows.sort((one, other) => (one.prefix < other.prefix ? -1 : 1));
+  const named = rows.map(({ prefix }) => prefix).filter(Boolean);
+  const isCommon = (/** @type {Bytes} */ folder) => named.every((name) => name !== folder && name.startsWith(folder));
+  const common =
+    folders(named[0] ?? "")
+      .findLast(isCommon)
+      ?.replace(/^\/$/, "") ?? "";
   const peak = Math.max(...rows.flatMap(({ rates }) => rates.map(({ value }) => value)));
-  const level = (/** @type {number} */ value) =>
-    value > 0 ? Math.max(1, LEVELS + Math.ceil(Math.log2(value / peak))) : 0;
+  const level = (/** @type {number} */ value) => Math.ceil(LEVELS * Math.sqrt(value / peak));
   const lines = rows.map(({ row, rates, prefix, sum }) => {
     const cells = rates.map(({ time, value }) =>
       html(`i.heat-${level(value)}`, { title: `${clock(time)}: ${format(value)}/s` }),
@@ -68,7 +74,7 @@ function grid(traffic, { fields, format }, period, withClients) {
     return html(
       "div.heat-row",
       {},
-      keyName(prefix, link("keys", { prefix })),
+      prefix ? keyName(prefix, link("keys", { prefix }), common.length) : html("span.note", {}, "other keys"),
       html("div.cells", {}, unknown, cells),
       html("span.number", {}, `${format(sum / rates.length)}/s`),
       withClients && html("span.key.note", {}, row.top_client && clientName(row.top_client)),
@@ -79,7 +85,7 @@ function grid(traffic, { fields, format }, period, withClients) {
   const axis = html(
     "div.heat-row.axis",
     {},
-    html("span"),
+    html("span.key", {}, common && `below ${show(common)}`),
     html("div", {}, html("span", {}, `${period} ago`), scale, html("span", {}, "now")),
     html("span.number", {}, "average"),
     withClients && html("span", {}, "busiest client"),

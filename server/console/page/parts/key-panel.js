@@ -48,9 +48,9 @@ async function loadVersion(key, revision, isRevealed, signal) {
 /** @param {Bytes} key @param {number} before @param {AbortSignal} signal */
 async function loadHistory(key, before, signal) {
   const request = { key: btoa(key), before_revision: before, limit: HISTORY_ROWS };
-  const { versions = [], more } = await call("history", request, signal);
+  const { versions = [], more, compact_revision } = await call("history", request, signal);
   const times = await timesOf(versions.map(({ revision }) => revision));
-  return { versions, times, more };
+  return { versions, times, more, compacted: numberOf(compact_revision) };
 }
 
 /** @param {Bytes} key @param {import("../lib/resources.js").Resource<Version>} found */
@@ -92,12 +92,16 @@ function valueCard(key, found) {
 }
 
 /** @param {Awaited<ReturnType<typeof loadHistory>>} history @param {KeyVersion | undefined} selected */
-function historyTable({ versions, times }, selected) {
+function historyTable({ versions, times, compacted }, selected) {
   return table(
     ["Revision", "Time", "#Size"],
     versions.map(({ revision, is_deletion, value_bytes }, at) => {
       const isCurrent = revision === selected?.revision;
-      const select = { href: linkWith({ revision }), "aria-current": isCurrent && "true", "data-item": revision };
+      const select = {
+        href: linkWith({ revision: Math.max(numberOf(revision), compacted) }),
+        "aria-current": isCurrent && "true",
+        "data-item": revision,
+      };
       return [
         html("a.revision", select, integer(numberOf(revision))),
         times[at] ? clock(times[at]) : "\u2013",

@@ -21,6 +21,8 @@ const MAX_AUTO_LEVEL = 16;
 const opened = new Map();
 /** The folders of which the visitor has asked for more than one page. @type {Map<Bytes, number>} */
 const pageCounts = new Map();
+/** @type {string | null | undefined} */
+let revealedItem;
 
 // A link to a key opens the folders above it again.
 addEventListener("hashchange", () => {
@@ -114,7 +116,16 @@ function moveFocus(event) {
   /** @type {HTMLElement | undefined} */ (targets[event.key])?.focus();
 }
 
+/** Scrolls to the selected row, once for each selection. */
+function revealSelection() {
+  const row = document.querySelector("#tree [aria-selected=true]");
+  const item = row?.getAttribute("data-item");
+  if (item !== revealedItem) row?.scrollIntoView({ block: "nearest" });
+  revealedItem = item;
+}
+
 export function keyTree() {
+  queueMicrotask(revealSelection);
   const { filter = "" } = currentRoute().parameters;
   const onsubmit = submitted((field) => location.assign(linkWith({ filter: fromText(field("filter")) })));
   const label = "Only keys that begin with\u2026";

@@ -1,9 +1,10 @@
 // A figure with its last two minutes.
 
 import { html, svg } from "../lib/dom.js";
+import { span } from "../lib/format.js";
 
 /** @typedef {{time: number, value: number}} Point */
-/** @typedef {{name: string, color: number, points: Point[]}} Series */
+/** @typedef {{color: number, points: Point[]}} Series */
 
 const CHART_MS = 120_000;
 
@@ -24,8 +25,8 @@ export function lineChart({ id, title, note, format }, series) {
     const area = drawn.length === 1 && svg("path.area", { d: `${line}V100H${x(points[0])}Z` });
     return svg(`g.color-${color}`, {}, area, svg("path.line", { d: line }));
   });
-  const range = `Last 2 min, peak ${format(peak)}`;
-  const legend = drawn.length > 1 && drawn.map(({ name, color }) => html(`span.legend.color-${color}`, {}, name));
+  const covered = Math.max(0, ...all.map(({ time }) => end - time));
+  const range = `Peak ${format(peak)} in the last ${span(covered / 1000)}`;
   return html(
     "section.card.chart",
     { id },
@@ -38,6 +39,6 @@ export function lineChart({ id, title, note, format }, series) {
       svg("desc", {}, range),
       shapes,
     ),
-    html("footer", {}, html("span", {}, range), html("span", {}, legend)),
+    html("footer", {}, range),
   );
 }

@@ -13,7 +13,7 @@ import { undoCard } from "./undo.js";
 /** @typedef {RevisionChange & {time: number}} Change */
 /** @typedef {{changes: Change[], newest: number, earlier: number, compacted: number}} Changes */
 
-const ROWS = 14;
+const ROWS = 10;
 const CHANGES_REFRESH_MS = 1000;
 const SIZE_REFRESH_MS = 10_000;
 

@@ -33,13 +33,18 @@ function progress(request) {
   }
 }
 
-/** @param {Bytes} bytes @param {Bytes} text */
-function marked(bytes, text) {
+/** The bytes around a match are often protobuf, whose escapes would hide the words. @param {Bytes} bytes */
+function words(bytes) {
+  return show(bytes).replace(/(\\x[\da-f]{2})+/g, "\u00b7");
+}
+
+/** @param {Bytes} bytes @param {Bytes} text @param {(bytes: Bytes) => string} around */
+function marked(bytes, text, around) {
   const lowercase = (/** @type {Bytes} */ of) => of.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
   const start = lowercase(bytes).indexOf(lowercase(text));
   if (start < 0) return show(bytes);
   const end = start + text.length;
-  return [show(bytes.slice(0, start)), html("mark", {}, show(bytes.slice(start, end))), show(bytes.slice(end))];
+  return [around(bytes.slice(0, start)), html("mark", {}, show(bytes.slice(start, end))), around(bytes.slice(end))];
 }
 
 /** @param {SearchMatch} match @param {Bytes} text */
@@ -47,8 +52,8 @@ function result({ key, excerpt }, text) {
   return html(
     "li",
     {},
-    html("a", { href: link("keys", { key: bytesOf(key) }) }, marked(bytesOf(key), text)),
-    excerpt && html("p.note", {}, marked(bytesOf(excerpt), text)),
+    html("a", { href: link("keys", { key: bytesOf(key) }) }, marked(bytesOf(key), text, show)),
+    excerpt && html("p.note", {}, marked(bytesOf(excerpt), text, words)),
   );
 }
 

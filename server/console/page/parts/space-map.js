@@ -118,7 +118,10 @@ function group(outer, box, rank, base) {
 /** @param {Bytes} prefix */
 export function spaceMap(prefix) {
   const space = spaceOf(prefix);
-  const note = space.data && `${size(space.data.total.bytes)} in ${plural(space.data.total.keys, "key")}`;
+  const note = space.data && [
+    `${size(space.data.total.bytes)} in ${plural(space.data.total.keys, "key")}`,
+    space.data.base !== prefix && `, mostly below ${show(space.data.base)}`,
+  ];
   const tools = [html("span.legend.live", {}, "live"), html("span.legend.history", {}, "history")];
   return card(
     { id: "space-map", title: "Space", note, tools },

@@ -7,7 +7,7 @@ import { health, ownMember } from "../lib/health.js";
 import { card, loaded } from "../parts/card.js";
 import { heatMap, ratesOf, trafficOf } from "../parts/heat-map.js";
 import { lineChart } from "../parts/line-chart.js";
-import { findingList, memberName, memberTable } from "../parts/members.js";
+import { findingList, memberTable } from "../parts/members.js";
 import { spaceMap } from "../parts/space-map.js";
 
 /** @import { Health } from "../lib/health.js" */
@@ -22,7 +22,7 @@ function requestChart(field, title, color) {
     note: "on this member",
     format: (/** @type {number} */ value) => `${rate(value)}/s`,
   };
-  return lineChart(labels, [{ name: title, color, points: data ? ratesOf(data, data.total, [field]) : [] }]);
+  return lineChart(labels, [{ color, points: data ? ratesOf(data, data.total, [field]) : [] }]);
 }
 
 /**
@@ -39,7 +39,6 @@ function pointsOf(data, of, pick) {
 /** @param {Health | undefined} data */
 function charts(data) {
   const syncs = (data?.members ?? []).map((member, at) => ({
-    name: memberName(member),
     color: at % 8,
     points: pointsOf(data, member, (facts) => facts.recent?.sync_p99_us),
   }));
@@ -50,9 +49,7 @@ function charts(data) {
     requestChart("writes", "Writes", 0),
     requestChart("reads", "Reads", 1),
     lineChart({ id: "syncs", title: "Log sync", note: "p99, slowest member", format: duration }, syncs),
-    lineChart({ id: "size", title: "Database", note: "with history", format: size }, [
-      { name: "", color: 3, points: used },
-    ]),
+    lineChart({ id: "size", title: "Database", note: "with history", format: size }, [{ color: 3, points: used }]),
   );
 }
 
