@@ -119,8 +119,8 @@ class Browser:
         self.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))")
         return target, self.page_errors(page)
 
-    def emulate(self, width, scheme, height=844, scale=1):
-        size = {"width": width, "height": height, "deviceScaleFactor": scale}
+    def emulate(self, width, scheme, height=844):
+        size = {"width": width, "height": height, "deviceScaleFactor": 1}
         self.call("Emulation.setDeviceMetricsOverride", **size, mobile=width < 600)
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 

@@ -38,16 +38,17 @@ def wave(at, period):
 
 # A prefix below /registry/, with its writes and reads per second at a time.
 LOADS = {
-    "leases/": lambda at: (24, 10),
+    "leases/": lambda at: (12, 8),
     "minions/": lambda at: (1 + 3 * wave(at, 30), 6),
-    "pods/checkout/": lambda at: (1 + 50 * burst(at, 78, 13), 8 + 60 * burst(at, 82, 16)),
-    "pods/search/": lambda at: (1 + 16 * burst(at, 28, 9), 5 + 10 * burst(at, 30, 12)),
-    "events/": lambda at: (5 + 14 * burst(at, 30, 10) + 45 * burst(at, 84, 14), 1),
+    "pods/checkout/": lambda at: (1 + 24 * burst(at, 78, 13), 4 + 50 * burst(at, 82, 16)),
+    "pods/search/": lambda at: (1 + 16 * burst(at, 28, 9), 3 + 34 * burst(at, 30, 12)),
+    "events/": lambda at: (4 + 20 * burst(at, 30, 10) + 36 * burst(at, 84, 14) + 16 * burst(at, 118, 12), 1),
     "replicasets/": lambda at: (0.5 + 14 * burst(at, 66, 6) + 6 * burst(at, 20, 5), 3),
     "endpointslices/": lambda at: (0.5 + 22 * burst(at, 94, 10) + 7 * burst(at, 38, 7), 3),
     "configmaps/": lambda at: (0.2, 4 + 40 * wave(at, 40) ** 6),
     "secrets/": lambda at: (0.1, 5 + 30 * burst(at, 72, 8)),
-    "argoproj.io/": lambda at: (0.5 + at / 30, 2 + at / 4),
+    "argoproj.io/": lambda at: (0.3 + at / 100, 1 + at / 16),
+    "pods/ingest/": lambda at: (0.5 + 6 * burst(at, 112, 12), 2 + 40 * burst(at, 116, 18)),
 }
 
 
@@ -63,7 +64,8 @@ def load_prefix(member, keys, prefix, start):
             client.request("kv/put", key=encoded(key), value=encoded(value(rng, key, *keys[key])))
         else:
             client.request("kv/range", key=encoded(key))
-        due += 1 / (writes + reads)
+        # On a slow disk the load falls short, and still ends on time.
+        due = max(due + 1 / (writes + reads), time.monotonic() - 1)
 
 
 def load(member, keys):
@@ -86,7 +88,7 @@ def main():
         quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
         watches = [watch(member, quiet) for member in members]
         with Tab(browser, members[0]) as tab:
-            browser.emulate(1440, os.environ.get("GRAVEN_SCHEME", "dark"), height=880, scale=1.25)
+            browser.emulate(1360, os.environ.get("GRAVEN_SCHEME", "dark"), height=880)
             load(members[0], keys)
             tab.wait_until_loaded()
             picture = tab.screenshot()
