@@ -9,8 +9,20 @@ use test_support::{Server, http, server_binary};
 
 const WIDTH: usize = 120;
 
-/// The page that lists flags and metrics.
-const MANUAL: &str = "docs/reference/CONFIGURATION.md";
+/// The pages that list Graven's own flags and metrics.
+const FLAGS: &str = "docs/reference/CONFIGURATION.md";
+const METRICS: &str = "docs/reference/METRICS.md";
+
+/// The pages on which a code span that begins with a flag refers to the server.
+const SERVER_PAGES: [&str; 7] = [
+    FLAGS,
+    METRICS,
+    "docs/MACHINES.md",
+    "docs/MONITOR.md",
+    "docs/TROUBLESHOOT.md",
+    "docs/reference/MEMBERS.md",
+    "docs/reference/PEERS.md",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
@@ -30,11 +42,11 @@ fn pages() -> Vec<(String, String)> {
         }
     }
     names.sort();
-    names.into_iter().map(|name| (name.clone(), fs::read_to_string(root().join(name)).unwrap())).collect()
+    names.into_iter().map(|name| (name.clone(), page(&name))).collect()
 }
 
-fn manual() -> String {
-    fs::read_to_string(root().join(MANUAL)).unwrap()
+fn page(name: &str) -> String {
+    fs::read_to_string(root().join(name)).unwrap()
 }
 
 /// The lines outside of code blocks, with their numbers.
@@ -82,19 +94,22 @@ fn the_manual_has_the_flags_of_the_program() {
     let help = Command::new(server_binary()).arg("--help").output().unwrap();
     let (all, own) = flags(&String::from_utf8(help.stdout).unwrap());
     assert!(!own.is_empty() && own.len() < all.len());
-    let manual = manual();
-    assert_eq!(rows(&manual, "### Flags that etcd does not have"), own, "left: {MANUAL}, right: the program");
-    // A span that begins with a flag refers to the server. Spans for other binaries begin with the binary's name.
-    let mut named = code(&manual);
-    named.retain(|span| span.starts_with("--"));
-    named.retain(|span| !all.contains(span.split([' ', '=']).next().unwrap()));
-    assert!(named.is_empty(), "{MANUAL} names {named:?}, which the program does not have");
+    let listed = rows(&page(FLAGS), "## Flags that etcd does not have");
+    assert_eq!(listed, own, "left: {FLAGS}, right: the program");
+    for name in SERVER_PAGES {
+        let mut named = code(&page(name));
+        named.retain(|span| span.starts_with("--"));
+        named.retain(|span| !all.contains(span.split([' ', '=']).next().unwrap()));
+        assert!(named.is_empty(), "{name} names {named:?}, which the program does not have");
+    }
 }
 
 #[test]
 fn the_manual_has_the_metrics_of_a_member() {
-    // Only a member with TLS has metrics of certificates.
-    let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0"];
+    // The metrics of certificates and of the backup exist only where those are used.
+    let dir = tempfile::tempdir().unwrap();
+    let backup = format!("--backup-url={}", dir.path().display());
+    let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0", &backup];
     let mut all = BTreeSet::new();
     // On a busy disk, the probe of the write methods may run out of time before its first sample.
     test_support::wait_until("a member has measured its disk", || {
@@ -103,12 +118,16 @@ fn the_manual_has_the_metrics_of_a_member() {
         all.contains("graven_wal_probe_median_seconds")
     });
     let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
-    let manual = manual();
-    assert_eq!(rows(&manual, "### Metrics that etcd does not have"), own, "left: {MANUAL}, right: a member");
-    let mut named = code(&manual);
-    named.retain(|span| ["etcd_", "graven_", "grpc_"].iter().any(|start| span.starts_with(start)));
-    named.retain(|span| !all.contains(span));
-    assert!(named.is_empty(), "{MANUAL} names {named:?}, which a member does not serve");
+    let headings = ["## Metrics that etcd does not have", "### With continuous backup"];
+    let listed: BTreeSet<String> =
+        headings.iter().flat_map(|heading| rows(&page(METRICS), heading)).collect();
+    assert_eq!(listed, own, "left: {METRICS}, right: a member");
+    for name in SERVER_PAGES {
+        let mut named = code(&page(name));
+        named.retain(|span| ["etcd_", "graven_", "grpc_"].iter().any(|start| span.starts_with(start)));
+        named.retain(|span| !all.contains(span));
+        assert!(named.is_empty(), "{name} names {named:?}, which a member does not serve");
+    }
 }
 
 /// The link targets of a page, with their line numbers.
@@ -161,6 +180,20 @@ fn links_lead_to_files_and_headings() {
     }
     assert!(followed > 10, "only {followed} links were found");
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// README lists the pages of docs, and each directory below it has a README that lists its own.
+#[test]
+fn each_page_is_in_a_table_of_pages() {
+    for (name, _) in pages().into_iter().filter(|(name, _)| !name.ends_with("README.md")) {
+        let (table, link) = match name.rsplit_once('/').unwrap() {
+            ("docs", _) => ("README.md".to_owned(), name.as_str()),
+            (dir, file) => (format!("{dir}/README.md"), file),
+        };
+        let is_listed =
+            page(&table).lines().any(|line| line.starts_with('|') && line.contains(&format!("]({link})")));
+        assert!(is_listed, "{table} has no row for {name}");
+    }
 }
 
 /// The lines of prose that are too long. Tables and link targets cannot be wrapped, so they do not count.

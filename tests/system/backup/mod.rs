@@ -4,7 +4,6 @@
 //! relay that forwards only while the symlink `BACKUP_TEST_DOOR` points to a directory.
 
 mod any_moment;
-mod manual;
 mod operations;
 
 use std::path::{Path, PathBuf};

@@ -7,7 +7,6 @@ mod corruption;
 mod leader_transfer;
 mod leases;
 mod log_lines;
-mod manual;
 mod metrics;
 mod offline_check;
 mod outages;

@@ -1,0 +1,141 @@
+"""The steps that scenarios share: procedures of the manual, the clusters that they start from, and checks."""
+
+from machines import Machine, Site, eventually
+
+ETCD_UNIT = """[Service]
+Type=notify
+User=etcd
+StateDirectory=etcd
+EnvironmentFile=-/etc/default/etcd
+ExecStart=/usr/bin/etcd
+"""
+
+
+def ctl(machine: Machine, arguments: str) -> str:
+    """Runs gravenctl as the administrator, without changing the operator's shell."""
+    return machine.run(f"(. /etc/graven/admin.sh; gravenctl --command-timeout=60s {arguments})")
+
+
+def expect(machines: list[Machine], key: str, value: str) -> None:
+    """Checks that the member on each machine serves this value."""
+    for machine in machines:
+        get = f"ETCDCTL_ENDPOINTS=$CLIENT_URL gravenctl --command-timeout=60s get {key} --print-value-only"
+        found = machine.run(f"(. /etc/graven/admin.sh; {get})").strip()
+        assert found == value, f"{machine.name} has {key}={found!r}, not {value!r}"
+
+
+def metrics(machine: Machine) -> str:
+    return machine.run(f"curl -sSf http://{machine.ip}:2381/metrics")
+
+
+def is_graven(machine: Machine) -> bool:
+    return "\ngraven_" in metrics(machine)
+
+
+def voters(machine: Machine) -> dict[str, str]:
+    """Returns the members' ids by name, and checks that all are started voters."""
+    rows = [line.split(", ") for line in ctl(machine, "member list").splitlines()]
+    assert all(row[1] == "started" and row[-1] == "false" for row in rows), rows
+    return {row[2]: row[0] for row in rows}
+
+
+def revision(machine: Machine) -> int:
+    return int(ctl(machine, "get / -w fields").split('"Revision" : ')[1].split()[0])
+
+
+def close_shells(machines: list[Machine]) -> None:
+    for machine in machines:
+        machine.close_shell()
+
+
+def configure(machine: Machine) -> None:
+    machine.paste("MACHINES: Configure the members", 1)
+    machine.run(f"NAME={machine.name} IP={machine.ip}")
+    machine.paste("MACHINES: Configure the members", 2)
+    machine.paste("MACHINES: Describe the member for your shell")
+
+
+def with_certificates(site: Site) -> tuple[Machine, list[Machine]]:
+    """Returns the workstation and three machines."""
+    workstation, members = site.machine(100), [site.machine(number) for number in (1, 2, 3)]
+    workstation.paste("MACHINES: Create the certificates")
+    return workstation, members
+
+
+def graven_cluster(site: Site) -> tuple[Machine, list[Machine]]:
+    workstation, members = with_certificates(site)
+    for member in members:
+        member.paste("INSTALL: Install the package")
+        configure(member)
+    for member in members:
+        member.paste("MACHINES: Start the members", 1)
+    members[0].paste("MACHINES: Start the members", 2)
+    ctl(members[0], "put greeting hello")
+    close_shells([workstation, *members])
+    return workstation, members
+
+
+def etcd_cluster(site: Site) -> list[Machine]:
+    """Starts etcd with mutual TLS and users, and follows the manual up to the first step of a migration."""
+    _, members = with_certificates(site)
+    for member in members:
+        # etcd gets the settings of MACHINES.md, at its own paths.
+        configure(member)
+        member.write("/etc/systemd/system/etcd.service", ETCD_UNIT)
+        member.run("""
+            mv /etc/graven /etc/etcd; rm /etc/etcd/admin.sh; chown -R etcd: /etc/etcd
+            cp /etc/etcd/pki/{ca-bundle,ca}.pem
+            sed '/AUTO_PROMOTE/d; s,/var/lib/graven/.*,/var/lib/etcd,; s,/graven/,/etcd/,' /etc/default/graven >/etc/default/etcd
+            rm /etc/default/graven; systemctl daemon-reload; systemctl enable --now --no-block etcd""")
+        member.close_shell()
+        member.paste("INSTALL: Install the package")
+        member.paste("MIGRATE: Before you start", 1)
+        member.run(f"NAME={member.name} IP={member.ip}")
+        member.paste("MIGRATE: Before you start", 2)
+    eventually("etcd serves", lambda: ctl(members[0], "endpoint health"))
+    members[0].paste("SECURITY: Add users")
+    ctl(members[0], "put greeting hello")
+    compare_members(members[0])
+    close_shells(members)
+    return members
+
+
+def compare_members(machine: Machine) -> None:
+    lines = machine.paste("MIGRATE: Compare the members", repeat_on="future revision").splitlines()
+    hashes = [line.split(", ")[1] for line in lines if "is healthy" not in line]
+    assert len(hashes) == 3 and len(set(hashes)) == 1, lines
+
+
+def remove(machine: Machine) -> None:
+    machine.paste("MACHINES: Remove a member", repeat_on="unhealthy cluster")
+
+
+def add(machine: Machine) -> None:
+    machine.paste("MACHINES: Add a member", 1, repeat_on="unhealthy cluster")
+    machine.paste("MACHINES: Add a member", 2, 3)
+
+
+def save_snapshot(machine: Machine) -> str:
+    machine.paste("BACKUP: Save a snapshot")
+    return machine.run('echo "$SNAPSHOT"').strip()
+
+
+def choose_snapshot(machine: Machine, snapshot: str) -> None:
+    machine.paste("BACKUP: Choose the identity")
+    machine.paste("BACKUP: Prepare the data from a snapshot", 1)
+    machine.run(f"SNAPSHOT={snapshot}")
+
+
+def switch_to_restored(members: list[Machine]) -> None:
+    for number in (1, 2):
+        for member in members:
+            member.paste("BACKUP: Switch to the restored data", number)
+    members[0].paste("BACKUP: Switch to the restored data", 3)
+    close_shells(members)
+
+
+def restore_snapshot(members: list[Machine], snapshot: str) -> None:
+    for member in members:
+        choose_snapshot(member, snapshot)
+        member.paste("BACKUP: Prepare the data from a snapshot", 2)
+    switch_to_restored(members)

@@ -1,0 +1,313 @@
+"""What happens to an operator who follows the manual. `paste` is the manual's text; `run` is an accident, a check, or
+something that a page asks for in words, such as filling in a variable.
+"""
+
+import contextlib
+import re
+import shutil
+from collections.abc import Iterator
+
+from machines import Failed, Machine, Site, eventually
+from procedures import (
+    add,
+    choose_snapshot,
+    close_shells,
+    compare_members,
+    configure,
+    ctl,
+    etcd_cluster,
+    expect,
+    graven_cluster,
+    is_graven,
+    metrics,
+    remove,
+    restore_snapshot,
+    revision,
+    save_snapshot,
+    switch_to_restored,
+    voters,
+)
+
+
+@contextlib.contextmanager
+def rejected(reason: str) -> Iterator[list[str]]:
+    """Expects a command to fail with this text. Afterwards the list has its output."""
+    output: list[str] = []
+    try:
+        yield output
+    except Failed as failure:
+        output.append(failure.output)
+        assert reason in failure.output, failure
+    else:
+        raise AssertionError(f"the commands succeeded, but should fail with {reason!r}")
+
+
+def lose_disk(machine: Machine) -> None:
+    machine.run('(. /etc/graven/admin.sh; systemctl kill "$SERVICE"; rm -r "$DATA_DIR")')
+
+
+def single_member(site: Site) -> None:
+    machine = site.machine(1)
+    machine.paste("INSTALL: Install the package")
+    machine.run("until gravenctl endpoint health; do sleep 0.2; done")
+    assert machine.paste("INSTALL: Try it") == "OK\ngreeting\nhello\n"
+    # The package's links are under /usr, which the machines share with their host.
+    machine.run(f"PATH={site.work}/links:$PATH")
+    machine.paste("INSTALL: Keep scripts and cron jobs")
+    machine.run("systemctl stop graven; etcdutl snapshot restore nightly.db; etcd 2>>/var/log/journal &")
+    eventually("the links restore a snapshot", lambda: machine.run("etcdctl get greeting") == "greeting\nhello\n")
+    assert machine.path("/var/root/default.etcd/member/GRAVEN").exists()
+
+
+def members(site: Site) -> None:
+    workstation, three = graven_cluster(site)
+    m1, m2, m3 = three
+    before = voters(m1)
+    assert "etcd_server_has_leader 1" in m1.paste("MONITOR: Probes")
+    m2.paste("MACHINES: Restart a member")
+    m3.paste("UPGRADE: Upgrade a member")
+
+    # Pasted on a member that needs neither, these change nothing.
+    with rejected("Peer URLs already exists"):
+        m1.paste("MACHINES: Add a member", 1, repeat_on="unhealthy cluster")
+    lose_disk(m3)
+    with rejected("unhealthy"):
+        m1.paste("MACHINES: Restart a member")
+    expect([m1, m2], "greeting", "hello")
+
+    remove(m3)
+    add(m3)
+    after = voters(m1)
+    assert after.pop("m3") != before.pop("m3") and after == before
+
+    m4 = site.machine(4)
+    m4.paste("INSTALL: Install the package")
+    workstation.run("sed -i 's/m3=10.0.0.3/& m4=10.0.0.4/' ~/graven-pki/pki.sh")
+    workstation.paste("MACHINES: Create the certificates", 2)
+    configure(m4)
+    add(m4)
+    remove(m1)
+    assert set(voters(m2)) == {"m2", "m3", "m4"}
+    expect([m2, m3, m4], "greeting", "hello")
+
+
+def security(site: Site) -> None:
+    workstation, three = graven_cluster(site)
+    three[0].paste("SECURITY: Add users")
+    workstation.paste("SECURITY: Issue a client's certificate")
+    expect(three, "/app/greeting", "hello")
+    app = "gravenctl --endpoints https://10.0.0.1:2379 --cacert ca-bundle.pem --cert {0}.pem --key {0}.key"
+    with rejected("permission denied"):
+        workstation.run(f"{app.format('app')} get greeting")
+
+    def served_certificate() -> str:
+        return workstation.run("openssl s_client -connect 10.0.0.1:2379 -cert app.pem -key app.key </dev/null | openssl x509")
+
+    first = served_certificate()
+    workstation.paste("SECURITY: Renew certificates")
+    assert served_certificate() == workstation.run("cat m1/server.pem") != first
+
+    workstation.run("cp app.pem old.pem; cp app.key old.key")
+    for step in (1, 2):
+        workstation.paste("SECURITY: Rotate a CA", step)
+        workstation.run(f"{app.format('old')} get /app/greeting")
+    workstation.paste("SECURITY: Issue a client's certificate")
+    workstation.paste("SECURITY: Rotate a CA", 3)
+    with rejected("deadline exceeded"):
+        workstation.run(f"ETCDCTL_DIAL_TIMEOUT=1s {app.format('old')} --command-timeout=1s get /app/greeting")
+    # A restart opens new connections to the peers.
+    three[0].paste("MACHINES: Restart a member")
+    workstation.run(f"{app.format('app')} put /app/greeting again")
+    expect(three, "/app/greeting", "again")
+
+
+def full_quota(site: Site) -> None:
+    _, three = graven_cluster(site)
+    m1 = three[0]
+    for member in three:
+        member.run("echo ETCD_QUOTA_BACKEND_BYTES=4000000 >>/etc/default/graven")
+        member.paste("MACHINES: Restart a member")
+    m1.run("head -c 1000000 /dev/urandom >value")
+    with rejected("database space exceeded"):
+        for _ in range(10):
+            ctl(m1, "put large <value")
+    assert "NOSPACE" in m1.paste("TROUBLESHOOT: Look at the cluster")
+    m1.close_shell()
+    m1.paste("TROUBLESHOOT: The database has reached its quota")
+    ctl(m1, "put large <value")
+    expect(three, "greeting", "hello")
+
+
+def lost_quorum(site: Site) -> None:
+    _, three = graven_cluster(site)
+    m1, m2, m3 = three
+    expect(three, "greeting", "hello")
+    lose_disk(m1)
+    lose_disk(m2)
+    assert len(m3.paste("TROUBLESHOOT: The quorum is lost", 1).splitlines()) == 2
+    assert m3.paste("TROUBLESHOOT: A member's files are corrupt").endswith(": sound\n")
+    m3.paste("TROUBLESHOOT: The quorum is lost", 2)
+    assert set(voters(m3)) == {"m3"}
+    add(m1)
+    add(m2)
+    m3.paste("MACHINES: Restart a member")
+    assert len(voters(m3)) == 3
+    expect(three, "greeting", "hello")
+
+
+def snapshot(site: Site) -> None:
+    _, three = graven_cluster(site)
+    m1, m2, m3 = three
+    file = save_snapshot(m1)
+    ctl(m1, "put greeting later")
+    close_shells(three)
+
+    # Pasted too early, the switch leaves the member's data alone.
+    m1.run(". /etc/graven/admin.sh")
+    with rejected(""):
+        m1.paste("BACKUP: Switch to the restored data", 2)
+    expect(three, "greeting", "later")
+
+    lose_disk(m2)
+    lose_disk(m3)
+    restore_snapshot(three, file)
+    expect(three, "greeting", "hello")
+    assert revision(m1) > 1_000_000_000 and m1.path("/var/lib/graven/m1/member.~1~/db").exists()
+
+    # A member that is added later receives the snapshot's keys, which are in no log.
+    remove(m3)
+    add(m3)
+    ctl(m1, "put later yes")
+    expect(three, "greeting", "hello")
+    expect(three, "later", "yes")
+
+    m2.run("systemctl stop graven")
+    export = "gravenutl export --data-dir /var/lib/graven/m2 --to exported"
+    with rejected("the cluster has other members"):
+        m2.run(export)
+    m2.close_shell()
+    m2.run(f"{export} --force-new-cluster; etcd --data-dir exported 2>>/var/log/journal &")
+    eventually("etcd serves the export", lambda: m2.run("gravenctl get '' --prefix") == "greeting\nhello\nlater\nyes\n")
+
+
+def continuous_backup(site: Site) -> None:
+    workstation, three = graven_cluster(site)
+    m1 = three[0]
+
+    def copy_key() -> None:
+        for machine in (workstation, *three[1:]):
+            machine.path("/etc/graven").mkdir(exist_ok=True)
+            shutil.copy(m1.path("/etc/graven/backup.key"), machine.path("/etc/graven/backup.key"))
+
+    def rehearse() -> str:
+        workstation.paste("BACKUP: Back up continuously", 2)
+        return workstation.paste("BACKUP: Rehearse a restore")
+
+    def wait_for_backup() -> None:
+        line = f"\ngraven_backup_revision {revision(m1)}\n"
+        eventually("the backup has the last write", lambda: any(line in metrics(member) for member in three))
+
+    m1.paste("BACKUP: Back up continuously", 1)
+    copy_key()
+    for member in three:
+        member.run("echo ETCD_BACKUP_MAX_LAG=1s >>/etc/default/graven")
+        member.paste("BACKUP: Back up continuously", 2, 3)
+    wait_for_backup()
+    ctl(m1, "put greeting precious")
+    expect(three, "greeting", "precious")
+    before = m1.run("date -u +%FT%T.%NZ").strip()
+    ctl(m1, "del greeting")
+    ctl(m1, "put other key")
+    wait_for_backup()
+    m1.paste("BACKUP: Back up continuously", 4)
+    assert '"Count" : 1\n' in rehearse()
+    close_shells(three)
+
+    for member in three:
+        member.paste("BACKUP: Choose the identity")
+        member.paste("BACKUP: Or from the continuous backup", 1)
+        member.run(f"TIME={before}")
+        member.paste("BACKUP: Or from the continuous backup", 2)
+    switch_to_restored(three)
+    expect(three, "greeting", "precious")
+    expect(three, "other", "")
+
+    m1.paste("BACKUP: Rotate the backup's key", 1)
+    copy_key()
+    for member in three:
+        member.paste("BACKUP: Rotate the backup's key", 2)
+    ctl(m1, "put second key")
+    wait_for_backup()
+    with rejected("choose one with --history") as output:
+        rehearse()
+    [newest] = re.findall(rf"history (\S+) has .* to revision {revision(m1)} ", output[0])
+    workstation.run(f"HISTORY={newest}")
+    assert '"Count" : 2\n' in rehearse()
+
+
+def check_migrated(three: list[Machine], graven: bool) -> None:
+    """Checks which program serves, and that keys and users are there."""
+    assert [is_graven(member) for member in three] == [graven] * 3
+    assert len(voters(three[0])) == 3
+    expect(three, "greeting", "hello")
+    assert "true" in ctl(three[0], "auth status") and "app" in ctl(three[0], "user get app")
+
+
+def migrate_by_replacing(site: Site) -> None:
+    three = etcd_cluster(site)
+    for member in three:
+        remove(member)
+        member.paste("MIGRATE: Switch the service")
+        add(member)
+        compare_members(member)
+    check_migrated(three, graven=True)
+    close_shells(three)
+
+    # One member shows the way back; the trial `migration` of tests/cluster goes all the way.
+    m1 = three[0]
+    remove(m1)
+    m1.paste("MIGRATE: Back to etcd")
+    m1.paste("MACHINES: Add a member", 1, repeat_on="unhealthy cluster")
+    ctl(m1, "endpoint health --cluster")
+    m1.paste("MACHINES: Add a member", 2)
+    m1.paste("MIGRATE: Back by replacing the members", repeat_on="")
+    compare_members(m1)
+    assert not is_graven(m1) and len(voters(m1)) == 3
+
+
+def migrate_by_snapshot(site: Site) -> None:
+    three = etcd_cluster(site)
+    file = save_snapshot(three[0])
+    for member in three:
+        member.paste("MIGRATE: Switch the service")
+    restore_snapshot(three, file)
+    check_migrated(three, graven=True)
+
+    file = save_snapshot(three[0])
+    for member in three:
+        member.paste("MIGRATE: Back to etcd")
+        choose_snapshot(member, file)
+        member.paste("MIGRATE: Back with a snapshot")
+    switch_to_restored(three)
+    check_migrated(three, graven=False)
+
+
+def migrate_by_import(site: Site) -> None:
+    three = etcd_cluster(site)
+    for member in three:
+        member.run("systemctl stop etcd")
+    three[0].paste("MIGRATE: Import a directory")
+    three[0].paste("MIGRATE: Switch the service")
+    three[0].paste("BACKUP: Switch to the restored data", 1, 2)
+    eventually("the imported member serves", lambda: expect(three[:1], "greeting", "hello"))
+    for member in three[1:]:
+        member.paste("MIGRATE: Switch the service")
+        add(member)
+    check_migrated(three, graven=True)
+
+
+SCENARIOS = {
+    scenario.__name__: scenario
+    for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup,
+                     migrate_by_replacing, migrate_by_snapshot, migrate_by_import)
+}
