@@ -199,14 +199,16 @@ def continuous_backup(site: Site) -> None:
             machine.path("/etc/graven").mkdir(exist_ok=True)
             shutil.copy(m1.path("/etc/graven/backup.key"), machine.path("/etc/graven/backup.key"))
 
-    def rehearse() -> str:
+    def rehearse() -> int:
+        """Returns the number of keys that the rehearsal shows."""
         workstation.paste("BACKUP: Back up continuously", 2)
-        return workstation.paste("BACKUP: Rehearse a restore")
+        return int(workstation.paste("BACKUP: Rehearse a restore").split()[-1])
 
     def wait_for_backup() -> None:
         line = f"\ngraven_backup_revision {revision(m1)}\n"
         eventually("the backup has the last write", lambda: any(line in metrics(member) for member in three))
 
+    m1.paste("SECURITY: Add users")
     m1.paste("BACKUP: Back up continuously", 1)
     copy_key()
     for member in three:
@@ -220,7 +222,7 @@ def continuous_backup(site: Site) -> None:
     ctl(m1, "put other key")
     wait_for_backup()
     m1.paste("BACKUP: Back up continuously", 4)
-    assert '"Count" : 1\n' in rehearse()
+    assert rehearse() == 1
     close_shells(three)
 
     for member in three:
@@ -242,7 +244,7 @@ def continuous_backup(site: Site) -> None:
         rehearse()
     [newest] = re.findall(rf"history (\S+) has .* to revision {revision(m1)} ", output[0])
     workstation.run(f"HISTORY={newest}")
-    assert '"Count" : 2\n' in rehearse()
+    assert rehearse() == 2
 
 
 def check_migrated(three: list[Machine], graven: bool) -> None:
