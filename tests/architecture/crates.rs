@@ -13,11 +13,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "api backup bolt convert discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
     ),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
     ("server/formats/bolt", ""),
+    ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
@@ -32,7 +33,10 @@ const ALLOWED: &[(&str, &str)] = &[
     ("tests/faults", ""),
     ("tools", "ctl disk"),
     // The clients do not depend on the server.
-    ("tools/ctl", "api backup bench bolt discovery engine etcd files replication snapshot text tls wal"),
+    (
+        "tools/ctl",
+        "api backup bench bolt convert discovery engine etcd files replication snapshot text tls wal",
+    ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),
     ("tools/disk/honesty", "files measure wal"),

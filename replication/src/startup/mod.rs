@@ -308,8 +308,8 @@ fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
 
 const METADATA_VERSION: u8 = 1;
 
-/// `version u8 = 1 | cluster id u64 | member id u64`, little-endian.
-fn encode_identity(identity: Identity) -> Bytes {
+/// Encodes a segment's metadata: `version u8 = 1 | cluster id u64 | member id u64`, little-endian.
+pub fn encode_identity(identity: Identity) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u8(METADATA_VERSION);
     out.put_u64_le(identity.cluster_id);

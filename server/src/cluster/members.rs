@@ -10,12 +10,10 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use snapshot::{DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
+use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
 use super::EtcdRelease;
 use crate::config::ClusterOptions;
-
-const CONF_STATE_KEY: &[u8] = b"confState";
 
 /// The members and the version of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -114,6 +114,7 @@ impl Flags {
                 let beside = flags.ignored_settings(&environment);
                 flags = file::read(&path)?;
                 flags.remarks.extend(beside);
+                flags.read_image_default(&environment)?;
             }
             None => flags.read_environment(&environment)?,
         }

@@ -19,6 +19,10 @@ const NO_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
 /// This variable does not set `--version`.
 const SPECIAL: &str = "ETCD_VERSION";
 
+/// The image sets this flag's variable, which its users cannot unset. So the variable is only a default: the command line
+/// and a configuration file override it, and it holds beside such a file.
+const IMAGE_DEFAULT: &str = "adopt-etcd-data";
+
 impl Flags {
     pub(super) fn config_file(&self, environment: &[(String, String)]) -> Option<PathBuf> {
         let variable = || find(environment, &env_name("config-file"));
@@ -33,13 +37,22 @@ impl Flags {
             |name: &&str| self.is_given(name) || self.former.iter().any(|given| given.flag.name == *name);
         let (given, unset): (Vec<_>, Vec<_>) = current.chain(aliases).partition(is_given);
         let flags = given.into_iter().map(|name| format!("--{name}"));
-        let variables = unset.into_iter().map(env_name);
+        let variables = unset.into_iter().filter(|name| *name != IMAGE_DEFAULT).map(env_name);
         let variables = variables.filter(|variable| find(environment, variable).is_some());
         let names: Vec<_> = flags.chain(variables).collect();
         (!names.is_empty()).then(|| ConfigNote::BesideFile(names.join(", ")))
     }
 
+    /// Reads the only variable that holds beside a configuration file.
+    pub(super) fn read_image_default(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
+        let variable = environment.iter().filter(|(name, _)| *name == env_name(IMAGE_DEFAULT));
+        self.read_environment(&variable.cloned().collect::<Vec<_>>())
+    }
+
     pub(super) fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
+        let mut environment = environment.to_vec();
+        environment.retain(|(name, _)| !(self.is_given(IMAGE_DEFAULT) && *name == env_name(IMAGE_DEFAULT)));
+        let environment = &environment[..];
         let shadows = |(name, _): &&(String, String)| {
             FLAGS.iter().any(|flag| self.is_given(flag.name) && env_name(flag.name) == *name)
         };
@@ -157,6 +170,25 @@ mod tests {
                 parse("--name a", &[("ETCD_SNAPSHOT_COUNT", "x"), ("ETCD_NAME", value)]).unwrap_err(),
                 shadowed
             );
+        }
+    }
+
+    #[test]
+    fn the_variable_of_the_image_is_only_a_default() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: &str| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            format!("--config-file {}", dir.path().join(name).display())
+        };
+        for (line, expected) in [
+            (String::new(), true),
+            ("--adopt-etcd-data".to_owned(), true),
+            ("--adopt-etcd-data=false".to_owned(), false),
+            (file("silent.yml", "name: f\n"), true),
+            (file("off.yml", "adopt-etcd-data: false\n"), false),
+        ] {
+            let flags = parse(&line, &[("ETCD_ADOPT_ETCD_DATA", "true")]).unwrap();
+            assert_eq!(flags.bool("adopt-etcd-data"), expected, "{line}");
         }
     }
 

@@ -294,6 +294,12 @@ pub const FLAGS: &[Flag] = &[
         "etcd version reported to peers and clients: 3.5, 3.6 or 3.7, with or without a patch.",
     ),
     own("allow-outdated-etcd", Bool, "false", "Join etcd members older than 3.5.36, 3.6.14 or 3.7.1."),
+    own(
+        "adopt-etcd-data",
+        Bool,
+        "false",
+        "Convert etcd's data directory in place, and go on as that member.",
+    ),
     own("learner-auto-promote", Bool, "false", "As a learner, request promotion once caught up."),
     own(
         "peer-cert-bind-member",

@@ -71,7 +71,7 @@ pub(super) fn from_flags(
     })
 }
 
-fn reported_version(text: &str) -> Result<String, ConfigError> {
+pub(crate) fn reported_version(text: &str) -> Result<String, ConfigError> {
     let version = RELEASES.iter().find_map(|(release, full)| match text.strip_prefix(release)? {
         "" => Some((*full).to_owned()),
         patch => Some(format!("{release}.{}", patch.strip_prefix('.')?.parse::<u16>().ok()?)),

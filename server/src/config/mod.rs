@@ -46,6 +46,7 @@ pub use gates::FeatureGate;
 pub use http::{AllowList, HttpOptions};
 pub use logging::{LogFormat, LogOutput, Logging, Rotation};
 pub use membership::ClusterOptions;
+pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
 pub use slow::SlowThresholds;
 pub use start_options::StartOptions;

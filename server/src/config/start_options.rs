@@ -8,6 +8,10 @@ use super::Flags;
 pub struct StartOptions {
     /// Join etcd members of releases that apply some entries differently.
     pub allow_outdated_etcd: bool,
+    /// Convert the data directory in place if it is etcd's.
+    pub adopt_etcd_data: bool,
+    /// The reported version was set explicitly, and overrides the one from a takeover.
+    pub has_reported_version: bool,
     /// The memory budget for responses, at least 4 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
 }
@@ -17,6 +21,8 @@ impl StartOptions {
     pub fn from_flags(flags: &Flags) -> StartOptions {
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
+            adopt_etcd_data: flags.bool("adopt-etcd-data"),
+            has_reported_version: flags.is_given("reported-version"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
         }
     }

@@ -54,7 +54,7 @@ impl Storage {
             "" => {
                 let start = match flags.text("initial-cluster-state") {
                     _ if crate::version::is_invoked_as_etcd() => Start::AsEtcd,
-                    "existing" => Start::Joining,
+                    "existing" if !flags.bool("adopt-etcd-data") => Start::Joining,
                     _ => Start::Other,
                 };
                 default_dir::choose(Path::new(""), name, start, notices)

@@ -8,6 +8,7 @@
 //!   member/quota         whether the default quota applies to this store
 //!   member/first-peers   the initial peers, until the database has the membership
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
+//!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!
@@ -54,7 +55,8 @@ pub enum DataDirError {
     /// It contains etcd's data.
     #[error(
         "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
-         --from {path} --data-dir NEW, or choose another directory with --data-dir"
+         --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
+         member, or choose another directory with --data-dir"
     )]
     Foreign {
         /// The path given.

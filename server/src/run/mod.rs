@@ -13,6 +13,7 @@ mod self_signed;
 mod sockets;
 mod start_log;
 mod storage;
+mod takeover;
 mod tcp_bind;
 
 use std::net::SocketAddr;
@@ -73,11 +74,12 @@ impl Server {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let client = peer_links::client(config)?;
+        let config = &*takeover::prepare(config, options, &client, &sockets, &listener_tls)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         metrics.budget().set_limit(response_memory_bytes(options.response_memory_bytes, memory::bytes()));
-        let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
         let mut opened = storage::open(config, options, &client, &metrics)?;
         backup_setup.attach(config, &mut opened.store);
@@ -92,6 +94,7 @@ impl Server {
         start_log::now_serving(config, server.assembled.member.member_id);
         server.assembled.wait_until_ready(config)?;
         repair::remove_old_quarantines(config);
+        takeover::keep_version(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);

@@ -73,6 +73,24 @@ impl Sockets {
         of_clients.filter_map(|bound| bound.address.tcp()).collect()
     }
 
+    /// Second handles of the sockets that serve probes, for HTTP/1.1 only. A gRPC client's connection is closed, so it
+    /// uses another member. Sockets that wait for a self-signed certificate are left out.
+    pub(super) fn share_for_probes(&self, listener_tls: &ListenerTls) -> io::Result<Vec<loops::Listener>> {
+        let serves_probes = |bound: &&BoundListener| {
+            let can_open = bound.security == Security::Plain || listener_tls.clients().is_some();
+            bound.audience != Audience::Peers && bound.serves.http && can_open
+        };
+        let share = |bound: &BoundListener| {
+            let socket = match &bound.socket {
+                BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
+                BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
+            };
+            let (address, serves) = (bound.address.clone(), Protocols::HTTP);
+            Ok(BoundListener { socket, address, serves, ..*bound }.open(listener_tls))
+        };
+        self.0.iter().filter(serves_probes).map(share).collect()
+    }
+
     /// Removes the sockets of one audience, and logs that they are served.
     pub(super) fn take(&mut self, audience: Audience, listener_tls: &ListenerTls) -> Vec<loops::Listener> {
         let taken = self.0.extract_if(.., |bound| bound.audience == audience);

@@ -6,6 +6,7 @@ mod auth;
 mod auth_retry;
 mod cluster;
 mod concurrency;
+mod conversion_probes;
 mod debug;
 mod error_precedence;
 mod health;
@@ -24,6 +25,7 @@ mod watch;
 mod while_available;
 
 pub use crate::deprecated::services::*;
+pub(crate) use conversion_probes::ConversionProbes;
 pub(crate) use http::METRICS;
 pub use peer_http::PeerHttpHandler;
 pub use router::Router;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use bolt::{Entry, Reader};
@@ -12,8 +13,9 @@ use rustix::io::Errno;
 use crate::Error;
 use crate::log::{Identity, Log, TornTail};
 use crate::members::{Member, Members};
+use crate::raft_state::RaftState;
 use crate::request::{Effect, MEMBERSHIP, effect_of};
-use crate::snapshot::{LoadedSnapshot, snapshots};
+use crate::snapshot::{LoadedSnapshot, Position, snapshots};
 
 /// A stopped member's directory, read-only. Its lock prevents etcd from starting while this value exists.
 ///
@@ -72,7 +74,7 @@ impl Directory {
 
     /// Uses a snapshot from the leader that was received but, because of a crash, not yet renamed to the database.
     fn use_received_database(&mut self, snap_dir: &Path) -> Result<(), Error> {
-        let newest = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
+        let newest = self.snapshot_index();
         if newest <= self.applied {
             return Ok(());
         }
@@ -89,7 +91,7 @@ impl Directory {
 
     fn check(&self) -> Result<(), Error> {
         let Log { before, last, .. } = self.log;
-        let begins = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
+        let begins = self.snapshot_index();
         let reason = if begins < before {
             format!("the log begins after entry {before}, and the newest snapshot is of entry {begins}")
         } else if self.applied > last {
@@ -121,20 +123,9 @@ impl Directory {
     /// Reads the state that is not in the database.
     pub fn state(&self, cluster: Cluster) -> Result<State, Error> {
         let id = self.log.identity.member_id;
-        let begins = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
-        let mut members = match &self.snapshot {
-            Some(snapshot) => snapshot.members()?,
-            None => Members::default(),
-        };
         // Applied entries are committed, even if the log does not record that.
-        let committed = self.log.commit.max(self.applied);
-        let after = |index: u64| (std::ops::Bound::Excluded(index), std::ops::Bound::Unbounded);
-        let ever_added = Some(member_ids(&self.database)?).filter(|ids| ids.contains(&id));
-        for (index, change) in
-            self.log.changes.range(after(begins)).take_while(|(index, _)| **index <= committed)
-        {
-            members.apply(change, ever_added.as_ref().filter(|_| *index <= self.applied));
-        }
+        let committed = self.log.hard_state.commit.max(self.applied);
+        let mut members = self.members_at(committed)?;
         let mut last = committed;
         if members.is_only_voter(id) {
             // The only voter commits its whole log as soon as it starts.
@@ -142,9 +133,64 @@ impl Directory {
             last = self.log.last;
         }
         let member = as_single_member(id, &members, cluster)?;
-        let requests = self.log.requests(self.applied, last)?.collect::<Result<_, _>>()?;
-        Ok(State { member, requests })
+        Ok(State { member, requests: self.log.requests(self.applied, last)? })
     }
+
+    /// Reads what the member needs besides its database to go on in its cluster.
+    pub fn raft_state(&self) -> Result<RaftState, Error> {
+        let id = self.log.identity.member_id;
+        // Keys of the v2 API that were written after the snapshot are only in the log.
+        self.log.check_entries(self.snapshot_index(), self.log.last)?;
+        let term_at = |index| {
+            let term = self.log.term_at(index).or((index == 0).then_some(0));
+            term.ok_or_else(|| Error::foreign(&self.database, format!("the log has no entry {index}")))
+        };
+        let applied = Position { index: self.applied, term: term_at(self.applied)? };
+        let hard_state = self.log.hard_state.covering(self.applied, term_at(self.log.last)?);
+        let members = self.members_at(self.applied)?;
+        if members.removed.contains(&id) {
+            return Err(Error::Removed(id));
+        }
+        // A founder that has applied nothing is added by the first entries.
+        let is_founder = self.applied == 0 && self.members_at(hard_state.commit)?.known.contains_key(&id);
+        if !members.known.contains_key(&id) && !is_founder {
+            let reason = format!("member {id:x} has not finished joining: run etcd until it has caught up");
+            return Err(Error::foreign(&self.database, reason));
+        }
+        let entries = self.log.entries(self.applied)?;
+        if !entries.iter().map(|entry| entry.at.index).eq(self.applied + 1..=self.log.last) {
+            return Err(Error::foreign(
+                &self.database,
+                format!("the log has a gap after entry {}", self.applied),
+            ));
+        }
+        let Members { known, removed } = members;
+        let (members, removed) = (known.into_values().collect(), removed.into_iter().collect());
+        Ok(RaftState { applied, members, removed, hard_state, entries })
+    }
+
+    fn snapshot_index(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index)
+    }
+
+    /// The membership after the entry with index `last`.
+    fn members_at(&self, last: u64) -> Result<Members, Error> {
+        let mut members = match &self.snapshot {
+            Some(snapshot) => snapshot.members()?,
+            None => Members::default(),
+        };
+        let id = self.log.identity.member_id;
+        let ever_added = Some(member_ids(&self.database)?).filter(|ids| ids.contains(&id));
+        let changes = self.log.changes.range(after(self.snapshot_index()));
+        for (index, change) in changes.take_while(|(index, _)| **index <= last) {
+            members.apply(change, ever_added.as_ref().filter(|_| *index <= self.applied));
+        }
+        Ok(members)
+    }
+}
+
+fn after(index: u64) -> (Bound<u64>, Bound<u64>) {
+    (Bound::Excluded(index), Bound::Unbounded)
 }
 
 /// The record of member `id` as a single-member cluster. Starts from a database's members, and applies the later

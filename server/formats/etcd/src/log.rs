@@ -3,7 +3,7 @@
 //! etcd removes old files from the front and never overwrites: an entry that a new leader replaced precedes its
 //! replacement. So the whole log is read once, and only the locations of the needed requests are kept.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,11 @@ use bytes::Bytes;
 
 use crate::Error;
 use crate::members::Change;
+use crate::raft_state::{HardState, LogEntry};
 use crate::record::{self, Location, Next, Records};
-use crate::request::{Effect, effect_of};
-use crate::wire::{Entry, HardState, Metadata, SnapshotRecord};
+use crate::request::{Effect, MEMBERSHIP, effect_of};
+use crate::snapshot::Position;
+use crate::wire::{self, Entry, Metadata, SnapshotRecord};
 
 /// The ids in a log's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,7 +40,7 @@ pub struct TornTail {
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     pub(crate) identity: Identity,
-    pub(crate) commit: u64,
+    pub(crate) hard_state: HardState,
     /// The index before the first entry.
     pub(crate) before: u64,
     pub(crate) last: u64,
@@ -46,8 +48,10 @@ pub(crate) struct Log {
     pub(crate) snapshots: BTreeMap<u64, u64>,
     /// Membership changes by index.
     pub(crate) changes: BTreeMap<u64, Change>,
-    /// The locations of requests that change the state, after the applied index.
+    /// The locations of the entries after the applied index.
     requests: BTreeMap<u64, Request>,
+    /// The first known index of each term.
+    terms: BTreeMap<u64, u64>,
     /// Entries that can't be interpreted. They are an error only if they must be applied.
     invalid: BTreeMap<u64, String>,
     has_entries: bool,
@@ -59,6 +63,7 @@ pub(crate) struct Log {
 struct Request {
     file: usize,
     location: Location,
+    changes_state: bool,
 }
 
 impl Log {
@@ -80,7 +85,8 @@ impl Log {
                         return Err(records.corrupt("the record is incomplete"));
                     }
                     Next::Record { kind, data, location } => {
-                        let taken = log.add_record(kind, data, Request { file: number, location }, applied);
+                        let at = Request { file: number, location, changes_state: false };
+                        let taken = log.add_record(kind, data, at, applied);
                         has_metadata |= taken.map_err(|reason| Error::Damaged {
                             path: path.clone(),
                             offset: start,
@@ -94,21 +100,41 @@ impl Log {
         if !has_metadata {
             return Err(Error::foreign(dir, "its log has no metadata record"));
         }
-        if log.commit > log.last {
-            let reason =
-                format!("the log ends with entry {}, but entry {} was committed", log.last, log.commit);
+        let commit = log.hard_state.commit;
+        if commit > log.last {
+            let reason = format!("the log ends with entry {}, but entry {commit} was committed", log.last);
             return Err(Error::foreign(dir, reason));
         }
         Ok(log)
     }
 
-    /// The requests after index `after` up to `last`, in order.
-    pub(crate) fn requests(&self, after: u64, last: u64) -> Result<Requests<'_>, Error> {
-        let range = (Bound::Excluded(after), Bound::Included(last.max(after)));
-        if let Some((index, reason)) = self.invalid.range(range).next() {
-            return Err(Error::Entry { index: *index, reason: reason.clone() });
+    /// The requests that change the state, after index `after` up to `last`, in order.
+    pub(crate) fn requests(&self, after: u64, last: u64) -> Result<Vec<Bytes>, Error> {
+        self.check_entries(after, last)?;
+        let mut reader = EntryReader { files: &self.files, open: None };
+        let requests = self.requests.range(between(after, last)).filter(|(_, request)| request.changes_state);
+        requests.map(|(_, request)| Ok(reader.read(request)?.data)).collect()
+    }
+
+    /// All entries after index `after`.
+    pub(crate) fn entries(&self, after: u64) -> Result<Vec<LogEntry>, Error> {
+        let mut reader = EntryReader { files: &self.files, open: None };
+        self.requests.range(between(after, self.last)).map(|(_, request)| reader.read(request)).collect()
+    }
+
+    /// Fails if an entry after index `after` up to `last` can't be interpreted.
+    pub(crate) fn check_entries(&self, after: u64, last: u64) -> Result<(), Error> {
+        match self.invalid.range(between(after, last)).next() {
+            Some((index, reason)) => Err(Error::Entry { index: *index, reason: reason.clone() }),
+            None => Ok(()),
         }
-        Ok(Requests { files: &self.files, left: self.requests.range(range), open: None })
+    }
+
+    /// `None` if the log has neither that entry nor a snapshot of it.
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+        let of_entry =
+            self.terms.range(..=index).next_back().filter(|_| (self.before + 1..=self.last).contains(&index));
+        of_entry.map(|(_, term)| *term).or_else(|| self.snapshots.get(&index).copied())
     }
 
     fn add_record(&mut self, kind: i64, data: Bytes, at: Request, applied: u64) -> Result<bool, String> {
@@ -127,17 +153,23 @@ impl Log {
             }
             record::ENTRY => self.add_entry(decode(data)?, at, applied)?,
             record::STATE => {
-                let HardState { commit, .. } = decode(data)?;
-                self.commit = self.commit.max(commit.unwrap_or_default());
+                let wire::HardState { term, vote, commit } = decode(data)?;
+                let commit = self.hard_state.commit.max(commit.unwrap_or_default());
+                self.hard_state =
+                    HardState { term: term.unwrap_or_default(), vote: vote.unwrap_or_default(), commit };
             }
             record::SNAPSHOT => {
                 let SnapshotRecord { index, term, .. } = decode(data)?;
-                let index = index.unwrap_or_default();
-                self.snapshots.insert(index, term.unwrap_or_default());
+                let (index, term) = (index.unwrap_or_default(), term.unwrap_or_default());
+                if index == u64::MAX {
+                    return Err(format!("a snapshot has index {index}"));
+                }
                 // A snapshot from the leader replaced entries that this member never received.
-                if index > self.last {
+                if index > self.last || self.term_at(index).is_some_and(|own| own != term) {
+                    self.truncate(index + 1);
                     (self.before, self.last) = (index, index);
                 }
+                self.snapshots.insert(index, term);
             }
             other => return Err(format!("etcd writes no record of type {other} there")),
         }
@@ -146,7 +178,7 @@ impl Log {
 
     fn add_entry(&mut self, entry: Entry, at: Request, applied: u64) -> Result<(), String> {
         let index = entry.index.unwrap_or_default();
-        if index == 0 || self.has_entries && index > self.last + 1 {
+        if index == 0 || index == u64::MAX || self.has_entries && index > self.last + 1 {
             return Err(format!("entry {index} follows entry {}", self.last));
         }
         if !self.has_entries {
@@ -154,39 +186,49 @@ impl Log {
             (self.before, self.has_entries) = (index - 1, true);
         }
         // Existing entries from this index on were uncommitted, and are replaced.
-        self.requests.split_off(&index);
-        self.changes.split_off(&index);
-        self.invalid.split_off(&index);
+        if index <= self.last {
+            self.truncate(index);
+        }
         self.last = index;
+        let term = entry.term.unwrap_or_default();
+        if self.terms.last_key_value().is_none_or(|(_, last)| *last != term) {
+            self.terms.insert(index, term);
+        }
+        let mut changes_state = false;
         match effect_of(entry.kind.unwrap_or_default(), &entry.data.unwrap_or_default()) {
             Ok(Effect::Members(change)) => _ = self.changes.insert(index, change),
-            _ if index <= applied => {}
-            Ok(Effect::State) => _ = self.requests.insert(index, at),
+            Ok(Effect::State) => changes_state = true,
             Ok(Effect::Nothing) => {}
             Err(reason) => _ = self.invalid.insert(index, reason),
         }
+        if index > applied {
+            self.requests.insert(index, Request { changes_state, ..at });
+        }
         Ok(())
+    }
+
+    /// Forgets the entries from this index on.
+    fn truncate(&mut self, index: u64) {
+        self.requests.split_off(&index);
+        self.changes.split_off(&index);
+        self.invalid.split_off(&index);
+        self.terms.split_off(&index);
     }
 }
 
-/// See [`Log::requests`].
-pub(crate) struct Requests<'l> {
+fn between(after: u64, last: u64) -> (Bound<u64>, Bound<u64>) {
+    (Bound::Excluded(after), Bound::Included(last.max(after)))
+}
+
+/// Reads entries again, and keeps the last file open.
+struct EntryReader<'l> {
     files: &'l [PathBuf],
-    left: btree_map::Range<'l, u64, Request>,
     open: Option<(usize, File)>,
 }
 
-impl Iterator for Requests<'_> {
-    type Item = Result<Bytes, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (_, Request { file, location }) = self.left.next()?;
-        Some(self.read(*file, *location))
-    }
-}
-
-impl Requests<'_> {
-    fn read(&mut self, number: usize, location: Location) -> Result<Bytes, Error> {
+impl EntryReader<'_> {
+    fn read(&mut self, request: &Request) -> Result<LogEntry, Error> {
+        let Request { file: number, location, .. } = *request;
         let path = &self.files[number];
         let file = match self.open.take() {
             Some((open, file)) if open == number => file,
@@ -195,7 +237,12 @@ impl Requests<'_> {
         let data = record::data_at(&file, path, location)?;
         self.open = Some((number, file));
         let entry: Entry = decode(data).map_err(|reason| Error::foreign(path, reason))?;
-        Ok(entry.data.unwrap_or_default())
+        let at = Position { index: entry.index.unwrap_or_default(), term: entry.term.unwrap_or_default() };
+        Ok(LogEntry {
+            at,
+            is_membership: entry.kind == Some(MEMBERSHIP),
+            data: entry.data.unwrap_or_default(),
+        })
     }
 }
 
@@ -226,4 +273,34 @@ fn sequence_of(name: &str) -> Option<u64> {
     let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
     let number = |digits: &str| u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16);
     number(index).and(number(sequence))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_of_another_term_replaces_the_entries() {
+        for (snapshot_term, last) in [(1, 5), (2, 3)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut file = Vec::new();
+            let mut crc = record::append(&mut file, record::CHECKSUM, 0, None);
+            let mut add = |kind, data: Vec<u8>| crc = record::append(&mut file, kind, crc, Some(data.into()));
+            add(record::METADATA, Metadata { node_id: Some(1), cluster_id: Some(1) }.encode_to_vec());
+            for index in 1..=5 {
+                add(
+                    record::ENTRY,
+                    Entry { term: Some(1), index: Some(index), ..Entry::default() }.encode_to_vec(),
+                );
+            }
+            let snapshot = SnapshotRecord { index: Some(3), term: Some(snapshot_term), conf_state: None };
+            add(record::SNAPSHOT, snapshot.encode_to_vec());
+            fs::write(dir.path().join(format!("{0:016x}-{0:016x}.wal", 0)), file).unwrap();
+            let log = Log::read(dir.path(), 0).unwrap();
+            assert_eq!((log.last, log.term_at(3)), (last, Some(snapshot_term)));
+            assert_eq!(log.entries(3).unwrap().len() as u64, last - 3);
+        }
+    }
 }

@@ -8,7 +8,7 @@ use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use crate::members::{Change, decode_attributes};
-use crate::wire::{AttributesSet, ConfChange, V2Request};
+use crate::wire::{AttributesSet, ConfChange, V2Request, VersionSet};
 
 /// Types of entries.
 pub(crate) const NORMAL: i32 = 0;
@@ -23,15 +23,17 @@ pub(crate) enum Effect {
     Members(Change),
 }
 
-/// Fields of `InternalRaftRequest`: the v2 request, the header with the user name, and the member attributes.
+/// Fields of `InternalRaftRequest`: the v2 request, the header with the user name, the cluster version and the member
+/// attributes.
 const V2: u32 = 2;
 const HEADER: u32 = 100;
+const VERSION: u32 = 1300;
 const ATTRIBUTES: u32 = 1301;
 /// Puts, deletions, transactions, compactions, leases granted and revoked, alarms; users and roles.
 const STATE: [u32; 18] =
     [4, 5, 6, 7, 8, 9, 10, 1000, 1011, 1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203, 1204];
 /// Reads; lease checkpoints, because TTLs restart with the member; authentication; versions and downgrades.
-const NO_EFFECT: [u32; 11] = [3, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1302, 9900];
+const NO_EFFECT: [u32; 11] = [3, 11, 1012, 1013, 1102, 1106, 1107, 1202, VERSION, 1302, 9900];
 
 /// Prepares a request for a cluster of another version. Returns it unchanged if it affects keys, leases, alarms, users
 /// or roles, and empty if it concerns versions or member attributes. The error describes an invalid request.
@@ -55,10 +57,8 @@ pub(crate) fn effect_of(kind: i32, data: &Bytes) -> Result<Effect, String> {
 
 fn request(data: &Bytes) -> Result<Effect, String> {
     let fields = fields(data).ok_or("holds no request")?;
-    // A bare v2 request has its method in this field.
-    if let Some((_, method)) = fields.iter().find(|(field, _)| *field == V2) {
-        let is_bare = method.first().is_some_and(u8::is_ascii_uppercase);
-        return v2(if is_bare { data.clone() } else { method.clone() });
+    if let Some(request) = v2_request(data, &fields) {
+        return v2(request);
     }
     let mut effect = Effect::Nothing;
     for (field, contents) in fields {
@@ -77,6 +77,24 @@ fn request(data: &Bytes) -> Result<Effect, String> {
         }
     }
     Ok(effect)
+}
+
+/// The cluster version that a request sets.
+pub(crate) fn version_set_by(data: &Bytes) -> Option<String> {
+    let fields = fields(data)?;
+    if let Some(request) = v2_request(data, &fields) {
+        let V2Request { method, path, value } = V2Request::decode(request).ok()?;
+        return (method == "PUT" && path == "/0/version").then_some(value);
+    }
+    let (_, request) = fields.into_iter().find(|(field, _)| *field == VERSION)?;
+    Some(VersionSet::decode(request).ok()?.version)
+}
+
+/// A bare v2 request has its method in the field that otherwise holds the whole request.
+fn v2_request(data: &Bytes, fields: &[(u32, Bytes)]) -> Option<Bytes> {
+    let (_, method) = fields.iter().find(|(field, _)| *field == V2)?;
+    let is_bare = method.first().is_some_and(u8::is_ascii_uppercase);
+    Some(if is_bare { data.clone() } else { method.clone() })
 }
 
 fn v2(request: Bytes) -> Result<Effect, String> {

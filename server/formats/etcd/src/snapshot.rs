@@ -94,14 +94,20 @@ pub(crate) fn conf_state_of(members: &[Member]) -> ConfState {
     ConfState { voters: ids(false), learners: ids(true), auto_leave: Some(false) }
 }
 
-pub(crate) fn write(dir: &Path, at: Position, members: &[Member], version: &str) -> Result<(), Error> {
+pub(crate) fn write(
+    dir: &Path,
+    at: Position,
+    members: &[Member],
+    removed: &[u64],
+    version: &str,
+) -> Result<(), Error> {
     let metadata = SnapshotMetadata {
         conf_state: Some(conf_state_of(members)),
         index: Some(at.index),
         term: Some(at.term),
     };
     let snapshot =
-        Snapshot { data: Some(encode_v2_store(members, &[], version).into()), metadata: Some(metadata) };
+        Snapshot { data: Some(encode_v2_store(members, removed, version).into()), metadata: Some(metadata) };
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));

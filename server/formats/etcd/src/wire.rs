@@ -118,6 +118,13 @@ pub(crate) struct AttributesSet {
     pub(crate) attributes: Option<Attributes>,
 }
 
+/// `membershippb.ClusterVersionSetRequest`
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct VersionSet {
+    #[prost(string, tag = "1")]
+    pub(crate) version: String,
+}
+
 /// `membershippb.Attributes`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Attributes {

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use crate::Error;
 use crate::log::Identity;
 use crate::members::Member;
+use crate::raft_state::{HardState, LogEntry};
 use crate::record::{self, append};
-use crate::request::NORMAL;
+use crate::request::{MEMBERSHIP, NORMAL};
 use crate::snapshot::{self, Position, conf_state_of};
-use crate::wire::{Entry, HardState, Metadata, SnapshotRecord};
+use crate::wire::{self, Entry, Metadata, SnapshotRecord};
 
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -43,8 +44,18 @@ pub struct LogWriter {
 impl LogWriter {
     /// Writes the snapshot and the log's first records. Both directories must exist and contain neither.
     pub fn begin(snap_dir: &Path, wal_dir: &Path, start: &LogStart) -> Result<LogWriter, Error> {
+        LogWriter::begin_with_removed(snap_dir, wal_dir, start, &[])
+    }
+
+    /// Like [`LogWriter::begin`], for a cluster from which these members were removed.
+    pub fn begin_with_removed(
+        snap_dir: &Path,
+        wal_dir: &Path,
+        start: &LogStart,
+        removed: &[u64],
+    ) -> Result<LogWriter, Error> {
         let LogStart { identity, members, version, at } = start;
-        snapshot::write(snap_dir, *at, members, version)?;
+        snapshot::write(snap_dir, *at, members, removed, version)?;
         let path = wal_dir.join(format!("{:016x}-{:016x}.wal", 0, 0));
         let file = snapshot::create_new(&path)?;
         let vote = identity.member_id;
@@ -52,7 +63,7 @@ impl LogWriter {
         append(&mut log.buffer, record::CHECKSUM, 0, None);
         log.add(record::METADATA, &Metadata { node_id: Some(vote), cluster_id: Some(identity.cluster_id) })?;
         log.add(record::SNAPSHOT, &SnapshotRecord { index: Some(0), term: Some(0), conf_state: None })?;
-        log.add_state()?;
+        log.add_state(log.all_committed())?;
         let snapshot = SnapshotRecord {
             index: Some(at.index),
             term: Some(at.term),
@@ -65,22 +76,37 @@ impl LogWriter {
     /// Appends a committed entry: an `InternalRaftRequest`, or empty. At an existing index it replaces that entry and
     /// all later ones.
     pub fn add_entry(&mut self, at: Position, data: Bytes) -> Result<(), Error> {
+        self.add_log_entry(LogEntry { at, is_membership: false, data })
+    }
+
+    /// Like [`LogWriter::add_entry`], for any kind of entry.
+    pub fn add_log_entry(&mut self, LogEntry { at, is_membership, data }: LogEntry) -> Result<(), Error> {
         self.last = at;
+        let kind = if is_membership { MEMBERSHIP } else { NORMAL };
         let data = (!data.is_empty()).then_some(data);
-        let entry = Entry { kind: Some(NORMAL), term: Some(at.term), index: Some(at.index), data };
+        let entry = Entry { kind: Some(kind), term: Some(at.term), index: Some(at.index), data };
         self.add(record::ENTRY, &entry)
     }
 
+    /// Marks all entries as committed, and syncs the log.
+    pub fn finish(self) -> Result<(), Error> {
+        let state = self.all_committed();
+        self.finish_with(state)
+    }
+
     /// Writes the hard state and syncs the log.
-    pub fn finish(mut self) -> Result<(), Error> {
-        self.add_state()?;
+    pub fn finish_with(mut self, state: HardState) -> Result<(), Error> {
+        self.add_state(state)?;
         self.write()?;
         self.file.sync_all().map_err(Error::io("write", &self.path))
     }
 
-    fn add_state(&mut self) -> Result<(), Error> {
-        let Position { index, term } = self.last;
-        let state = HardState { term: Some(term), vote: Some(self.vote), commit: Some(index) };
+    fn all_committed(&self) -> HardState {
+        HardState { term: self.last.term, vote: self.vote, commit: self.last.index }
+    }
+
+    fn add_state(&mut self, HardState { term, vote, commit }: HardState) -> Result<(), Error> {
+        let state = wire::HardState { term: Some(term), vote: Some(vote), commit: Some(commit) };
         self.add(record::STATE, &state)
     }
 

@@ -47,5 +47,8 @@ pub use stream::restore_stream;
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
 
+/// The key of raft's voters and learners in the same bucket, only in the store.
+pub const CONF_STATE_KEY: &[u8] = b"confState";
+
 /// The key of the downgrade status, as JSON, in the same bucket.
 pub const DOWNGRADE_KEY: &[u8] = b"downgrade";

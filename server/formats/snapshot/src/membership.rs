@@ -50,6 +50,12 @@ impl Membership {
         Ok(found)
     }
 
+    /// The cluster version, if it is set.
+    pub fn version(&self) -> Option<String> {
+        let (_, version) = self.versions.iter().find(|(key, _)| key == VERSION_KEY)?;
+        Some(String::from_utf8_lossy(version).into_owned())
+    }
+
     /// Writes them to a store that has no membership.
     pub fn put_into(&self, store: &mut Store) -> Result<(), engine::Error> {
         for member in &self.members {

@@ -9,7 +9,7 @@ use crate::cluster::EtcdRelease;
 use crate::config::StartOptions;
 
 /// Fails if an outdated etcd responds at one of the `urls`, unless `--allow-outdated-etcd` is set.
-pub(super) fn reject_outdated(
+pub(in crate::run) fn reject_outdated(
     options: StartOptions,
     client: &peers::Client,
     urls: &[String],

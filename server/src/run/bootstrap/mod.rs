@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use discovery::Resolver;
 
+pub(super) use etcd_peers::reject_outdated;
 pub(super) use first_peers::{InitialPeers, Origin};
 pub(super) use new_cluster::{confirm, single_member};
 

@@ -90,6 +90,7 @@ pub(crate) struct ExclusiveDataDir {
 impl ExclusiveDataDir {
     pub(crate) fn open(path: &Path, timeout: LockTimeout) -> Result<ExclusiveDataDir, String> {
         let locks = lock_markers(path, timeout, EXCLUSIVE)?;
+        reject_half_converted(path)?;
         let dir = path.display();
         match Contents::of(path, None) {
             Ok(Contents::Etcd { .. }) => {
@@ -134,7 +135,19 @@ fn lock_markers(dir: &Path, timeout: LockTimeout, how: FlockOperation) -> Result
 }
 
 pub(crate) fn contents(path: &Path, wal_dir: Option<&Path>) -> Result<Contents, String> {
+    reject_half_converted(path)?;
     Contents::of(path, wal_dir).map_err(|error| path_error(&files::member(path), &error))
+}
+
+/// Such a directory has some files of etcd's and some of Graven's.
+pub(crate) fn reject_half_converted(path: &Path) -> Result<(), String> {
+    match convert::Directories::new(path, None).is_half_converted() {
+        true => Err(format!(
+            "a conversion of {} was interrupted: start the member, or run `gravenutl export --in-place`",
+            path.display()
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Opens a regular file for reading. Rejects other files before opening them, because opening a pipe would block.

@@ -3,15 +3,11 @@
 //! The keys come from etcd's database. The later entries of etcd's log are copied unchanged into the new log, and the
 //! member applies them at startup like any other request.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use bolt::Reader;
 use etcd::{Cluster, Directory, State};
-use replication::{Identity, InitialMember};
-use snapshot::{Compacted, InitialLog, NewMember};
 
-use super::export::log::record_of;
+use super::data_dir::reject_half_converted;
 use super::passwords;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
@@ -45,6 +41,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("import needs --{name}")));
     let (from, data_dir) = (needed("from")?, needed("data-dir")?);
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
+    reject_half_converted(&from).map_err(Exit::error)?;
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
     let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
     if let Some(cut) = directory.torn_tail() {
@@ -57,31 +54,15 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let requests: Vec<_> =
         requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(Exit::error)?;
     let later = requests.len();
-    let etcd::Identity { cluster_id, member_id } = directory.identity();
-    let beginning =
-        InitialLog { identity: Identity { cluster_id, member_id }, members: vec![initial(member)], requests };
-    let revision = create_member(directory.database(), &data_dir, path("wal-dir").as_deref(), beginning)?;
+    let revision =
+        convert::import(&directory, State { member, requests }, &data_dir, path("wal-dir").as_deref())
+            .map_err(Exit::error)?;
     write_err(&format!(
         "imported {} up to revision {revision} and {later} later requests of its log into {}\n",
         from.display(),
         data_dir.display()
     ));
     Ok(())
-}
-
-/// Returns the revision of the database.
-fn create_member(
-    database: &Path,
-    data_dir: &Path,
-    wal_dir: Option<&Path>,
-    beginning: InitialLog,
-) -> Result<i64, Exit> {
-    let named = |error: &dyn std::fmt::Display| Exit::error(format_args!("{}: {error}", database.display()));
-    let file = File::open(database).map_err(|error| named(&error))?;
-    let source = Reader::open(file).map_err(|error| named(&error))?;
-    let mut new = NewMember::begin(data_dir, wal_dir).map_err(Exit::error)?;
-    snapshot::restore(&source, new.store(), Compacted::AsSaved).map_err(|error| named(&error))?;
-    new.complete(beginning).map_err(Exit::error)
 }
 
 /// Formats the error, and adds advice if the cluster has other members.
@@ -94,8 +75,4 @@ pub(super) fn with_advice(error: etcd::Error) -> String {
         }
         error => error.to_string(),
     }
-}
-
-fn initial(member: etcd::Member) -> InitialMember {
-    InitialMember { id: member.id, context: snapshot::encode_member(&record_of(&member)) }
 }

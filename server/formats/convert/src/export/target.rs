@@ -1,14 +1,12 @@
 //! Creates etcd's data directory atomically.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::BufWriter;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use files::Contents;
-use snapshot::SnapshotWriter;
 
-use crate::utl::data_dir::{contents, path_error};
+use crate::Error;
 
 /// Builds `member.part` and finally renames it to `member`. Cleans up if dropped before [`Target::complete`].
 pub(super) struct Target {
@@ -21,23 +19,17 @@ pub(super) struct Target {
 
 impl Target {
     /// Fails if the directory holds a member's files. Other entries do not matter.
-    pub(super) fn begin(dir: &Path) -> Result<Target, String> {
+    pub(super) fn begin(dir: &Path) -> Result<Target, Error> {
         let (is_new, part) = (dir.symlink_metadata().is_err(), dir.join("member.part"));
         // A rename replaces only an empty directory.
         let has_entries = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
-        if contents(dir, None)? != Contents::Vacant || has_entries(&files::member(dir)) || part.exists() {
-            return Err(format!(
-                "{} is not empty, it holds a member's files: choose another directory",
-                dir.display()
-            ));
+        let contents = Contents::of(dir, None).map_err(Error::io("list", &files::member(dir)))?;
+        if contents != Contents::Vacant || has_entries(&files::member(dir)) || part.exists() {
+            return Err(Error::NotEmpty(dir.to_owned()));
         }
         let target = Target { dir: dir.to_owned(), part, is_new, is_complete: false };
         for dir in [target.snap(), target.wal()] {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&dir)
-                .map_err(|error| path_error(&dir, &error))?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(Error::io("create", &dir))?;
         }
         Ok(target)
     }
@@ -51,23 +43,14 @@ impl Target {
     }
 
     /// Makes a temporary, writable copy of `file`.
-    pub(super) fn scratch(&self, file: &Path) -> Result<PathBuf, String> {
+    pub(super) fn scratch(&self, file: &Path) -> Result<PathBuf, Error> {
         let copy = self.part.join("scratch");
-        fs::copy(file, &copy).map_err(|error| path_error(&copy, &error))?;
+        fs::copy(file, &copy).map_err(Error::io("write", &copy))?;
         Ok(copy)
     }
 
-    pub(super) fn write_database(&self, saving: &SnapshotWriter) -> Result<(), String> {
-        let path = self.snap().join("db");
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.map_err(|error| path_error(&path, &error))?;
-        let written = saving.write(BufWriter::with_capacity(1 << 20, file));
-        let file = written.map_err(|error| format!("{}: {error}", path.display()))?;
-        file.get_ref().sync_all().map_err(|error| path_error(&path, &error))
-    }
-
     /// Publishes the directory. After this, etcd can start on it.
-    pub(super) fn complete(mut self) -> Result<(), String> {
+    pub(super) fn complete(mut self) -> Result<(), Error> {
         let scratch = self.part.join("scratch");
         let finished = || {
             if scratch.exists() {
@@ -77,7 +60,7 @@ impl Target {
             files::rename_synced(&self.part, &self.dir.join("member"))?;
             files::sync_parent(&self.dir)
         };
-        finished().map_err(|error| path_error(&self.dir, &error))?;
+        finished().map_err(Error::io("write", &self.dir))?;
         self.is_complete = true;
         Ok(())
     }

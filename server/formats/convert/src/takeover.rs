@@ -1,0 +1,181 @@
+//! Converts etcd's directory in place, into that of the same member.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::{Applied, OsFile, Store, SystemBucket};
+use etcd::{Directory, HardState, RaftState, TornTail};
+use files::OsDisk;
+use replication::{EntryKind, Identity};
+use snapshot::{CONF_STATE_KEY, Membership};
+
+use crate::members::record_of;
+use crate::source::Database;
+use crate::space::Needs;
+use crate::{Directories, Error, Release, Swap};
+
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// The log's header of an entry, rounded up.
+const ENTRY_OVERHEAD_BYTES: usize = 32;
+/// For the store's free pages, and the small files of a member.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// etcd creates a directory of this name before it reads or writes any data, so it fails if there is a file.
+const GUARD: &str = "snap";
+const GUARD_TEXT: &str = "This directory holds Graven's data, and this file keeps etcd from starting on it.
+To return to etcd, stop the member and run: gravenutl export --in-place --data-dir DIR
+";
+
+/// The file with the version of etcd that a member reports unless `--reported-version` is set. Only a member that has
+/// taken over etcd's directory has it.
+pub fn reported_version_file(data_dir: &Path) -> PathBuf {
+    files::member(data_dir).join(REPORTED_VERSION)
+}
+
+const REPORTED_VERSION: &str = "reported-version";
+
+/// The directory of a stopped etcd, read and validated. etcd cannot start while this value exists.
+pub struct Takeover {
+    dirs: Directories,
+    directory: Directory,
+    database: Database,
+    state: RaftState,
+    membership: Membership,
+    release: Option<Release>,
+}
+
+impl Takeover {
+    /// Reads etcd's log and the head of its database. Changes nothing.
+    pub fn open(dirs: &Directories) -> Result<Takeover, Error> {
+        let directory = Directory::open(dirs.data_dir(), dirs.wal_dir())?;
+        let state = directory.raft_state()?;
+        let database = Database::open(directory.database())?;
+        let mut membership = database.membership()?;
+        // Old versions of etcd keep the members correct only in the snapshot file and the log.
+        membership.members = state.members.iter().map(record_of).collect();
+        membership.removed.extend(&state.removed);
+        membership.removed.retain(|id| state.members.iter().all(|member| member.id != *id));
+        let later = state.entries.iter().filter_map(etcd::LogEntry::cluster_version);
+        let release = later.chain(membership.version()).filter_map(|version| Release::parse(&version)).max();
+        if let Some(release) = release.filter(|found| !(Release::OLDEST..=Release::NEWEST).contains(found)) {
+            let (oldest, newest) = (Release::OLDEST, Release::NEWEST);
+            let reason =
+                format!("the cluster version is {release}, and a takeover needs {oldest} to {newest}");
+            return Err(Error::unusable(directory.database(), reason));
+        }
+        Ok(Takeover { dirs: dirs.clone(), directory, database, state, membership, release })
+    }
+
+    /// The member and its cluster.
+    pub fn identity(&self) -> Identity {
+        let etcd::Identity { cluster_id, member_id } = self.directory.identity();
+        Identity { cluster_id, member_id }
+    }
+
+    /// The membership, the hard state and the entries that the database has not applied.
+    pub fn state(&self) -> &RaftState {
+        &self.state
+    }
+
+    /// The cluster version, if it is decided.
+    pub fn release(&self) -> Option<Release> {
+        self.release
+    }
+
+    /// The length of etcd's database, with its free pages.
+    pub fn database_bytes(&self) -> u64 {
+        self.database.file_bytes()
+    }
+
+    /// The last write of etcd's log, if it was torn. It was never acknowledged, and is dropped.
+    pub fn torn_tail(&self) -> Option<&TornTail> {
+        self.directory.torn_tail()
+    }
+
+    /// Converts the directory. `progress` gets the number of bytes of the database that have been read. Returns the
+    /// directories in which etcd's files are kept.
+    pub fn run(self, segment_bytes: u64, progress: &dyn Fn(u64)) -> Result<Vec<PathBuf>, Error> {
+        self.check_space(segment_bytes)?;
+        let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
+        self.write_database(&swap.new_member_dir().join("db"), progress)?;
+        self.write_log(&swap.new_wal_dir(), segment_bytes)?;
+        swap.write(files::MARKER, &files::new_marker())?;
+        swap.write(GUARD, GUARD_TEXT)?;
+        if let Some(release) = self.release {
+            swap.write(REPORTED_VERSION, &format!("{release}\n"))?;
+        }
+        swap.commit("etcd")
+    }
+
+    fn check_space(&self, segment_bytes: u64) -> Result<(), Error> {
+        let entry_bytes: usize = self.state.entries.iter().map(size_in_log).sum();
+        // The member preallocates a segment after the one that it writes.
+        let log_bytes =
+            (entry_bytes as u64).next_multiple_of(segment_bytes).max(segment_bytes) + segment_bytes;
+        let check =
+            |store_bytes| Needs { database_bytes: store_bytes + SPARE_BYTES, log_bytes }.check(&self.dirs);
+        // The exact estimate reads the whole file, so it is made only if space may be short.
+        check(2 * self.database.file_bytes()).or_else(|_| check(self.database.store_bytes()?))
+    }
+
+    fn write_database(&self, path: &Path, progress: &dyn Fn(u64)) -> Result<(), Error> {
+        // Creates the file as a member does, but writes it through the page cache, where the member will find it.
+        let file = OsFile::open(path).and_then(|_| File::options().read(true).write(true).open(path));
+        let file = OsFile::new(file.map_err(Error::io("create", path))?).named(path);
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).map_err(Error::at(path))?;
+        self.database.restore_into(&mut store, progress)?;
+        let etcd::Position { index, term } = self.state.applied;
+        if index == 0 {
+            // All entries are in the log, and the first ones add the members.
+            return match store.revision() {
+                ..=1 => Ok(()),
+                _ => Err(Error::unusable(self.directory.database(), "it has keys, but no consistent index")),
+            };
+        }
+        let ids = |learners: bool| {
+            let members = self.state.members.iter().filter(|member| member.is_learner == learners);
+            members.map(|member| member.id).collect()
+        };
+        let conf_state = replication::Membership { voters: ids(false), learners: ids(true) }.encode();
+        let mut complete = || {
+            self.membership.put_into(&mut store)?;
+            store.system_put(SystemBucket::Cluster, CONF_STATE_KEY, &conf_state)?;
+            store.set_applied(Applied { index, term });
+            store.checkpoint_now()
+        };
+        complete().map_err(Error::at(path))
+    }
+
+    fn write_log(&self, dir: &Path, segment_bytes: u64) -> Result<(), Error> {
+        let RaftState { applied, hard_state: HardState { term, vote, commit }, ref entries, .. } = self.state;
+        let write = || {
+            let metadata = wal::Metadata(replication::encode_identity(self.identity()));
+            let start = wal::Start { index: applied.index, term: applied.term };
+            let options =
+                wal::Options { segment_bytes, fill: wal::Fill::Zeros { pace: 0 }, ..wal::Options::default() };
+            let mut log = wal::Wal::create(dir, Arc::new(wal::OsIo::new()), metadata, start, options)?;
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            for entry in entries {
+                if bytes + size_in_log(entry) > MAX_BATCH_BYTES {
+                    log.append(&wal::Batch { entries: &batch, hard_state: None })?;
+                    (batch, bytes) = (Vec::new(), 0);
+                }
+                bytes += size_in_log(entry);
+                let kind = if entry.is_membership { EntryKind::Membership } else { EntryKind::Proposal };
+                let etcd::Position { index, term } = entry.at;
+                batch.push(wal::Entry { index, term, kind: kind as u8, data: entry.data.clone() });
+            }
+            log.append(&wal::Batch {
+                entries: &batch,
+                hard_state: Some(wal::HardState { term, vote, commit }),
+            })?;
+            log.close()
+        };
+        write().map_err(Error::at(dir))
+    }
+}
+
+fn size_in_log(entry: &etcd::LogEntry) -> usize {
+    entry.data.len() + ENTRY_OVERHEAD_BYTES
+}

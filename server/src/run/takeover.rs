@@ -1,0 +1,138 @@
+//! `--adopt-etcd-data`: converts etcd's directory in place before the member opens it.
+//!
+//! Such a member goes on reporting the cluster's version. Otherwise the cluster version would rise when the last etcd
+//! leaves, and the old etcd could no longer start.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use convert::{Directories, Takeover, reported_version_file};
+use files::{Contents, OsDisk};
+use front::loops::Loops;
+use tracing::{info, warn};
+
+use super::bootstrap;
+use super::listener_tls::ListenerTls;
+use super::sockets::{self, Sockets};
+use crate::config::{self, Config, StartOptions};
+use crate::services::ConversionProbes;
+use crate::version::ETCD_VERSION;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Undoes an interrupted conversion, and converts etcd's directory if the flag is set. Returns the configuration with
+/// the version to report.
+pub(super) fn prepare<'c>(
+    config: &'c Config,
+    options: StartOptions,
+    client: &peers::Client,
+    sockets: &Sockets,
+    listener_tls: &ListenerTls,
+) -> Result<Cow<'c, Config>> {
+    let (data_dir, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
+    let dirs = Directories::new(data_dir, wal_dir);
+    if dirs.recover(&OsDisk).context("cannot recover from an interrupted conversion")? {
+        warn!(data_dir = %data_dir.display(), "cleaned up after an interrupted conversion");
+    }
+    if options.adopt_etcd_data && matches!(Contents::of(data_dir, wal_dir), Ok(Contents::Etcd { .. })) {
+        let counters = Arc::new(front::Counters::new(1));
+        let listeners = sockets.share_for_probes(listener_tls)?;
+        let _probes = Loops::prepare(1).start(
+            sockets::options(config),
+            listeners,
+            Arc::new(ConversionProbes),
+            counters,
+        )?;
+        adopt(config, options, client, &dirs)
+            .with_context(|| format!("cannot take over etcd's data in {}", data_dir.display()))?;
+    } else if let replaced @ [_, ..] = &dirs.replaced()[..] {
+        info!(
+            path = list(replaced),
+            "files from before a conversion are kept; remove them to free their space"
+        );
+    }
+    with_kept_version(config, options)
+}
+
+fn adopt(config: &Config, options: StartOptions, client: &peers::Client, dirs: &Directories) -> Result<()> {
+    let started = Instant::now();
+    let takeover = Takeover::open(dirs)?;
+    let (identity, state, total_bytes) = (takeover.identity(), takeover.state(), takeover.database_bytes());
+    let others = state.members.iter().filter(|member| member.id != identity.member_id);
+    let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    bootstrap::reject_outdated(options, client, &urls, 2 * config.cluster.election)?;
+    if let Some(torn) = takeover.torn_tail() {
+        warn!(path = %torn.path.display(), offset = torn.offset, "dropping a torn, unacknowledged write of etcd's");
+    }
+    info!(
+        member_id = %format_args!("{:x}", identity.member_id),
+        cluster_id = %format_args!("{:x}", identity.cluster_id),
+        cluster_version = takeover.release().map(|release| release.to_string()),
+        term = state.hard_state.term,
+        vote = %format_args!("{:x}", state.hard_state.vote),
+        applied_index = state.applied.index,
+        commit_index = state.hard_state.commit,
+        last_index = state.applied.index + state.entries.len() as u64,
+        total_bytes,
+        "taking over etcd's data"
+    );
+    let logged = Cell::new(None::<Instant>);
+    let replaced = takeover.run(config.storage.segment_bytes, &|read_bytes| {
+        if logged.get().is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            logged.set(Some(Instant::now()));
+            info!(read_bytes, total_bytes, "converting etcd's database");
+        }
+    })?;
+    info!(took = ?started.elapsed(), etcd_files = list(&replaced), "took over etcd's data");
+    Ok(())
+}
+
+fn list(dirs: &[PathBuf]) -> String {
+    dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn with_kept_version(config: &Config, options: StartOptions) -> Result<Cow<'_, Config>> {
+    if options.has_reported_version || config.membership.version != ETCD_VERSION {
+        return Ok(Cow::Borrowed(config));
+    }
+    let file = reported_version_file(&config.storage.data_dir);
+    let text = match fs::read(&file) {
+        // Opening the data directory reports what is wrong with it.
+        Err(_) if !file.exists() => return Ok(Cow::Borrowed(config)),
+        read => read.with_context(|| format!("cannot read {}", file.display()))?,
+    };
+    let version = config::reported_version(String::from_utf8_lossy(&text).trim()).ok();
+    let version =
+        version.with_context(|| format!("{} is corrupt; set --reported-version", file.display()))?;
+    if version != ETCD_VERSION {
+        info!(
+            version,
+            "reporting the version of the etcd that this member replaced; --reported-version changes it"
+        );
+    }
+    let mut config = config.clone();
+    config.membership.version = version;
+    Ok(Cow::Owned(config))
+}
+
+/// Records a new `--reported-version` once the member is ready, so that it still holds when the flag is removed.
+pub(super) fn keep_version(config: &Config) {
+    let (file, version) = (reported_version_file(&config.storage.data_dir), &config.membership.version);
+    let keep = || {
+        let kept = config::reported_version(String::from_utf8_lossy(&fs::read(&file)?).trim());
+        match kept.as_ref() == Ok(version) {
+            true => Ok(()),
+            false => files::write_atomic(&file, 0o600, format!("{version}\n").as_bytes()),
+        }
+    };
+    if let Err(error) = keep()
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        warn!(%error, path = %file.display(), "cannot record the reported version");
+    }
+}

@@ -1,0 +1,117 @@
+//! The `export` command: converts a member's data directory into one that etcd can start on.
+
+use std::path::{Path, PathBuf};
+
+use convert::{Directories, Export, Exported, Release};
+use etcd::Cluster;
+use files::{Contents, OsDisk};
+
+use super::data_dir::{DataDir, contents};
+use super::finding::Severity;
+use super::import::with_advice;
+use crate::cli::exit::Exit;
+use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::write_err;
+use crate::cli::tree::{Action, Arguments, Command, Invocation};
+
+const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
+
+pub(super) static EXPORT: Command = Command {
+    usage: "export --data-dir {data directory} (--to {new directory} | --in-place) [options]",
+    short: "Converts the data directory of a stopped member for etcd",
+    long: "Exports everything that a member has stored: keys with their revisions and history, leases, alarms, users and roles.
+With --to, the member's directory is only read and stays usable, and etcd starts a single-member cluster on the new one.
+With --in-place, etcd starts on the same directory, as the same member of the same cluster.",
+    flags: &[
+        Flag::new("data-dir", Kind::Text(""), "data directory of the member"),
+        Flag::new("wal-dir", Kind::Text(""), "directory of its log, if it was started with --wal-dir"),
+        Flag::new("to", Kind::Text(""), "data directory to create"),
+        Flag::new("in-place", Kind::Bool(false), "convert the data directory itself, and keep the member's files in member/replaced"),
+        Flag::new(
+            "etcd-version",
+            Kind::Text("3.7"),
+            "version of the etcd that will use it (3.5, 3.6, 3.7); --in-place keeps the cluster version, and checks it if this is set",
+        ),
+        Flag::new(
+            "force-new-cluster",
+            Kind::Bool(false),
+            "export one member of a larger cluster as a single-member cluster, with all entries of its log",
+        ),
+    ],
+    arguments: Arguments::Rejected,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    let flags = &invocation.flags;
+    let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("export needs --{name}")));
+    let (data_dir, wal_dir) = (needed("data-dir")?, path("wal-dir"));
+    let to = if flags.bool("in-place") { None } else { Some(needed("to")?) };
+    let version = flags.text("etcd-version");
+    let release = Release::parse(version).filter(|_| VERSIONS.contains(&version)).ok_or_else(|| {
+        Exit::bad_args(format_args!(
+            "--etcd-version must be one of {}, and is {version:?}",
+            VERSIONS.join(", ")
+        ))
+    })?;
+    let cluster = if flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
+    let message = match to {
+        Some(to) => to_new_directory(&data_dir, wal_dir.as_deref(), &to, release, cluster),
+        None if path("to").is_some() || cluster == Cluster::Forced => {
+            return Err(Exit::bad_args("--in-place can't be combined with --to or --force-new-cluster"));
+        }
+        None => in_place(&data_dir, wal_dir.as_deref(), flags.is_changed("etcd-version").then_some(release)),
+    };
+    write_err(&message.map_err(Exit::error)?);
+    Ok(())
+}
+
+fn to_new_directory(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    to: &Path,
+    release: Release,
+    cluster: Cluster,
+) -> Result<String, String> {
+    let _member = lock(data_dir, wal_dir)?;
+    let exported = Export::of(&Directories::new(data_dir, wal_dir)).to_new_directory(to, release, cluster);
+    let revision = exported.map_err(|error| match error {
+        convert::Error::Etcd(error) => with_advice(error),
+        error => error.to_string(),
+    })?;
+    let (from, to) = (data_dir.display(), to.display());
+    Ok(format!("exported {from} up to revision {revision}, and what its log has after that, into {to}\n"))
+}
+
+/// Succeeds on etcd's directory too, so that it can be repeated after any failure.
+fn in_place(data_dir: &Path, wal_dir: Option<&Path>, release: Option<Release>) -> Result<String, String> {
+    let (dirs, shown) = (Directories::new(data_dir, wal_dir), data_dir.display());
+    if dirs.recover(&OsDisk).map_err(|error| error.to_string())? {
+        write_err("cleaned up after an interrupted conversion\n");
+    }
+    if matches!(contents(data_dir, wal_dir)?, Contents::Etcd { .. }) {
+        etcd::Directory::open(data_dir, wal_dir).map_err(|error| error.to_string())?;
+        return Ok(format!("{shown} holds etcd's data already\n"));
+    }
+    let _member = lock(data_dir, wal_dir)?;
+    let Exported { revision, release, replaced, .. } =
+        Export::of(&dirs).in_place(release).map_err(|error| error.to_string())?;
+    let etcd = release.map_or_else(|| "etcd".to_owned(), |release| format!("etcd {release}"));
+    let replaced: Vec<_> = replaced.iter().map(|dir| dir.display().to_string()).collect();
+    Ok(format!(
+        "converted {shown} for {etcd}, up to revision {revision} and what its log has after that; Graven's files are kept in {}\n",
+        replaced.join(" and ")
+    ))
+}
+
+/// Fails if a member is running, or could not start.
+fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDir, String> {
+    let mut findings = Vec::new();
+    let member = DataDir::open(data_dir, wal_dir, &mut findings)?;
+    match findings.iter().find(|finding| finding.severity > Severity::Note) {
+        Some(wrong) => Err(format!("{}: {}; {}", wrong.file.display(), wrong.reason, wrong.remedy)),
+        None => Ok(member),
+    }
+}
