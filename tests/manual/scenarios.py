@@ -255,6 +255,25 @@ def check_migrated(three: list[Machine], graven: bool) -> None:
     assert "true" in ctl(three[0], "auth status") and "app" in ctl(three[0], "user get app")
 
 
+def migrate_in_place(site: Site) -> None:
+    three = etcd_cluster(site)
+    ids = voters(three[0])
+    for member in three:
+        member.paste("MIGRATE: Switch the service")
+        member.paste("MIGRATE: Take over in place")
+        ctl(member, f"put {member.name} on-graven")
+        compare_members(member)
+    check_migrated(three, graven=True)
+    close_shells(three)
+    for member in three:
+        member.paste("MIGRATE: Back to etcd")
+        member.paste("MIGRATE: Back in place")
+        compare_members(member)
+    check_migrated(three, graven=False)
+    expect(three, "m3", "on-graven")
+    assert voters(three[0]) == ids
+
+
 def migrate_by_replacing(site: Site) -> None:
     three = etcd_cluster(site)
     for member in three:
@@ -311,5 +330,5 @@ def migrate_by_import(site: Site) -> None:
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup,
-                     migrate_by_replacing, migrate_by_snapshot, migrate_by_import)
+                     migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import)
 }
