@@ -13,10 +13,13 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt convert discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front mutants peers replication snapshot spans text tls usage wal",
     ),
+    ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
+    ("server/console", "admin-api engine front"),
+    ("server/diagnosis", "admin-api text"),
     ("server/formats/bolt", ""),
     ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
@@ -30,12 +33,13 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
+    ("server/usage", "admin-api engine files front"),
     ("tests/faults", ""),
     ("tools", "ctl disk"),
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "api backup bench bolt convert discovery engine etcd files replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),

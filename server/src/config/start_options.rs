@@ -12,8 +12,12 @@ pub struct StartOptions {
     pub adopt_etcd_data: bool,
     /// The reported version was set explicitly, and overrides the one from a takeover.
     pub has_reported_version: bool,
+    /// Serve the console below `/console/` on the client port.
+    pub console: bool,
     /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
     pub response_memory_bytes: u64,
+    /// Do not count requests by prefix and by client.
+    pub skip_request_counts: bool,
 }
 
 impl StartOptions {
@@ -23,7 +27,9 @@ impl StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
             adopt_etcd_data: flags.bool("adopt-etcd-data"),
             has_reported_version: flags.is_given("reported-version"),
+            console: flags.bool("console"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
+            skip_request_counts: !flags.bool("count-requests"),
         }
     }
 }

@@ -1,17 +1,21 @@
 //! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
 //! validates and authorizes each request before its handler runs.
 
+mod admin;
 mod admission;
 mod auth;
 mod auth_retry;
 mod cluster;
 mod concurrency;
+mod console;
 mod conversion_probes;
 mod debug;
+mod doctor;
 mod error_precedence;
 mod health;
 mod http;
 mod keep_alive;
+mod key_queries;
 mod kv;
 mod lease;
 mod maintenance;
@@ -21,6 +25,7 @@ mod range_stream;
 mod router;
 mod snapshot_stream;
 mod tracing_spans;
+mod usage;
 mod watch;
 mod while_available;
 

@@ -1,11 +1,16 @@
 //! The tables of all RPCs: for each method its validation, its permission and its handler.
 //!
 //! A new RPC also needs its messages in `server/api/proto/` and its name in `server/front/src/call/method.rs`.
+//! The RPCs that only Graven has are in `admin.rs`.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Call, CallId, Method, Outcome, Services, Status, Stream, StreamWaker};
+use front::grpc::{
+    self, Call, CallId, ConnectionObserver, Method, NewConnection, Outcome, Services, Status, Stream,
+    StreamWaker,
+};
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use front::loops::LoopId;
 
@@ -21,7 +26,7 @@ use super::probes;
 use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::while_available::WhileAvailable;
-use super::{lease, watch};
+use super::{admin, lease, watch};
 use crate::auth::{Access, check_role_add};
 use crate::config::HttpOptions;
 use crate::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
@@ -31,14 +36,15 @@ use crate::member::Member;
 #[derive(Clone)]
 pub struct Router {
     pub(super) member: Arc<Member>,
-    browsers: Arc<HttpOptions>,
+    pub(super) browsers: Arc<HttpOptions>,
+    pub(super) console: Option<Arc<console::Site>>,
 }
 
 impl Router {
     /// Creates the services of a member.
     pub fn new(member: Arc<Member>, browsers: HttpOptions) -> Router {
         probes::begin(&member.metrics);
-        Router { member, browsers: Arc::new(browsers) }
+        Router { member, browsers: Arc::new(browsers), console: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
@@ -110,6 +116,9 @@ impl Router {
 }
 
 pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
+    if let Some(path) = admission.call.metadata.extension() {
+        return admin::dispatch(path, admission);
+    }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
         Method::Range => admission.admit_unary(check_range, |r| Access::Range(r), Member::range),
@@ -191,6 +200,14 @@ impl Services for Router {
         self.member.proposer.run_inline_or_wake(here)
     }
 
+    fn find_extension(&self, path: &[u8]) -> Option<&'static str> {
+        admin_api::find(path).map(|call| call.path)
+    }
+
+    fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
+        self.member.metrics.accounts.observe(&connection)
+    }
+
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
         if let Err(status) = self.admit(&call) {
             return status.into();
@@ -222,6 +239,7 @@ impl Services for Router {
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
+            _ if let Some(response) = self.console_response(&request) => response.into(),
             _ => http::for_clients(&self.member, &self.browsers, &request),
         }
     }
@@ -229,7 +247,7 @@ impl Services for Router {
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         match head.listener {
             METRICS_TAG => None,
-            _ => http::rpc(&self.browsers, head),
+            _ => self.console_rpc(head).or_else(|| http::rpc(&self.browsers, head)),
         }
     }
 

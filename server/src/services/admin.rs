@@ -1,0 +1,44 @@
+//! The table of Graven's own RPCs. Their messages are in `server/admin-api/proto/`.
+
+use front::grpc::{Outcome, Status};
+
+use super::admission::{Admission, no_validation};
+use super::key_queries::KeyHistory;
+use crate::auth::Access;
+use crate::member::Member;
+
+/// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
+pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
+    match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
+        ("Doctor", "Diagnose") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::diagnose)
+        }
+        ("Keys", "Search") => {
+            admission.admit_unary(console::check_search, |_| Access::Identity, Member::search)
+        }
+        ("Keys", "History") => admission.admit_unary(
+            |r: &KeyHistory| console::check_history(&r.request),
+            |r| Access::Range(&r.read),
+            Member::key_history,
+        ),
+        ("Keys", "Changes") => {
+            admission.admit_unary(console::check_changes, |_| Access::Identity, Member::changes)
+        }
+        ("Usage", "Space") => {
+            admission.admit_unary(usage::check_space, |_| Access::Identity, Member::usage_space)
+        }
+        ("Usage", "Traffic") => {
+            admission.admit_unary(usage::check_traffic, |_| Access::Identity, Member::usage_traffic)
+        }
+        ("Usage", "Clients") => {
+            admission.admit_unary(usage::check_clients, |_| Access::Admin, Member::usage_clients)
+        }
+        ("Usage", "SlowRequests") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, Member::usage_slow_requests)
+        }
+        ("Usage", "RevisionTimes") => {
+            admission.admit_unary(usage::check_times, |_| Access::Identity, Member::usage_revision_times)
+        }
+        (service, method) => Status::unknown_method(service, method).into(),
+    }
+}
