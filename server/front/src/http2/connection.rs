@@ -168,7 +168,7 @@ impl Connection {
             || self.must_start_shutdown()
     }
 
-    fn handle_completions(&mut self) {
+    pub(super) fn handle_completions(&mut self) {
         if self.mailbox.completions.borrow().is_empty() {
             return;
         }

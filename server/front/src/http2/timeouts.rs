@@ -110,6 +110,8 @@ impl Connection {
             tracing::debug!("keepalive ping timed out");
             return Err(End::Abrupt);
         }
+        // After a pause of this thread, a result that has arrived takes precedence over its timeout.
+        self.handle_completions();
         self.reset_stalled_requests();
         for slot in self.slots.indices() {
             match self.slots.at(slot).and_then(|call| Some((call.stream, call.state.due()?))) {
