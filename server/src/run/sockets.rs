@@ -80,15 +80,14 @@ impl Sockets {
             let can_open = bound.security == Security::Plain || listener_tls.clients().is_some();
             bound.audience != Audience::Peers && bound.serves.http && can_open
         };
-        let share = |bound: &BoundListener| {
-            let socket = match &bound.socket {
-                BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
-                BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
-            };
-            let (address, serves) = (bound.address.clone(), Protocols::HTTP);
-            Ok(BoundListener { socket, address, serves, ..*bound }.open(listener_tls))
-        };
+        let share = |bound: &BoundListener| bound.duplicate(Protocols::HTTP, listener_tls);
         self.0.iter().filter(serves_probes).map(share).collect()
+    }
+
+    /// Duplicates the sockets of one audience, for a server that runs before the member does.
+    pub(super) fn share(&self, audience: Audience, tls: &ListenerTls) -> io::Result<Vec<loops::Listener>> {
+        let shared = self.0.iter().filter(|bound| bound.audience == audience);
+        shared.map(|bound| bound.duplicate(bound.serves, tls)).collect()
     }
 
     /// Removes the sockets of one audience, and logs that they are served.
@@ -99,6 +98,14 @@ impl Sockets {
 }
 
 impl BoundListener {
+    fn duplicate(&self, serves: Protocols, tls: &ListenerTls) -> io::Result<loops::Listener> {
+        let socket = match &self.socket {
+            BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
+            BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
+        };
+        Ok(BoundListener { socket, address: self.address.clone(), serves, ..*self }.open(tls))
+    }
+
     fn open(self, listener_tls: &ListenerTls) -> loops::Listener {
         let BoundListener { socket, security, audience, serves, .. } = self;
         let tls = || {
