@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Runs a kube-apiserver on one member over mutual TLS, and kills the member while clients write.
+"""Runs a kube-apiserver on one member over mutual TLS, and kills the member while clients write. With
+--takeover, three members of ETCD are replaced in place by MEMBER instead, one at a time, and then put back.
 
 Afterwards every acknowledged object must exist unchanged, a resuming watcher must have seen each exactly once, and the
 API server must have compacted old history.
 
-usage: cluster.py KUBE-APISERVER MEMBER [--kills N]
+usage: cluster.py KUBE-APISERVER MEMBER [--kills N | --takeover ETCD]
 """
 
 import argparse
@@ -14,9 +15,12 @@ import os
 import re
 import signal
 import ssl
+import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
@@ -27,29 +31,32 @@ from programs import ProcessGroup, free_ports
 
 TOKEN = "letmein"
 WRITERS = 8
-OBJECTS_PER_KILL = 400
+OBJECTS_PER_OUTAGE = 400
 MAPS = "/api/v1/namespaces/default/configmaps"
 
 
 class Cluster:
-    """The member and the API server that uses it."""
+    """The members and the API server that uses them."""
 
-    def __init__(self, programs: ProcessGroup, directory: str, apiserver: str, member: str) -> None:
+    def __init__(self, programs: ProcessGroup, directory: str, apiserver: str, member: str, size: int) -> None:
         pki = certificates.make(f"{directory}/pki")
         self.directory, self.pki, self.programs = directory, pki, programs
-        self.etcd, peer, self.api = free_ports(3)
-        url, peers = f"https://127.0.0.1:{self.etcd}", f"https://127.0.0.1:{peer}"
-        # The flags that kubeadm uses.
-        self.member = programs.start("the member", [
-            member, "--name", "m1", "--data-dir", f"{directory}/data", "--listen-client-urls", url, "--advertise-client-urls", url,
-            "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", f"m1={peers}",
+        self.ports, (self.api,) = free_ports(size), free_ports(1)
+        urls = [f"https://127.0.0.1:{port}" for port in self.ports]
+        peers = [f"https://127.0.0.1:{port}" for port in free_ports(size)]
+        initial = ",".join(f"m{n}={peer}" for n, peer in enumerate(peers))
+        # The flags that kubeadm uses, and the variable that Graven's image sets.
+        self.members = [programs.start(f"m{n}", [
+            member, "--name", f"m{n}", "--data-dir", f"{directory}/m{n}", "--listen-client-urls", url, "--advertise-client-urls", url,
+            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", initial,
             "--snapshot-count=10000", "--watch-progress-notify-interval=5s", "--feature-gates=InitialCorruptCheck=true",
-            *self.tls_flags(""), *self.tls_flags("peer-")])
+            *self.tls_flags(""), *self.tls_flags("peer-")], env={**os.environ, "ETCD_ADOPT_ETCD_DATA": "true"})
+            for n, (url, peer) in enumerate(zip(urls, peers, strict=True))]
         with open(f"{directory}/tokens.csv", "w", encoding="ascii") as file:
             file.write(f"{TOKEN},admin,admin,system:masters\n")
         accounts = f"{pki}/rsa.key"
         programs.start("the API server", [
-            apiserver, "--etcd-servers", url, "--etcd-cafile", f"{pki}/ours.pem", "--etcd-certfile", f"{pki}/client.pem",
+            apiserver, "--etcd-servers", ",".join(urls), "--etcd-cafile", f"{pki}/ours.pem", "--etcd-certfile", f"{pki}/client.pem",
             "--etcd-keyfile", f"{pki}/client.key", "--etcd-compaction-interval=3s", "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", f"--secure-port={self.api}",
             f"--cert-dir={directory}/api", f"--token-auth-file={directory}/tokens.csv", "--authorization-mode=RBAC",
@@ -80,13 +87,38 @@ class Cluster:
         except (OSError, http.client.HTTPException) as error:
             return 0, str(error)
 
-    def compact_revision(self) -> int:
-        """Returns the member's compact revision."""
+    def member_page(self, n: int, path: str) -> str:
+        """Returns the body of a member's response to a GET."""
         context = ssl.create_default_context(cafile=f"{self.pki}/ours.pem")
         context.load_cert_chain(f"{self.pki}/client.pem", f"{self.pki}/client.key")
-        connection = http.client.HTTPSConnection("127.0.0.1", self.etcd, timeout=30, context=context)
-        connection.request("GET", "/metrics")
-        text = connection.getresponse().read().decode()
+        connection = http.client.HTTPSConnection("127.0.0.1", self.ports[n], timeout=30, context=context)
+        connection.request("GET", path)
+        return connection.getresponse().read().decode()
+
+    def is_healthy(self, n: int) -> bool:
+        try:
+            return '"health":"true"' in self.member_page(n, "/health")
+        except (OSError, http.client.HTTPException):
+            return False
+
+    def kill_and_restart(self) -> None:
+        self.members[0].stop(signal.SIGKILL)
+        self.members[0].start()
+
+    def replace(self, n: int, program: str, gravenutl: str | None = None) -> None:
+        """Starts another program on a member's directory. With `gravenutl`, converts it for etcd first."""
+        member, directory = self.members[n], f"{self.directory}/m{n}"
+        member.stop()
+        if gravenutl:
+            subprocess.run([gravenutl, "export", "--in-place", "--data-dir", directory], check=True)
+        member.args[0] = program
+        member.start()
+        self.programs.wait(f"m{n} is healthy", lambda: self.is_healthy(n))
+        assert os.path.exists(f"{directory}/member/snap/db") == bool(gravenutl), f"m{n} was not converted"
+
+    def compact_revision(self) -> int:
+        """Returns the first member's compact revision."""
+        text = self.member_page(0, "/metrics")
         found = re.search(r"^etcd_debugging_mvcc_compact_revision (\S+)$", text, re.MULTILINE)
         assert found, "the member does not export its compact revision"
         return int(float(found[1]))
@@ -179,7 +211,7 @@ def list_objects(cluster: Cluster) -> dict[str, str]:
             return found
 
 
-def check(cluster: Cluster, kills: int) -> str:
+def check(cluster: Cluster, outages: list[Callable[[], None]]) -> str:
     """Runs the test and returns a summary. Raises AssertionError on failure."""
     wait = cluster.programs.wait
     wait("the API server has a certificate", lambda: os.path.exists(f"{cluster.directory}/api/apiserver.crt"))
@@ -189,11 +221,11 @@ def check(cluster: Cluster, kills: int) -> str:
     assert status == 200, first
     old = first["metadata"]["resourceVersion"]
     watcher, writers = Watcher(cluster, old), Writers(cluster)
-    for kill in range(1, kills + 1):
-        wait(f"{kill * OBJECTS_PER_KILL} objects", lambda goal=kill * OBJECTS_PER_KILL: len(writers.acknowledged) >= goal)
-        cluster.member.stop(signal.SIGKILL)
-        cluster.member.start()
-    wait("objects after the last kill", lambda: len(writers.acknowledged) >= (kills + 1) * OBJECTS_PER_KILL)
+    for outage in [*outages, None]:
+        goal = len(writers.acknowledged) + OBJECTS_PER_OUTAGE
+        wait(f"{goal} objects", lambda goal=goal: len(writers.acknowledged) >= goal)
+        if outage:
+            outage()
     revision = wait("the API server compacts", lambda: (found := cluster.compact_revision()) > int(old) and found)
     past = f"{MAPS}?resourceVersion={old}&resourceVersionMatch=Exact&limit=1"
     status, response = wait("old reads fail", lambda: (got := cluster.request("GET", past))[0] != 200 and got)
@@ -206,7 +238,7 @@ def check(cluster: Cluster, kills: int) -> str:
     wait("the watcher has seen everything", lambda: watcher.failure or set(stored) <= watcher.seen)
     assert not watcher.failure, watcher.failure
     assert not watcher.duplicates, f"seen twice: {watcher.duplicates[:9]}"
-    return f"{len(stored)} objects, {kills} kills, {writers.errors} calls that failed meanwhile, compacted up to {revision}"
+    return f"{len(stored)} objects, {len(outages)} restarts, {writers.errors} calls that failed meanwhile, compacted up to {revision}"
 
 
 def main() -> None:
@@ -215,11 +247,20 @@ def main() -> None:
     parser.add_argument("apiserver")
     parser.add_argument("member")
     parser.add_argument("--kills", type=int, default=3)
+    parser.add_argument("--takeover", metavar="ETCD")
     flags = parser.parse_args()
     name = os.path.basename(flags.member)
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         try:
-            found = check(Cluster(programs, directory, flags.apiserver, flags.member), flags.kills)
+            if flags.takeover:
+                cluster = Cluster(programs, directory, flags.apiserver, flags.takeover, 3)
+                gravenutl = os.path.join(os.path.dirname(flags.member), "gravenutl")
+                outages = [partial(cluster.replace, n, flags.member) for n in range(3)]
+                outages += [partial(cluster.replace, n, flags.takeover, gravenutl) for n in range(3)]
+            else:
+                cluster = Cluster(programs, directory, flags.apiserver, flags.member, 1)
+                outages = [cluster.kill_and_restart] * flags.kills
+            found = check(cluster, outages)
         except AssertionError as error:
             sys.exit(f"{programs.tails()}\nkube-apiserver on {name}: FAILED: {error}")
         print(f"kube-apiserver on {name}: passed: {found}")

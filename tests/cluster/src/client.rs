@@ -1,6 +1,7 @@
 //! A client of one member. It reconnects automatically and never retries a request.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::auth_client::AuthClient;
@@ -14,6 +15,10 @@ use api::etcdserverpb::{
     StatusRequest, StatusResponse,
 };
 use api::v3lockpb::lock_client::LockClient;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
 use tonic::codegen::{InterceptedService, tokio_stream};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -56,10 +61,23 @@ macro_rules! services {
 }
 
 impl Client {
-    pub(crate) fn new(address: SocketAddr) -> Self {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .expect("a socket address is a valid URL authority");
-        Self { channel: endpoint.timeout(CALL_TIMEOUT).connect_lazy(), token: Token::default() }
+    pub(crate) fn new(address: SocketAddr, tls: Option<Arc<ClientConfig>>) -> Self {
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+            .expect("a socket address is a valid URL authority")
+            .timeout(CALL_TIMEOUT);
+        let channel = match tls.map(TlsConnector::from) {
+            None => endpoint.connect_lazy(),
+            Some(tls) => endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+                let tls = tls.clone();
+                async move {
+                    let stream = TcpStream::connect(address).await?;
+                    stream.set_nodelay(true)?;
+                    tls.connect(address.ip().into(), stream).await.map(TokioIo::new)
+                }
+            })),
+        };
+        Self { channel, token: Token::default() }
     }
 
     services!(kv: KvClient, watch: WatchClient, lease: LeaseClient, lock: LockClient);

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use api::etcdserverpb::{HashKvRequest, MoveLeaderRequest};
-use tls::testing::TestCa;
+use tls::testing::{TestCa, client_config};
 use tokio::time::timeout;
+use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS};
 
 use crate::member::Shared;
 use crate::reaper::Reaper;
@@ -48,7 +49,14 @@ impl Cluster {
         if plan.peer_tls {
             plan.flags.splice(..0, write_certificates(dir.path())?);
         }
-        let shared = Arc::new(Shared { plan, reaper: Reaper::start()?, network: Network::default(), dir });
+        let mut client_tls = None;
+        if plan.client_tls {
+            let (flags, config) = write_client_certificates(dir.path())?;
+            plan.flags.splice(..0, flags);
+            client_tls = Some(config);
+        }
+        let shared =
+            Arc::new(Shared { plan, client_tls, reaper: Reaper::start()?, network: Network::default(), dir });
         let mut cluster = Self { members: Vec::new(), shared: shared.clone() };
         for program in &shared.plan.programs {
             cluster.prepare_member(program)?;
@@ -179,6 +187,20 @@ fn write_certificates(dir: &Path) -> anyhow::Result<[String; 4]> {
         format!("--peer-key-file={dir}/peer.key"),
         "--peer-client-cert-auth=true".to_owned(),
     ])
+}
+
+fn write_client_certificates(dir: &Path) -> anyhow::Result<([String; 4], Arc<ClientConfig>)> {
+    let ca = TestCa::new();
+    fs::write(dir.join("client-ca.crt"), ca.pem())?;
+    ca.identity("server").write(dir, "server");
+    let dir = dir.display();
+    let flags = [
+        format!("--trusted-ca-file={dir}/client-ca.crt"),
+        format!("--cert-file={dir}/server.crt"),
+        format!("--key-file={dir}/server.key"),
+        "--client-cert-auth=true".to_owned(),
+    ];
+    Ok((flags, Arc::new(client_config(&[&ca], Some(&ca.identity("root")), DEFAULT_VERSIONS))))
 }
 
 impl Deref for Cluster {

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use test_support::{Port, Process, Signal};
+use tokio_rustls::rustls::ClientConfig;
 
 use crate::{Client, Network, Plan, Reaper, eventually};
 
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) plan: Plan,
+    pub(crate) client_tls: Option<Arc<ClientConfig>>,
     pub(crate) reaper: Reaper,
     pub(crate) network: Network,
     pub(crate) dir: tempfile::TempDir,
@@ -79,7 +81,8 @@ impl Member {
 
     /// The URL for clients.
     pub fn client_url(&self) -> String {
-        format!("http://{}", self.endpoint())
+        let scheme = if self.shared.plan.client_tls { "https" } else { "http" };
+        format!("{scheme}://{}", self.endpoint())
     }
 
     /// The URL for peers.
@@ -99,7 +102,7 @@ impl Member {
 
     /// A client with a connection of its own.
     pub fn client(&self) -> Client {
-        Client::new(self.client_port.address())
+        Client::new(self.client_port.address(), self.shared.client_tls.clone())
     }
 
     /// The member id. The member must be running.
@@ -113,6 +116,11 @@ impl Member {
     pub fn set_flag(&mut self, flag: &str) {
         self.unset_flag(flag);
         self.flags.push(flag.to_owned());
+    }
+
+    /// The value of `--name` at the next start.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().find_map(|own| own.strip_prefix(name)?.strip_prefix('='))
     }
 
     /// Removes `--name` for the next start.

@@ -12,6 +12,7 @@ pub struct Plan {
     pub(crate) flags: Vec<String>,
     pub(crate) proxied: bool,
     pub(crate) peer_tls: bool,
+    pub(crate) client_tls: bool,
 }
 
 impl Plan {
@@ -34,6 +35,11 @@ impl Plan {
     /// Peers reach each other through [`crate::Cluster::network`].
     pub fn proxied(self) -> Self {
         Self { proxied: true, ..self }
+    }
+
+    /// Clients use mutual TLS, with a certificate for the user `root`.
+    pub fn client_tls(self) -> Self {
+        Self { client_tls: true, ..self }
     }
 
     /// Peers use mutual TLS, with `ca.crt`, `peer.crt` and `peer.key` in [`crate::Cluster::dir`].

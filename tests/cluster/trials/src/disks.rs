@@ -53,6 +53,12 @@ impl Disks {
         Ok(())
     }
 
+    /// Shrinks the file system of a stopped member.
+    pub(crate) fn leave_free(&self, member: &Member, bytes: u64) -> anyhow::Result<()> {
+        let disk = rustix::fs::statvfs(member.dir())?;
+        mount(member, &format!("remount,nr_blocks={}", disk.f_blocks - disk.f_bfree + bytes / disk.f_frsize))
+    }
+
     pub(crate) fn free(&self, member: &Member) -> anyhow::Result<()> {
         mount(member, &format!("remount,{SIZE}"))
     }

@@ -10,6 +10,7 @@ mod history;
 mod migration;
 mod mixed;
 mod program;
+mod takeover;
 mod traffic;
 mod upgrade;
 
@@ -37,6 +38,14 @@ enum Trial {
     Mixed(mixed::Options),
     /// Migrates from one binary to another and back, member by member, under checked traffic
     Migration(migration::Options),
+    /// Takes over etcd's directories in place and gives them back, member by member, under checked traffic
+    Takeover(takeover::rolling::Options),
+    /// Takes over directories in particular states, and rejects bad ones
+    TakeoverCases(takeover::cases::Options),
+    /// Kills the takeover and the way back at random points
+    TakeoverKills(takeover::kills::Options),
+    /// Measures a takeover against a copy of etcd's database
+    TakeoverSpeed(takeover::speed::Options),
     /// Restarts each member with a newer binary on the same directory, under checked traffic
     Upgrade(upgrade::Options),
     /// Kills the leader repeatedly, and measures how long writes are unavailable
@@ -59,6 +68,10 @@ impl Trial {
             Self::Faults(options) => faults::run(options, rng).await,
             Self::Mixed(options) => mixed::run(options, rng).await,
             Self::Migration(options) => migration::run(options, rng).await,
+            Self::Takeover(options) => takeover::rolling::run(options, rng).await,
+            Self::TakeoverCases(options) => takeover::cases::run(options, rng).await,
+            Self::TakeoverKills(options) => takeover::kills::run(options, rng).await,
+            Self::TakeoverSpeed(options) => takeover::speed::run(options, rng).await,
             Self::Upgrade(options) => upgrade::run(options, rng).await,
             Self::Failover(options) => drills::failover::run(options).await,
             Self::Pause(options) => drills::pause::run(options, rng).await,

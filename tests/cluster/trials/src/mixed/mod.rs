@@ -13,7 +13,7 @@ mod membership;
 mod odd_requests;
 mod requests;
 mod state;
-mod users;
+pub(crate) mod users;
 
 use anyhow::ensure;
 use api::etcdserverpb::alarm_request::AlarmAction;

@@ -13,7 +13,7 @@ pub(super) const NAMES: [&str; 3] = ["root", "ann", "bob"];
 const RANGES: [(&str, &str); 6] =
     [("\0", "\0"), ("a", ""), ("a", "c"), ("b", "\0"), ("key/", "key0"), ("c", "key/4")];
 
-pub(super) async fn create(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn create(client: &Client) -> anyhow::Result<()> {
     for name in NAMES {
         let options = Some(UserAddOptions::default());
         let user =
@@ -48,7 +48,7 @@ pub(super) async fn as_root(client: &Client) -> anyhow::Result<Client> {
 }
 
 /// Enables auth and logs in all users.
-pub(super) async fn enable(client: &Client) -> anyhow::Result<Vec<Client>> {
+pub(crate) async fn enable(client: &Client) -> anyhow::Result<Vec<Client>> {
     eventually("auth is enabled", async || {
         as_root(client).await?.auth().auth_enable(AuthEnableRequest {}).await?;
         let mut logins = Vec::new();

@@ -52,6 +52,8 @@ fn has_message(status: &Status, texts: &[&str]) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Errors {
     counts: BTreeMap<String, usize>,
+    /// Those that an outage explains.
+    pub(super) outages: usize,
     /// The first that neither an outage nor the traffic itself explains.
     pub(crate) unexpected: Option<String>,
 }
@@ -67,6 +69,7 @@ impl Errors {
         {
             self.unexpected.get_or_insert_with(|| format!("{text} (m{member})"));
         }
+        self.outages += usize::from(is_outage(status));
         *self.counts.entry(text).or_default() += 1;
     }
 }

@@ -99,6 +99,11 @@ impl Traffic {
         self.shared.members.borrow_mut().remove(&member);
     }
 
+    /// The number of calls and streams so far that failed because a member or the leader was away.
+    pub(crate) fn outage_errors(&self) -> usize {
+        self.shared.errors.borrow().outages
+    }
+
     /// Waits until 100 more writes have been acknowledged.
     pub(crate) async fn wait_for_writes(&self) -> anyhow::Result<()> {
         let before = self.shared.history.borrow().calls.len();
