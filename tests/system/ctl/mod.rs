@@ -2,6 +2,7 @@
 
 mod long_running;
 mod tls;
+mod usage;
 
 use std::io::Write;
 use std::path::Path;

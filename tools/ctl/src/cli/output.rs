@@ -15,3 +15,22 @@ pub(crate) fn write_out(bytes: &[u8]) {
 pub(crate) fn write_err(text: &str) {
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }
+
+/// Makes text from the network safe for a terminal. Control characters, the marks that change the direction of text,
+/// and bytes that are not UTF-8 become escapes such as `\x1b`.
+pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
+    let mut out = String::new();
+    for chunk in text.as_ref().utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match u32::from(letter) {
+                code @ (0..0x20 | 0x7f) => out += &format!("\\x{code:02x}"),
+                code @ (0x80..0xa0 | 0x61c | 0x200e | 0x200f | 0x2028..=0x202e | 0x2066..=0x2069) => {
+                    out += &format!("\\u{code:04x}");
+                }
+                _ => out.push(letter),
+            }
+        }
+        out.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+    }
+    out
+}

@@ -117,7 +117,9 @@ impl Command {
             return Some(exact);
         }
         let mut begin = self.subcommands.iter().filter(|command| command.name().as_bytes().starts_with(name));
-        begin.next().filter(|_| begin.next().is_none()).copied()
+        let unique = begin.next().filter(|_| begin.next().is_none()).copied();
+        // A command of our own does not make etcd's abbreviation of another one ambiguous.
+        unique.or_else(|| self.subcommand(self.etcd_variant?.subcommand(name)?.name().as_bytes()))
     }
 }
 

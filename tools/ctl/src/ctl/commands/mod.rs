@@ -8,6 +8,7 @@ mod compaction;
 mod defrag;
 mod del;
 mod downgrade;
+mod du;
 mod elect;
 mod endpoint;
 mod get;
@@ -24,6 +25,7 @@ mod role;
 mod script;
 mod snapshot;
 mod snapshot_file;
+mod top;
 mod txn;
 mod user;
 mod version;
@@ -76,11 +78,9 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
     ("Prints the version of etcdctl", "Prints the versions of gravenctl and of the etcdctl it follows"),
 ];
 
-/// Commands are in etcdctl's order, which determines the order of suggestions.
-pub(crate) static ROOT: Command = Command {
-    short: "A simple command line client for etcd3.",
-    inherited: &GLOBAL,
-    subcommands: &[
+/// etcdctl's commands in its order, which determines the order of suggestions, with the given ones.
+macro_rules! commands {
+    ($($own:expr),*) => {&[
         &get::GET,
         &put::PUT,
         &del::DEL,
@@ -104,9 +104,21 @@ pub(crate) static ROOT: Command = Command {
         &check::CHECK,
         &COMPLETION,
         &downgrade::DOWNGRADE,
+        $($own,)*
         &help::OPTIONS,
         &help::HELP_COMMAND,
-    ],
+    ]};
+}
+
+pub(crate) static ROOT: Command =
+    Command { subcommands: commands![&du::DU, &top::TOP], etcd_variant: Some(&ETCDCTL), ..COMMON };
+
+/// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
+static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };
+
+const COMMON: Command = Command {
+    short: "A simple command line client for etcd3.",
+    inherited: &GLOBAL,
     action: Action::Overview,
     corrections: CORRECTIONS,
     removed: REMOVED,

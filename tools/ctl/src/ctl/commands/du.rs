@@ -1,0 +1,185 @@
+//! The `du` command: what fills the database, by prefix.
+
+use super::super::client::{CallError, Retry};
+use super::super::exit::Exit;
+use super::super::flags::{Flag, Flags, Kind};
+use super::super::print::{Format, write_out};
+use super::super::session::Session;
+use super::super::tree::{Action, Command, Group, Invocation};
+use crate::cli::columns::{align, count};
+use crate::cli::output::printable;
+use admin_api::gravenpb::{self as pb, usage_client::UsageClient};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use text::byte_size;
+
+pub(super) static DU: Command = Command {
+    usage: "du [prefix]",
+    short: "Shows the keys, live bytes and bytes of history of the largest prefixes",
+    long: "Shows the keys, live bytes and bytes of history of the largest prefixes.
+
+Bytes are those of keys and values. History is what a compaction would discard.
+The first call after a start reads the keys, and --command-timeout limits that only if it is given.
+",
+    examples: "{ctl} du\n{ctl} du /registry/ --depth 2 -w json",
+    group: Some(Group::ClusterMaintenance),
+    flags: &[
+        Flag::with_short("depth", 'd', Kind::Uint(1), "levels below the prefix to tell apart, up to 16"),
+        Flag::new("limit", Kind::Uint(20), "number of prefixes to show, up to 10000"),
+        SEPARATOR,
+    ],
+    action: Action::Run(du),
+    ..Command::EMPTY
+};
+
+pub(super) const SEPARATOR: Flag =
+    Flag::new("separator", Kind::Text("/"), "the byte that ends a level of a key");
+
+/// How many levels with a single child are skipped at most.
+const MAX_SKIPPED_LEVELS: usize = 8;
+const BAR_CELLS: f64 = 10.0;
+
+fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let mut request = pb::SpaceRequest {
+        prefix: prefix(&invocation)?,
+        separator: separator(&invocation.flags)?,
+        depth: number(&invocation.flags, "depth", 1..=16)?,
+        limit: number(&invocation.flags, "limit", 1..=10_000)?,
+        ..pb::SpaceRequest::default()
+    };
+    let session = Session::open(&mut invocation)?;
+    let is_json = is_json(&session)?;
+    let space = |request: &pb::SpaceRequest, deadline| {
+        let send = async |channel| {
+            let mut client = UsageClient::new(channel).max_decoding_message_size(session.client.limits().1);
+            client.space(session.client.request(request.clone(), deadline)).await
+        };
+        session.call(Retry::Yes, deadline, send).map_err(|failure| Exit::error(explain(&failure)))
+    };
+    let deadline = || session.deadline().filter(|_| invocation.flags.is_changed("command-timeout"));
+    // This one is always quick, so an endpoint that does not respond fails in time.
+    let order = pb::space_request::Order::Key.into();
+    space(
+        &pb::SpaceRequest { order, depth: 1, limit: 1, count_only: true, ..request.clone() },
+        session.deadline(),
+    )?;
+    if !request.prefix.ends_with(&request.separator) {
+        for _ in 0..MAX_SKIPPED_LEVELS {
+            let response = space(&pb::SpaceRequest { depth: 1, ..request.clone() }, deadline())?;
+            match &response.children[..] {
+                [only] if only.sums == response.total && only.name.len() <= 256 => {
+                    request.prefix = only.name.clone()
+                }
+                _ if request.depth == 1 => return print(&request.prefix, &response, is_json),
+                _ => break,
+            }
+        }
+    }
+    print(&request.prefix, &space(&request, deadline())?, is_json)
+}
+
+pub(super) fn prefix(invocation: &Invocation<'_>) -> Result<Bytes, Exit> {
+    match &invocation.args[..] {
+        [] => Ok(Bytes::new()),
+        [prefix] => Ok(prefix.clone().into()),
+        _ => Err(Exit::bad_args(format!(
+            "{} command takes at most one prefix",
+            invocation.path.command().name()
+        ))),
+    }
+}
+
+pub(super) fn separator(flags: &Flags) -> Result<Bytes, Exit> {
+    match flags.text("separator").as_bytes() {
+        [byte] => Ok(vec![*byte].into()),
+        _ => Err(Exit::bad_args("--separator must be one byte")),
+    }
+}
+
+pub(super) fn number(flags: &Flags, name: &str, range: std::ops::RangeInclusive<u32>) -> Result<u32, Exit> {
+    let number = u32::try_from(flags.uint(name)).ok().filter(|number| range.contains(number));
+    number
+        .ok_or_else(|| Exit::bad_args(format!("--{name} must be from {} to {}", range.start(), range.end())))
+}
+
+pub(super) fn is_json(session: &Session) -> Result<bool, Exit> {
+    match session.style.format {
+        Format::Simple | Format::Table => Ok(false),
+        Format::Json => Ok(true),
+        other => Err(other.unsupported()),
+    }
+}
+
+pub(super) fn explain(failure: &CallError) -> String {
+    match failure {
+        CallError::Status(status) if status.code == tonic::Code::Unimplemented => {
+            "the server keeps no accounts: it is etcd, a proxy, or an earlier release of Graven".to_owned()
+        }
+        failure => printable(failure.to_string()),
+    }
+}
+
+fn print(prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) -> Result<(), Exit> {
+    let text =
+        if is_json { to_json(prefix, response).to_string() } else { to_lines(prefix, response).join("\n") };
+    write_out(format!("{text}\n").as_bytes());
+    Ok(())
+}
+
+fn to_json(prefix: &[u8], response: &pb::SpaceResponse) -> Value {
+    let sums = |sums: Option<pb::SpaceSums>| {
+        let pb::SpaceSums { keys, live_bytes, history_bytes } = sums.unwrap_or_default();
+        json!({"keys": keys, "live_bytes": live_bytes, "history_bytes": history_bytes})
+    };
+    let named = |name: &[u8], mut object: Value| {
+        (object["prefix"], object["prefix_base64"]) = (printable(name).into(), STANDARD.encode(name).into());
+        object
+    };
+    let report = json!({
+        "revision": response.header.unwrap_or_default().revision,
+        "compact_revision": response.compact_revision,
+        "children": Vec::from_iter(response.children.iter().map(|child| named(&child.name, sums(child.sums)))),
+        "direct": sums(response.direct),
+        "others": sums(response.others),
+        "other_children": response.other_children,
+        "total": sums(response.total),
+    });
+    named(prefix, report)
+}
+
+fn to_lines(prefix: &[u8], response: &pb::SpaceResponse) -> Vec<String> {
+    let bytes = |sums: pb::SpaceSums| sums.live_bytes + sums.history_bytes;
+    let total = response.total.unwrap_or_default();
+    let row = |sums: pb::SpaceSums, name: String| {
+        let share = bytes(sums) as f64 / bytes(total).max(1) as f64;
+        let bar = "#".repeat((share.min(1.0) * BAR_CELLS).round() as usize);
+        let sizes = [bytes(sums), sums.live_bytes, sums.history_bytes].map(byte_size);
+        [&sizes[..], &[count(sums.keys), format!("{:.0}%", share * 100.0), bar, name]].concat()
+    };
+    let mut rows: Vec<_> = response
+        .children
+        .iter()
+        .map(|child| (child.sums.unwrap_or_default(), printable(&child.name)))
+        .collect();
+    let place = if prefix.is_empty() {
+        "without a prefix".to_owned()
+    } else {
+        format!("directly in {}", printable(prefix))
+    };
+    rows.push((response.direct.unwrap_or_default(), format!("(keys {place})")));
+    rows.sort_by_key(|(sums, _)| std::cmp::Reverse(bytes(*sums)));
+    rows.push((response.others.unwrap_or_default(), format!("({} more)", count(response.other_children))));
+    rows.retain(|(sums, _)| bytes(*sums) > 0);
+    let revision = response.header.unwrap_or_default().revision;
+    let history = match response.compact_revision {
+        0 => "never compacted".to_owned(),
+        compact => format!("compacted at {compact}"),
+    };
+    let mut rows: Vec<_> = rows.into_iter().map(|(sums, name)| row(sums, name)).collect();
+    let mut last = row(total, format!("total at revision {revision}, {history}"));
+    last[4..6].fill(String::new());
+    rows.push(last);
+    align(&["SIZE", "LIVE", "HISTORY", "KEYS", "SHARE", "", "PREFIX"], 5, rows)
+}

@@ -1,0 +1,199 @@
+//! The `top` command: the prefixes and clients that load the members, and their slow requests.
+
+mod report;
+mod show;
+mod terminal;
+
+use super::super::client::{Client, Retry};
+use super::super::exit::{Code, Exit};
+use super::super::flags::{Flag, Flags, Kind};
+use super::super::print::{write_err, write_out};
+use super::super::session::Session;
+use super::super::tree::{Action, Command, Group, Invocation};
+use super::du;
+use crate::cli::output::printable;
+use admin_api::gravenpb::{self as pb, clients_request::Order};
+use api::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
+use report::{Query, Report};
+use std::rc::Rc;
+use std::time::Duration;
+use terminal::{Input, Terminal};
+
+pub(super) static TOP: Command = Command {
+    usage: "top [prefix]",
+    short: "Shows the prefixes and clients that load the members, and slow requests",
+    long: "Shows the prefixes and clients that load the members, and slow requests.
+
+Each member counts the requests that it receives, and the endpoints are added up. Only root sees clients.
+In a terminal the screen is live. Otherwise, and with -w json, one report is printed.
+",
+    examples: "{ctl} top --cluster\n{ctl} top /registry/ --depth 1 --window 30m -w json",
+    group: Some(Group::ClusterMaintenance),
+    flags: &[
+        Flag::new("cluster", Kind::Bool(false), "use all members of the cluster"),
+        Flag::new("connections", Kind::Bool(false), "show each connection instead of each client"),
+        Flag::with_short(
+            "count",
+            'n',
+            Kind::Uint(1),
+            "print this many reports instead of a live screen; 0 is no limit",
+        ),
+        Flag::with_short(
+            "depth",
+            'd',
+            Kind::Uint(0),
+            "levels below the prefix to tell apart; 0 finds the busy ones",
+        ),
+        Flag::new("interval", Kind::Duration(2_000_000_000), "time between reports"),
+        Flag::new("limit", Kind::Uint(10), "rows of each table, up to 1000; a live screen shows what fits"),
+        du::SEPARATOR,
+        Flag::new("sort", Kind::Text("requests"), "order of clients: requests, bytes, time, watchers or lag"),
+        Flag::new(
+            "window",
+            Kind::Duration(10_000_000_000),
+            "time over which prefixes are averaged, up to 1h",
+        ),
+    ],
+    action: Action::Run(top),
+    ..Command::EMPTY
+};
+
+/// On the live screen, the first letter selects the order.
+const ORDERS: [(&str, Order); 5] = [
+    ("requests", Order::Requests),
+    ("bytes", Order::Bytes),
+    ("time", Order::Time),
+    ("watchers", Order::Watchers),
+    ("lag", Order::Lag),
+];
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// More rows than most screens have room for.
+const LIVE_LIMIT: u32 = 50;
+
+/// The members to ask.
+struct Members {
+    clients: Vec<Rc<Client>>,
+    /// How many the cluster has, if known.
+    in_cluster: Option<usize>,
+}
+
+fn top(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let mut query = query(&invocation)?;
+    let interval = duration(&invocation.flags, "interval", MIN_INTERVAL)?;
+    let session = Session::open(&mut invocation)?;
+    let (is_json, flags) = (du::is_json(&session)?, &invocation.flags);
+    let members = members(&session, flags.bool("cluster"))?;
+    session.run(tokio::task::LocalSet::new().run_until(async {
+        let first = Report::fetch(&members, &query, session.deadline()).await;
+        if !is_json && !flags.is_changed("count") && first.has_data() && Terminal::is_available() {
+            if !flags.is_changed("limit") {
+                query.limit = LIVE_LIMIT;
+            }
+            return live(&session, &members, query, (first, interval)).await;
+        }
+        let mut report = first;
+        for number in 1.. {
+            let text =
+                if is_json { show::json(&report).to_string() } else { show::lines(&report, None).join("\n") };
+            if report.has_data() {
+                write_out(format!("{text}\n").as_bytes());
+            }
+            report.failures().for_each(|failure| write_err(&format!("Error: {failure}\n")));
+            if number == flags.uint("count") {
+                break;
+            }
+            tokio::time::sleep(interval).await;
+            write_out(if is_json { b"" } else { b"\n" });
+            report = Report::fetch(&members, &query, session.deadline()).await;
+        }
+        if report.failures().next().is_some() { Err(Exit::silent(Code::Error)) } else { Ok(()) }
+    }))
+}
+
+async fn live(
+    session: &Session,
+    members: &Members,
+    mut query: Query,
+    (mut report, interval): (Report, Duration),
+) -> Result<(), Exit> {
+    let mut terminal =
+        Terminal::enter().map_err(|error| Exit::error(format!("cannot use the terminal: {error}")))?;
+    let mut wait = Duration::ZERO;
+    loop {
+        let asked = query.clone();
+        let mut next = std::pin::pin!(async move {
+            tokio::time::sleep(wait).await;
+            Report::fetch(members, &asked, session.deadline()).await
+        });
+        wait = loop {
+            terminal.draw(|height| show::lines(&report, Some(height)));
+            let input = tokio::select! {
+                fetched = &mut next => {
+                    report = fetched;
+                    break interval;
+                }
+                input = terminal.input() => input,
+            };
+            match input {
+                Input::Key(b'q' | b'Q') | Input::Closed => return Ok(()),
+                Input::Signal(number) => return Err(Exit::silent(Code::Other(128 + number))),
+                Input::Key(b'c') => query.by_connection ^= true,
+                Input::Key(key) => match ORDERS.iter().find(|(name, _)| name.as_bytes()[0] == key) {
+                    Some((_, order)) => query.order = *order,
+                    None => continue,
+                },
+                Input::Resized => continue,
+            }
+            break Duration::ZERO;
+        };
+    }
+}
+
+fn query(invocation: &Invocation<'_>) -> Result<Query, Exit> {
+    let flags = &invocation.flags;
+    let order = ORDERS.iter().find(|(name, _)| *name == flags.text("sort")).map(|(_, order)| *order);
+    let seconds = duration(flags, "window", Duration::from_secs(1))?.as_secs() as u32;
+    Ok(Query {
+        traffic: pb::TrafficRequest {
+            prefix: du::prefix(invocation)?,
+            separator: du::separator(flags)?,
+            depth: du::number(flags, "depth", 0..=16)?,
+            seconds,
+            ..pb::TrafficRequest::default()
+        },
+        order: order
+            .ok_or_else(|| Exit::bad_args("--sort must be requests, bytes, time, watchers or lag"))?,
+        by_connection: flags.bool("connections"),
+        limit: du::number(flags, "limit", 1..=1000)?,
+    })
+}
+
+fn duration(flags: &Flags, name: &str, min: Duration) -> Result<Duration, Exit> {
+    let duration = u64::try_from(flags.duration(name)).ok().map(Duration::from_nanos);
+    let duration = duration.filter(|duration| (min..=Duration::from_secs(3600)).contains(duration));
+    duration.ok_or_else(|| Exit::bad_args(format!("--{name} must be from {min:?} to 1h")))
+}
+
+/// The member list is read without a quorum.
+fn members(session: &Session, use_cluster: bool) -> Result<Members, Exit> {
+    let (client, deadline) = (&session.client, session.deadline());
+    let list = session.call(Retry::Yes, deadline, async |channel| {
+        let request = client.request(MemberListRequest { linearizable: false }, deadline);
+        ClusterClient::new(channel).member_list(request).await
+    });
+    let members = match list {
+        Ok(list) => Some(list.members),
+        // A learner does not serve the list.
+        Err(failure) if !use_cluster && failure.to_string().contains("learner") => None,
+        Err(failure) => return Err(Exit::error(printable(failure.to_string()))),
+    };
+    let clients = match members.as_ref().filter(|_| use_cluster) {
+        Some(members) => members.iter().filter_map(|member| member.client_urls.first()).collect(),
+        None => Vec::from_iter(client.endpoints()),
+    };
+    let clients = clients.into_iter().map(|endpoint| client.to_endpoint(endpoint).map(Rc::new));
+    Ok(Members {
+        clients: clients.collect::<Result<_, _>>()?,
+        in_cluster: members.map(|members| members.len()),
+    })
+}
