@@ -8,6 +8,7 @@
 //!   member/quota         whether the default quota applies to this store
 //!   member/first-peers   the initial peers, until the database has the membership
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
+//!   member/revision-times when revisions were applied; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!

@@ -10,7 +10,7 @@ use admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{CallId, Frame, Method, Status};
+use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
@@ -180,9 +180,9 @@ impl RequestStats {
             _ => None,
         };
         let key = match operation {
-            Operation::Put => RequestKey::parse(Method::Put, &body).0,
-            Operation::DeleteRange => RequestKey::parse(Method::DeleteRange, &body).0,
-            Operation::Txn => RequestKey::parse(Method::Txn, &body).0,
+            Operation::Put => RequestKey::of_put(&body),
+            Operation::DeleteRange => RequestKey::of_delete(&body),
+            Operation::Txn => RequestKey::of_txn(&body),
             _ => RequestKey::default(),
         };
         RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN), key }

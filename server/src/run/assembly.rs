@@ -100,8 +100,6 @@ pub(super) fn assemble(
     data_dir.raise_format()?;
     decision.keep();
     let _peers_file = PeersFileWriter::start(&data_dir, components.identity, &components.members)?;
-    let _accounts =
-        super::accounts::start(config, options, identity, &components.metrics, &components.reader)?;
     let transport = components.transport(config, &links, &data_dir);
     let driver = replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
         .map_err(|error| add_paths(error, &data_dir))?;
@@ -112,6 +110,7 @@ pub(super) fn assemble(
     member.peering.connect(links.peers.clone());
     links.removal.attach(&member);
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
+    let _accounts = super::accounts::start(config, options, &member)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;

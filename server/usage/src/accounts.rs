@@ -29,6 +29,8 @@ pub struct Accounts {
     pub(crate) clients: Clients,
     pub(crate) traffic: Traffic,
     pub(crate) times: Mutex<RevisionTimes>,
+    /// Set while a `Recorder` runs.
+    pub(crate) is_current: Mutex<Option<Box<dyn FnMut() -> bool + Send>>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
@@ -41,6 +43,7 @@ impl Default for Accounts {
             clients: Clients::default(),
             traffic: Traffic::default(),
             times: Mutex::default(),
+            is_current: Mutex::default(),
             slow: Mutex::default(),
         }
     }
@@ -112,9 +115,7 @@ impl Accounts {
         request: &pb::RevisionTimesRequest,
         reader: &Reader,
     ) -> (i64, pb::RevisionTimesResponse) {
-        let mut times = lock(&self.times);
-        let now = Mark::now(reader);
-        times.observe(now, self.age_ms());
+        let (times, now) = self.observe_revision(reader);
         let response = pb::RevisionTimesResponse {
             header: None,
             times: request.revisions.iter().map(|revision| times.time_of(*revision)).collect(),
@@ -127,11 +128,19 @@ impl Accounts {
     /// Advances everything that depends on time.
     pub(crate) fn tick(&self, reader: &Reader) {
         let age_ms = self.age_ms();
-        let mut times = lock(&self.times);
-        times.observe(Mark::now(reader), age_ms);
-        drop(times);
+        drop(self.observe_revision(reader));
         self.traffic.collect(age_ms);
         self.clients.tick(age_ms);
+    }
+
+    fn observe_revision(&self, reader: &Reader) -> (MutexGuard<'_, RevisionTimes>, Mark) {
+        let mut times = lock(&self.times);
+        let is_current = lock(&self.is_current).as_mut().is_some_and(|is_current| is_current());
+        let now = Mark::now(reader);
+        if is_current {
+            times.observe(now, self.age_ms());
+        }
+        (times, now)
     }
 
     fn age_ms(&self) -> u64 {

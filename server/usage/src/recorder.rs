@@ -22,19 +22,21 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Loads the times of revisions from `path`, if the member with this cluster id and member id wrote them. Call it
-    /// after the log is replayed. A file that cannot be read or written costs only a warning and the older times.
+    /// Loads the times of revisions from `path`, if the member with this cluster id and member id wrote them. A file that
+    /// cannot be read or written costs only a warning and the older times. Times are recorded only while `is_current`
+    /// says that the store has the cluster's revision.
     ///
     /// # Errors
     /// If the thread cannot start.
     pub fn start(
         accounts: Arc<Accounts>,
         reader: Reader,
-        path: PathBuf,
-        ids: [u64; 2],
+        (path, ids): (PathBuf, [u64; 2]),
+        is_current: Box<dyn FnMut() -> bool + Send>,
     ) -> io::Result<Recorder> {
-        let (mut file, marks) = TimesFile::open(path, ids, reader.view().revision());
+        let (mut file, marks) = TimesFile::open(path, ids);
         *lock(&accounts.times) = RevisionTimes::new(marks);
+        *lock(&accounts.is_current) = Some(is_current);
         accounts.tick(&reader);
         let (stop, stopped) = mpsc::channel();
         let run = move || {
@@ -45,6 +47,7 @@ impl Recorder {
                     file.save(&accounts.times);
                 }
                 if is_last {
+                    *lock(&accounts.is_current) = None;
                     return;
                 }
             }

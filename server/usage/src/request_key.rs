@@ -44,8 +44,23 @@ impl RequestKey {
         RequestKey { bytes: key[..len.min(MAX_SAMPLED_KEY_BYTES)].into(), is_whole_key }
     }
 
+    /// The key of an encoded `PutRequest`.
+    pub fn of_put(message: &[u8]) -> RequestKey {
+        of_op(OP_PUT, message).0
+    }
+
+    /// The key or prefix of an encoded `DeleteRangeRequest`.
+    pub fn of_delete(message: &[u8]) -> RequestKey {
+        of_op(OP_DELETE, message).0
+    }
+
+    /// The key or prefix of the first write of an encoded `TxnRequest`, or else of its first read.
+    pub fn of_txn(message: &[u8]) -> RequestKey {
+        of_txn(message).0
+    }
+
     /// The key of an encoded request of the KV service, and whether it may write. Any bytes are accepted.
-    pub fn parse(method: Method, message: &[u8]) -> (RequestKey, bool) {
+    pub(crate) fn parse(method: Method, message: &[u8]) -> (RequestKey, bool) {
         match method {
             Method::Txn => of_txn(message),
             Method::Put => of_op(OP_PUT, message),

@@ -19,4 +19,5 @@ mod repair;
 mod restore;
 mod retry;
 mod snapshots;
+mod usage;
 mod versions;

@@ -28,8 +28,8 @@ pub(crate) struct TimesFile {
 }
 
 impl TimesFile {
-    /// Also returns the file's valid marks up to `revision`.
-    pub(crate) fn open(path: PathBuf, ids: [u64; 2], revision: i64) -> (TimesFile, Vec<Mark>) {
+    /// Also returns the file's valid marks.
+    pub(crate) fn open(path: PathBuf, ids: [u64; 2]) -> (TimesFile, Vec<Mark>) {
         let mut bytes = Vec::new();
         let read =
             File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
@@ -45,7 +45,7 @@ impl TimesFile {
         let mut marks = Vec::<Mark>::new();
         for [own, time_ms] in records.iter().skip(1).flatten().filter(|_| is_own) {
             let mark = Mark { revision: own.cast_signed(), time_ms: time_ms.cast_signed() };
-            if mark.revision <= revision && marks.last().is_none_or(|last| mark.follows(*last)) {
+            if marks.last().is_none_or(|last| mark.follows(*last)) {
                 marks.push(mark);
             }
         }

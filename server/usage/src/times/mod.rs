@@ -59,6 +59,10 @@ impl RevisionTimes {
     }
 
     pub(crate) fn observe(&mut self, now: Mark, monotonic_ms: u64) {
+        // The operator has put back an older database.
+        while self.marks.pop_if(|last| last.revision > now.revision).is_some() {
+            self.is_rewritten = true;
+        }
         if self.marks.last().is_some_and(|last| !now.follows(*last)) {
             let since_ms = *self.behind_since_ms.get_or_insert(monotonic_ms);
             if monotonic_ms.saturating_sub(since_ms) < MAX_WAIT_FOR_CLOCK_MS {

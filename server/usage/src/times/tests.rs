@@ -51,20 +51,24 @@ fn a_clock_that_jumps_back_briefly_costs_no_marks_and_a_lasting_jump_only_the_la
 }
 
 #[test]
+fn an_older_database_drops_the_marks_of_its_future() {
+    let mut times = RevisionTimes::default();
+    observe(&mut times, &[(1, 100), (5, 200), (3, 300), (5, 400)]);
+    assert_eq!([2, 5].map(|at| bounds(&times, at)), [(100, 300), (300, 400)]);
+}
+
+#[test]
 fn any_corruption_of_the_file_loses_only_marks() {
     let dir = tempfile::tempdir().unwrap();
     let (path, times) = (dir.path().join("times"), Mutex::new(RevisionTimes::default()));
-    let (mut file, _) = TimesFile::open(path.clone(), IDS, 0);
+    let (mut file, _) = TimesFile::open(path.clone(), IDS);
     for marks in [&[(1, 10), (1, 20)][..], &[(1, 30), (2, 40)], &[(3, 50), (3, 60)]] {
         observe(&mut lock(&times), marks);
         file.save(&times);
     }
     let saved = [mark(1, 10), mark(1, 30), mark(2, 40), mark(3, 50)];
-    let load = |ids, revision| TimesFile::open(path.clone(), ids, revision).1;
-    assert_eq!(
-        (load(IDS, 3), load(IDS, 2), load([1, 3], 3)),
-        (saved.to_vec(), saved[..3].to_vec(), Vec::new())
-    );
+    let load = |ids| TimesFile::open(path.clone(), ids).1;
+    assert_eq!((load(IDS), load([1, 3])), (saved.to_vec(), Vec::new()));
     let bytes = std::fs::read(&path).unwrap();
     for at in (0..bytes.len()).step_by(3) {
         let mut flipped = bytes.clone();
@@ -73,12 +77,12 @@ fn any_corruption_of_the_file_loses_only_marks() {
             [(&flipped[..], if at < 20 { 0 } else { 3 }), (&bytes[..at], (at / 20).max(1) - 1)]
         {
             std::fs::write(&path, corrupt).unwrap();
-            let (mut file, marks) = TimesFile::open(path.clone(), IDS, 3);
+            let (mut file, marks) = TimesFile::open(path.clone(), IDS);
             assert!(marks.len() == kept && marks.iter().all(|mark| saved.contains(mark)), "{at}: {marks:?}");
             let times = Mutex::new(RevisionTimes::new(marks));
             observe(&mut lock(&times), &[(4, 70)]);
             file.save(&times);
-            assert_eq!(load(IDS, 4), lock(&times).marks, "{at}");
+            assert_eq!(load(IDS), lock(&times).marks, "{at}");
         }
     }
 }
