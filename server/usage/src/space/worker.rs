@@ -15,6 +15,7 @@ use crate::scope::Scope;
 const MAX_QUEUED_REQUESTS: usize = 64;
 /// Below the event loops and the read threads.
 const NICENESS: i32 = 10;
+const MAX_YIELD_FACTOR: u32 = 4;
 /// Between requests the summaries follow the store for at most 1% of the time.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const FOLLOW_TIME: Duration = Duration::from_millis(10);
@@ -79,7 +80,7 @@ fn run(reader: &Reader, queued: &Receiver<Job>) {
             }
             Err(RecvTimeoutError::Timeout) => {
                 let until = Instant::now() + FOLLOW_TIME;
-                let pause = &mut || yield_while(Instant::now() < until);
+                let pause = &mut pause_while(|| Instant::now() < until);
                 // The next request meets the same error, and reports it.
                 if used_at.elapsed() > KEEP_FOR || index.follow(&reader.view(), pause).is_err() {
                     index = SpaceIndex::default();
@@ -92,7 +93,7 @@ fn run(reader: &Reader, queued: &Receiver<Job>) {
 
 fn serve(index: &mut SpaceIndex, reader: &Reader, Job { request, scope, caller, respond }: Job) {
     let view = reader.view();
-    match super::report(index, &view, (&request, &scope), &mut || yield_while(caller.strong_count() > 0)) {
+    match super::report(index, &view, (&request, &scope), &mut pause_while(|| caller.strong_count() > 0)) {
         Ok(None) => {}
         Ok(Some(response)) => respond(Ok((view.revision(), response))),
         Err(error) => {
@@ -102,8 +103,18 @@ fn serve(index: &mut SpaceIndex, reader: &Reader, Job { request, scope, caller, 
     }
 }
 
-/// Niceness limits a thread's share of a core, but a woken thread may still wait for the rest of its time slice.
-fn yield_while(goes_on: bool) -> ControlFlow<()> {
-    std::thread::yield_now();
-    if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+/// The pauses of work that ends when `goes_on` is false.
+///
+/// Niceness limits a thread's share of a core, but a woken thread may still wait for the rest of its time slice. So each
+/// pause yields. On busy cores that would starve the work, so it yields only for a multiple of the time that it has run.
+fn pause_while(goes_on: impl Fn() -> bool) -> impl FnMut() -> ControlFlow<()> {
+    let (started, mut yielded) = (Instant::now(), Duration::ZERO);
+    move || {
+        let now = Instant::now();
+        if yielded <= (now - started).saturating_sub(yielded) * MAX_YIELD_FACTOR {
+            std::thread::yield_now();
+            yielded += now.elapsed();
+        }
+        if goes_on() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
 }
