@@ -19,5 +19,6 @@ mod repair;
 mod restore;
 mod retry;
 mod snapshots;
+mod usage;
 mod users_file;
 mod versions;

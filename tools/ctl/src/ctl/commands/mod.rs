@@ -9,6 +9,7 @@ mod defrag;
 mod del;
 mod doctor;
 mod downgrade;
+mod du;
 mod elect;
 mod endpoint;
 mod get;
@@ -25,6 +26,7 @@ mod role;
 mod script;
 mod snapshot;
 mod snapshot_file;
+mod top;
 mod txn;
 mod user;
 mod version;
@@ -111,6 +113,7 @@ macro_rules! commands {
 
 pub(crate) static ROOT: Command =
     Command { subcommands: commands![&doctor::DOCTOR], etcd_variant: Some(&ETCDCTL), ..COMMON };
+    Command { subcommands: commands![&du::DU, &top::TOP], etcd_variant: Some(&ETCDCTL), ..COMMON };
 
 /// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
 static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };
