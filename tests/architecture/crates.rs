@@ -7,13 +7,13 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine http2 measure tls wal"),
+    ("bench", "api engine http2 measure resolver tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "api backup bolt discovery engine etcd files front mutants peers replication resolver snapshot spans text tls wal",
     ),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
@@ -26,11 +26,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/peers", "dial front replication tls"),
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial tls"),
+    ("server/support/resolver", ""),
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
     ("tests/faults", ""),
-    ("tools", "ctl disk"),
+    ("tools", "ctl disk resolver"),
     // The clients do not depend on the server.
     ("tools/ctl", "api backup bench bolt discovery engine etcd files replication snapshot text tls wal"),
     // graven-disk measures a real server under graven-bench's load.

@@ -61,13 +61,13 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_two_files() {
+fn unsafe_code_is_in_three_files() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
         ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
     });
-    assert_eq!(files, ["engine/src/mmap.rs", "wal/src/io/uring.rs"]);
+    assert_eq!(files, ["engine/src/mmap.rs", "server/support/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! The transport's public handle.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
 
 use front::loops::Listener;
+use prometheus::GaugeVec;
 use replication::{Message, MessageKind};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -37,6 +38,7 @@ impl Peers {
             options,
             max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
+            clock_drift: OnceLock::new(),
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
             raft: watch::Sender::new(None),
@@ -49,6 +51,12 @@ impl Peers {
     /// message may exceed that. Call this before [`Peers::serve`].
     pub fn limit_unsent_entries(&self, bytes: usize) {
         self.0.max_unsent_entry_bytes.store(bytes.clamp(64 << 10, MAX_UNSENT_BYTES), Ordering::Relaxed);
+    }
+
+    /// Reports in `gauge` by how many seconds each peer's clock is ahead. Its one label is the peer's ID. Only the first
+    /// call has an effect.
+    pub fn report_clock_drift(&self, gauge: GaugeVec) {
+        self.0.clock_drift.get_or_init(|| gauge);
     }
 
     /// Adds or updates members with their peer URLs, and removes the IDs in `removed`. A member stays until it is

@@ -124,6 +124,8 @@ families! {
 families! {
     pub(crate) struct PrivateFamilies;
 
+    build_info: IntGaugeVec "graven_build_info" "Always 1. The labels are Graven's version and the CPU architecture." ["version", "arch"] ;
+    peer_clock_drift_seconds: GaugeVec "graven_peer_clock_drift_seconds" "How far a peer's clock is ahead of this member's, at least; negative if it is behind." ["To"] ;
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "The memory budget for responses." [] ;

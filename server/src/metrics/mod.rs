@@ -71,9 +71,11 @@ impl Metrics {
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
         initial_series::begin(&families);
+        let private = PrivateFamilies::register(&registry);
+        private.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), crate::arch::name()]).set(1);
         Metrics {
             families,
-            private: PrivateFamilies::register(&registry),
+            private,
             registry,
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),

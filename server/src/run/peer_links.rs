@@ -81,6 +81,7 @@ impl PeerLinks {
             bind_ids: cluster.bind_ids,
         };
         let peers = Peers::new(client, options, crate::transport::meters(metrics));
+        peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
         let removal = Removal::default();
         let reported = removal.clone();
         peers.on_removed(move || reported.announce());

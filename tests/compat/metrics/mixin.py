@@ -6,10 +6,10 @@ Every expression must be valid and every series it selects must exist, because a
 usage: mixin.py PROMETHEUS MIXIN-DIRECTORY ENDPOINT
 """
 
+import contextlib
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -95,12 +95,11 @@ def check(address, directory):
     return not missing and count > 30
 
 
-def main():
-    prometheus, directory, endpoint = sys.argv[1:]
-    member = endpoint.removeprefix("http://")
+@contextlib.contextmanager
+def scraping(prometheus, member):
+    """Runs a Prometheus, and yields its address once it has scraped the member a few times."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    home = tempfile.mkdtemp(prefix="graven-prometheus-")
-    try:
+    with tempfile.TemporaryDirectory(prefix="graven-prometheus-") as home:
         config = os.path.join(home, "config.yml")
         with open(config, "w", encoding="utf-8") as file:
             file.write(CONFIG.format(member))
@@ -109,12 +108,16 @@ def main():
             server = subprocess.Popen([prometheus, *flags], stdout=log, stderr=log)
         try:
             await_series(address)
-            sys.exit(0 if check(address, directory) else 1)
+            yield address
         finally:
             server.send_signal(signal.SIGTERM)
             server.wait(TIMEOUT)
-    finally:
-        shutil.rmtree(home, ignore_errors=True)
+
+
+def main():
+    prometheus, directory, endpoint = sys.argv[1:]
+    with scraping(prometheus, endpoint.removeprefix("http://")) as address:
+        sys.exit(0 if check(address, directory) else 1)
 
 
 if __name__ == "__main__":

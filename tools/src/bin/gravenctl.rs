@@ -1,5 +1,7 @@
 //! The command-line client.
 
+use resolver as _;
+
 fn main() -> std::process::ExitCode {
     ctl::gravenctl(std::env::args_os())
 }

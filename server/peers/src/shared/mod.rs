@@ -3,8 +3,9 @@
 pub(crate) mod log;
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use prometheus::GaugeVec;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
     pub(crate) metrics: Metrics,
+    pub(crate) clock_drift: OnceLock<GaugeVec>,
     pub(crate) membership: Mutex<Membership>,
     pub(crate) log_limiter: LogLimiter,
     /// Present from `serve` until `stop`.

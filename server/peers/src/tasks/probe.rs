@@ -32,15 +32,19 @@ pub(crate) fn response() -> HttpResponse {
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     let round_trips = shared.metrics.round_trip.with_label_values(&[&peer.label]);
+    let drift_series = DriftSeries { shared: &shared, label: &peer.label };
     let mut last_round_trip = Duration::ZERO;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let is_due = || shared.log_limiter.is_due(Topic::Probe, peer.id);
-        match peer.at_url(|url| probe(&shared, url)).await {
+        let outcome = peer.at_url(|url| probe(&shared, url)).await;
+        drift_series.set(outcome.as_ref().ok().map(|(_, drift)| *drift));
+        match outcome {
             Ok((round_trip, drift)) => {
                 last_round_trip = round_trip;
                 round_trips.observe(round_trip.as_secs_f64());
-                if drift > MAX_CLOCK_DRIFT + round_trip && is_due() {
+                let drift = Duration::try_from_secs_f64(drift.abs()).unwrap_or(Duration::MAX);
+                if drift > MAX_CLOCK_DRIFT && is_due() {
                     warn!(round_tripper_name = ROUND_TRIPPER, remote_peer_id = peer.label, clock_drift = ?drift, rtt = ?round_trip, "prober found high clock drift");
                 }
             }
@@ -52,13 +56,46 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn probe(shared: &Shared, url: Url) -> Result<(Duration, Duration), Error> {
+/// A peer's series of the clock drift metric. It exists only while the peer is a member and responds.
+struct DriftSeries<'a> {
+    shared: &'a Shared,
+    label: &'a str,
+}
+
+impl DriftSeries<'_> {
+    fn set(&self, seconds: Option<f64>) {
+        let Some(gauge) = self.shared.clock_drift.get() else { return };
+        match seconds {
+            Some(seconds) => gauge.with_label_values(&[self.label]).set(seconds),
+            None => drop(gauge.remove_label_values(&[self.label])),
+        }
+    }
+}
+
+impl Drop for DriftSeries<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
+
+/// Returns the round-trip time, and the clock drift in seconds.
+async fn probe(shared: &Shared, url: Url) -> Result<(Duration, f64), Error> {
     let started = Instant::now();
     let response =
         shared.client.send_unlimited(&url, Request::get(PATH), shared.options.read_timeout).await?;
     let remote_time = time_in(&response.text()).ok_or_else(|| shared.error_from(&response))?;
-    let drift = remote_time.elapsed().unwrap_or_else(|ahead| ahead.duration());
-    Ok((started.elapsed(), drift))
+    let (now, round_trip) = (SystemTime::now(), started.elapsed());
+    Ok((round_trip, drift_seconds(remote_time, now, round_trip)))
+}
+
+/// How far the peer's clock is ahead at least; negative if it is behind. The peer read its clock at some point of the
+/// round trip that ended `now`, so any time within it means no drift.
+fn drift_seconds(remote_time: SystemTime, now: SystemTime, round_trip: Duration) -> f64 {
+    match now.duration_since(remote_time) {
+        Ok(behind) if behind <= round_trip => 0.0,
+        Ok(behind) => -(behind - round_trip).as_secs_f64(),
+        Err(ahead) => ahead.duration().as_secs_f64(),
+    }
 }
 
 /// etcd reports its local time.
@@ -70,6 +107,14 @@ fn time_in(response: &str) -> Option<SystemTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_round_trip_is_not_drift() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        for (remote, drift) in [(103, 3.0), (100, 0.0), (97, 0.0), (95, 0.0), (93, -2.0)] {
+            assert_eq!(drift_seconds(at(remote), at(100), Duration::from_secs(5)), drift, "{remote}");
+        }
+    }
 
     #[test]
     fn parses_the_time_in_any_zone() {

@@ -3,14 +3,17 @@
 use super::super::client::{CallError, Client, Deadline, Retry, StatusText};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::{Health, Output, write_err};
+use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
+use admin_api::gravenpb::VersionRequest;
+use admin_api::gravenpb::about_client::AboutClient;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use bytes::Bytes;
+use std::io::IsTerminal;
 use std::time::Instant;
 use text::format_duration;
 
@@ -111,9 +114,15 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mut all = Vec::new();
     let mut result = Ok(());
+    // Scripts split the simple format at its commas and rely on their number.
+    let is_for_script = session.style.format == Format::Simple && !std::io::stdout().is_terminal();
+    let asks_version = session.style.mode == Mode::Native && !is_for_script;
     for endpoint in endpoints(&session, &invocation)? {
         match status_of(&session, &endpoint)? {
-            Ok(response) => all.push((endpoint, response)),
+            Ok(response) => {
+                let graven_version = if asks_version { graven_version(&session, &endpoint)? } else { None };
+                all.push(EndpointStatus { endpoint, response, graven_version });
+            }
             Err(failure) => {
                 write_err(&format!("Failed to get the status of endpoint {endpoint} ({failure})\n"));
                 result = Err(Exit::silent(Code::Error));
@@ -122,6 +131,14 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     session.print(&Output::Status(all))?;
     result
+}
+
+/// `None` if the call fails, as it does on etcd.
+fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, Exit> {
+    let outcome = call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
+        AboutClient::new(channel).version(client.request(VersionRequest {}, deadline)).await
+    })?;
+    Ok(outcome.ok().map(|response| response.version))
 }
 
 pub(super) fn status_of(

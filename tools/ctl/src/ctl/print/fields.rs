@@ -1,7 +1,7 @@
 //! `-w fields`: one `"Name" : value` per line.
 
 use super::super::exit::Exit;
-use super::{Output, Style, WatchReport, access, alarm_name};
+use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{KeyValue, event::EventType};
@@ -48,7 +48,7 @@ pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
                 fields.out.push('\n');
             }
         }
-        Output::Status(all) => all.iter().for_each(|(endpoint, response)| fields.status(endpoint, response)),
+        Output::Status(all) => all.iter().for_each(|status| fields.status(status)),
         Output::Alarms(response) => {
             fields.header(response.header);
             for alarm in &response.alarms {
@@ -171,7 +171,8 @@ impl Fields {
         }
     }
 
-    fn status(&mut self, endpoint: &str, response: &pb::StatusResponse) {
+    fn status(&mut self, status: &EndpointStatus) {
+        let EndpointStatus { endpoint, response, graven_version } = status;
         let downgrade = response.downgrade_info.clone().unwrap_or_default();
         self.header(response.header);
         self.text("Version", response.version.as_bytes());
@@ -192,6 +193,9 @@ impl Fields {
         self.text("Endpoint", endpoint.as_bytes());
         self.text("DowngradeTargetVersion", downgrade.target_version.as_bytes());
         self.field("DowngradeEnabled", downgrade.enabled);
+        if let Some(version) = graven_version {
+            self.text("GravenVersion", version.as_bytes());
+        }
         self.out.push('\n');
     }
 }

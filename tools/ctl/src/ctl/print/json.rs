@@ -306,9 +306,12 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
             o.text("took", &health.took);
             o.text_unless_empty("error", &health.error);
         }),
-        Output::Status(all) => json.list(all, |o, (endpoint, status)| {
-            o.text("Endpoint", endpoint);
-            o.object("Status", |o| o.status(status));
+        Output::Status(all) => json.list(all, |o, status| {
+            o.text("Endpoint", &status.endpoint);
+            o.object("Status", |o| o.status(&status.response));
+            if let Some(version) = &status.graven_version {
+                o.text("GravenVersion", version);
+            }
         }),
         Output::HashKv(all) => json.list(all, |o, (endpoint, response)| {
             o.text("Endpoint", endpoint);

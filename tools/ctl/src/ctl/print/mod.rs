@@ -87,6 +87,14 @@ pub(crate) struct Health {
     pub(crate) error: String,
 }
 
+#[derive(Clone, Debug)]
+pub(crate) struct EndpointStatus {
+    pub(crate) endpoint: String,
+    pub(crate) response: pb::StatusResponse,
+    /// `None` if the member is not Graven, does not tell its version, or was not asked.
+    pub(crate) graven_version: Option<String>,
+}
+
 /// Everything a command may print.
 #[derive(Clone, Debug)]
 pub(crate) enum Output {
@@ -102,7 +110,7 @@ pub(crate) enum Output {
     Leases(pb::LeaseLeasesResponse),
     MemberList(pb::MemberListResponse),
     Health(Vec<Health>),
-    Status(Vec<(String, pb::StatusResponse)>),
+    Status(Vec<EndpointStatus>),
     HashKv(Vec<(String, pb::HashKvResponse)>),
     Alarms(pb::AlarmResponse),
     Access(Access),
@@ -144,13 +152,13 @@ fn alarm_name(kind: i32) -> String {
 
 /// The row for one endpoint or member, shared by the simple and table formats.
 mod cells {
-    use super::{Health, pb};
+    use super::{EndpointStatus, Health, pb};
     use text::byte_size;
 
     pub(super) const MEMBER: [&str; 6] = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
     pub(super) const HEALTH: [&str; 4] = ["endpoint", "health", "took", "error"];
     pub(super) const HASH_KV: [&str; 3] = ["endpoint", "hash", "hash_revision"];
-    pub(super) const STATUS: [&str; 16] = [
+    const STATUS: [&str; 16] = [
         "endpoint",
         "ID",
         "version",
@@ -188,7 +196,19 @@ mod cells {
         vec![endpoint.to_owned(), response.hash.to_string(), response.hash_revision.to_string()]
     }
 
-    pub(super) fn status(endpoint: &str, response: &pb::StatusResponse) -> Vec<String> {
+    /// The head and the rows. If any member is Graven, a last column has Graven's version.
+    pub(super) fn statuses(all: &[EndpointStatus]) -> (Vec<&'static str>, Vec<Vec<String>>) {
+        let has_graven = all.iter().any(|one| one.graven_version.is_some());
+        let row = |one: &EndpointStatus| {
+            let mut row = status(&one.endpoint, &one.response);
+            let version = one.graven_version.as_ref().map(|version| format!("Graven {version}"));
+            row.extend(has_graven.then(|| version.unwrap_or_default()));
+            row
+        };
+        (STATUS.into_iter().chain(has_graven.then_some("server")).collect(), all.iter().map(row).collect())
+    }
+
+    fn status(endpoint: &str, response: &pb::StatusResponse) -> Vec<String> {
         let member = response.header.unwrap_or_default().member_id;
         let downgrade = response.downgrade_info.clone().unwrap_or_default();
         let size = |bytes: i64| byte_size(bytes.cast_unsigned());

@@ -29,7 +29,7 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
         Output::Cluster { message, .. } => lines.line(message),
         Output::Access(output) => lines.out = access::simple(style, output),
         Output::MemberList(response) => response.members.iter().for_each(|m| lines.row(&cells::member(m))),
-        Output::Status(all) => all.iter().for_each(|(endpoint, s)| lines.row(&cells::status(endpoint, s))),
+        Output::Status(all) => cells::statuses(all).1.iter().for_each(|row| lines.row(row)),
         Output::HashKv(all) => all.iter().for_each(|(endpoint, h)| lines.row(&cells::hash_kv(endpoint, h))),
         // etcdctl prints one or two spaces between the fields, depending on its build.
         Output::Alarms(response) => response.alarms.iter().for_each(|alarm| {

@@ -39,6 +39,10 @@ fn style(format: Format, hex: bool, output: &Output) -> String {
 const HEAD: &str = r#""cluster_id":324952591200643719,"member_id":3319814642761637952"#;
 const FIELDS_HEAD: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 3319814642761637952\n";
 
+fn status_of(endpoint: &str, response: pb::StatusResponse) -> Output {
+    Output::Status(vec![EndpointStatus { endpoint: endpoint.into(), response, graven_version: None }])
+}
+
 #[test]
 fn get() {
     let output = Output::Get(pb::RangeResponse { header: header(3), kvs: vec![kv()], more: true, count: 4 });
@@ -244,14 +248,14 @@ fn endpoints() {
         downgrade_info: Some(pb::DowngradeInfo::default()),
         ..Default::default()
     };
-    let output = Output::Status(vec![("127.0.0.1:23790".into(), status.clone())]);
+    let output = status_of("127.0.0.1:23790", status.clone());
     assert_eq!(
         render(Format::Simple, &output),
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 8, 8, , , false\n"
     );
     assert!(render(Format::Json, &output).ends_with("\"dbSizeQuota\":2147483648,\"downgradeInfo\":{}}}]\n"));
     let errors = vec!["one".to_owned(), "two".to_owned()];
-    let with_errors = Output::Status(vec![("e".into(), pb::StatusResponse { errors, db_size: 0, ..status })]);
+    let with_errors = status_of("e", pb::StatusResponse { errors, db_size: 0, ..status });
     assert!(render(Format::Fields, &with_errors).contains("\"Errors\" : [one two]\n"));
     assert!(render(Format::Simple, &with_errors).ends_with(", one, two, , false\n"));
     let unhealthy = Health { endpoint: "e".into(), healthy: false, took: "1ms".into(), error: "why".into() };
@@ -303,10 +307,7 @@ fn hex_json_has_no_number_above_2_to_the_53() {
             header: header(3),
             alarms: vec![pb::AlarmMember { member_id: id, alarm: 1 }],
         }),
-        Output::Status(vec![(
-            "e".into(),
-            pb::StatusResponse { header: header(3), leader: id, ..Default::default() },
-        )]),
+        status_of("e", pb::StatusResponse { header: header(3), leader: id, ..Default::default() }),
         Output::HashKv(vec![("e".into(), pb::HashKvResponse { header: header(3), ..Default::default() })]),
     ] {
         let style = Style { hex: true, mode: Mode::Native, ..Style::of(Format::Json) };

@@ -1,0 +1,129 @@
+# promtool's tests of Graven's alerts. Each case has series that must fire, and series that come close and must not.
+rule_files: [../../../tools/package/monitoring/alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: disk stalls
+    interval: 1m
+    input_series:
+      - {series: 'graven_disk_stall_seconds{instance="log"}', values: 0+60x30}
+      - {series: 'graven_database_stall_seconds{instance="log"}', values: 0x30}
+      - {series: 'graven_disk_stall_seconds{instance="database"}', values: 0x30}
+      - {series: 'graven_database_stall_seconds{instance="database"}', values: 0+60x30}
+      - {series: 'graven_disk_stall_seconds{instance="once"}', values: 0x19 5 0}
+      - {series: 'graven_disk_stalls_total{instance="often"}', values: 0+0.5x30}
+      - {series: 'graven_database_stalls_total{instance="often"}', values: 0+0.5x30}
+      - {series: 'graven_disk_stalls_total{instance="rarely"}', values: 500+0.5x30}
+      - {series: 'graven_database_stalls_total{instance="rarely"}', values: 0x30}
+    promql_expr_test:
+      - expr: &firing count by (alertname, job, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenDiskNotResponding", instance="log"}', value: 1}
+          - {labels: '{alertname="GravenDiskNotResponding", instance="database"}', value: 1}
+          - {labels: '{alertname="GravenDiskStalls", instance="often"}', value: 1}
+
+  - name: space
+    interval: 1m
+    input_series:
+      - {series: 'graven_checkpoint_no_space_total{instance="full"}', values: 0x15 1x15}
+      - {series: 'graven_checkpoint_no_space_total{instance="freed"}', values: 0 9x30}
+      - {series: 'graven_quota_used_bytes{instance="full"}', values: 90x30}
+      - {series: 'etcd_server_quota_backend_bytes{instance="full"}', values: 100x30}
+      - {series: 'graven_quota_used_bytes{instance="freed"}', values: 80x30}
+      - {series: 'etcd_server_quota_backend_bytes{instance="freed"}', values: 100x30}
+      - {series: 'graven_quota_used_bytes{instance="unlimited"}', values: 90x30}
+      - {series: 'etcd_server_quota_backend_bytes{instance="unlimited"}', values: 0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenDiskFull", instance="full"}', value: 1}
+          - {labels: '{alertname="GravenQuotaAlmostUsed", instance="full"}', value: 1}
+
+  - name: repair
+    interval: 1m
+    input_series:
+      - {series: 'graven_last_repair_seconds{instance="repaired"}', values: 0x9 600x1500}
+      - {series: 'graven_last_repair_seconds{instance="sound"}', values: 0x1500}
+      - {series: 'graven_scrub_damage_total{instance="stopped"}', values: 0x5 1 stale}
+      - {series: 'graven_log_renewals_total{instance="restarted"}', values: 0x5 1 0x30}
+      - {series: 'graven_scrub_damage_total{instance="sound"}', values: 0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenRepaired", instance="repaired"}', value: 1}
+          - {labels: '{alertname="GravenCorruptionFound", instance="stopped"}', value: 1}
+          - {labels: '{alertname="GravenCorruptionFound", instance="restarted"}', value: 1}
+      - {expr: *firing, eval_time: 25h, exp_samples: []}
+
+  - name: backup
+    interval: 1m
+    input_series:
+      - {series: 'graven_backup_age_seconds{job="stuck", instance="a"}', values: 0+60x30}
+      - {series: 'graven_backup_age_seconds{job="stuck", instance="b"}', values: 0+60x30}
+      - {series: 'graven_backup_age_seconds{job="recent", instance="writer"}', values: 5x30}
+      - {series: 'graven_backup_age_seconds{job="recent", instance="cut off"}', values: 0+60x30}
+      - {series: 'graven_backup_healthy{job="recent", instance="cut off"}', values: 0x30}
+      - {series: 'graven_backup_healthy{job="recent", instance="writer"}', values: 1x15 0x15}
+      - {series: 'graven_backup_gaps_total{job="recent", instance="writer"}', values: 0x5 1x25}
+      - {series: 'graven_backup_gaps_total{job="stuck", instance="a"}', values: 3x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenBackupTooOld", job="stuck"}', value: 1}
+          - {labels: '{alertname="GravenBackupUnhealthy", job="recent", instance="cut off"}', value: 1}
+          - {labels: '{alertname="GravenBackupGap", job="recent", instance="writer"}', value: 1}
+    alert_rule_test:
+      - alertname: GravenBackupTooOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: stuck, severity: critical}
+            exp_annotations:
+              summary: The continuous backup is more than 10 minutes old.
+              description: A restore of stuck would lose the last 20m 0s.
+
+  - name: certificates
+    interval: 1m
+    input_series:
+      - {series: 'graven_certificate_expiry_seconds{instance="15 days"}', values: 1296000x30}
+      - {series: 'graven_certificate_expiry_seconds{instance="13 days"}', values: 1123200x30}
+      - {series: 'graven_certificate_expiry_seconds{instance="1 day"}', values: 86400x30}
+      - {series: 'graven_certificate_expiry_seconds{instance="expired"}', values: 1x30}
+      - {series: 'graven_certificate_expiry_seconds{instance="renewed"}', values: 86400x15 9000000x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenCertificateExpiresSoon", instance="13 days"}', value: 1}
+          - {labels: '{alertname="GravenCertificateExpires", instance="1 day"}', value: 1}
+          - {labels: '{alertname="GravenCertificateExpires", instance="expired"}', value: 1}
+
+  - name: clocks
+    interval: 1m
+    input_series:
+      - {series: 'graven_peer_clock_drift_seconds{instance="behind", To="1"}', values: 2x30}
+      - {series: 'graven_peer_clock_drift_seconds{instance="ahead", To="2"}', values: -2+0x30}
+      - {series: 'graven_peer_clock_drift_seconds{instance="close", To="3"}', values: 0.5x30}
+      - {series: 'graven_peer_clock_drift_seconds{instance="booting", To="3"}', values: 0x15 60x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenClockDrift", instance="behind"}', value: 1}
+          - {labels: '{alertname="GravenClockDrift", instance="ahead"}', value: 1}
+
+  - name: memory
+    interval: 1m
+    input_series:
+      - {series: 'graven_response_memory_waiting{instance="busy"}', values: 3x30}
+      - {series: 'graven_response_memory_waiting{instance="burst"}', values: 0x17 50x3}
+      - {series: 'graven_refused_for_memory_total{instance="busy"}', values: 0+1x30}
+      - {series: 'graven_refused_for_memory_total{instance="burst"}', values: 0 9x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenResponseMemoryExhausted", instance="busy"}', value: 1}
+          - {labels: '{alertname="GravenWritesRejectedForMemory", instance="busy"}', value: 1}

@@ -1,0 +1,36 @@
+# Sets up cargo for an architecture. Scripts source this file from the top of the repository, and define `fail`.
+
+PROGRAMS=(graven gravenctl gravenutl graven-disk graven-bench)
+native_arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+
+is_static() { [[ $(LC_ALL=C readelf --program-headers --dynamic "$1") != *@(INTERP|NEEDED)* ]]; }
+
+need() { # COMMAND DEBIAN_PACKAGE...: installs the packages if the command is missing and apt-get may be used
+	command -v "$1" >/dev/null && return
+	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || fail "missing: $1 (on Debian: ${*:2})"
+	apt-get update -q >/dev/null
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${@:2}" >/dev/null
+}
+
+# Sets `machine` (as uname names it), `binutils` (the prefix of gcc and strip) and `built` (where profiles are built).
+select_arch() { # amd64 or arm64
+	case $1 in
+	amd64) machine=x86_64 ;;
+	arm64) machine=aarch64 ;;
+	*) fail "--arch is amd64 or arm64, not $1" ;;
+	esac
+	binutils= built=${CARGO_TARGET_DIR:-$PWD/target}
+	[ "$1" = "$native_arch" ] || binutils=$machine-linux-gnu- built=$built/$1/$machine-unknown-linux-gnu
+}
+
+# Makes cargo build for the architecture. Another one than the machine's gets a target directory of its own.
+use_toolchain() { # amd64 or arm64
+	select_arch "$1"
+	[ -n "$binutils" ] || return 0
+	need "${binutils}gcc" "gcc-${machine/_/-}-linux-gnu" "libc6-dev-$1-cross"
+	local triple=$machine-unknown-linux-gnu
+	export CARGO_TARGET_DIR=${built%/*} CARGO_BUILD_TARGET=$triple
+	export "CARGO_TARGET_${machine^^}_UNKNOWN_LINUX_GNU_LINKER=${binutils}gcc"
+	[ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup target add "$triple" >&2 ||
+		fail "Rust has no standard library for $triple"
+}
