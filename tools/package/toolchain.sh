@@ -31,6 +31,17 @@ use_toolchain() { # amd64 or arm64
 	local triple=$machine-unknown-linux-gnu
 	export CARGO_TARGET_DIR=${built%/*} CARGO_BUILD_TARGET=$triple
 	export "CARGO_TARGET_${machine^^}_UNKNOWN_LINUX_GNU_LINKER=${binutils}gcc"
-	[ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup target add "$triple" >&2 ||
-		fail "Rust has no standard library for $triple"
+	[ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup target add "$triple" >&2 || build_std
+}
+
+# Where rustup cannot get the target's standard library, cargo compiles it from conda-forge's copy of the sources.
+build_std() {
+	local version sources
+	version=$(rustc --version | cut -d' ' -f2)
+	sources=$CARGO_TARGET_DIR/rust-src-$version
+	command -v micromamba >/dev/null || fail "Rust has no standard library for $CARGO_BUILD_TARGET"
+	echo "compiling the standard library for $CARGO_BUILD_TARGET from its sources" >&2
+	[ -d "$sources" ] || micromamba create -q -y -p "$sources" -c conda-forge --no-deps "rust-src=$version" >&2
+	export RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std,panic_abort
+	export __CARGO_TESTS_ONLY_SRC_ROOT=$sources/lib/rustlib/src/rust/library
 }

@@ -9,7 +9,9 @@ use crate::member::Member;
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
-        ("About", "Version") => admission.admit_unary(|_| Ok(()), |_| Access::Identity, Member::about_version),
+        ("About", "Version") => {
+            admission.admit_unary(|_| Ok(()), |_| Access::Identity, Member::about_version)
+        }
         (service, method) => Status::unknown_method(service, method).into(),
     }
 }

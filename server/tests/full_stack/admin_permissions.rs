@@ -13,6 +13,7 @@ use crate::users::Users;
 /// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or names the key `k`
 /// in its first field if the method needs to read.
 const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
+    ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),

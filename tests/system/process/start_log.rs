@@ -37,6 +37,7 @@ fn a_start_logs_its_settings_and_a_changed_peer_url() {
     );
     let settings = find(&first, "starting an etcd server").unwrap();
     for (name, value) in [
+        ("graven-version", json!(env!("CARGO_PKG_VERSION"))),
         ("member-initialized", json!(false)),
         ("initial-advertise-peer-urls", json!(["http://127.0.0.1:1"])),
         ("initial-cluster", json!("default=http://127.0.0.1:1")),

@@ -11,7 +11,9 @@ pub(super) fn render(output: &Output) -> Result<Vec<u8>, Exit> {
         }
         Output::Health(all) => (cells::HEALTH.to_vec(), all.iter().map(cells::health).collect()),
         Output::Status(all) => cells::statuses(all),
-        Output::HashKv(all) => (cells::HASH_KV.to_vec(), all.iter().map(|(e, h)| cells::hash_kv(e, h)).collect()),
+        Output::HashKv(all) => {
+            (cells::HASH_KV.to_vec(), all.iter().map(|(e, h)| cells::hash_kv(e, h)).collect())
+        }
         _ => return Err(Format::Table.unsupported()),
     };
     Ok(draw(&head, &rows).into_bytes())
