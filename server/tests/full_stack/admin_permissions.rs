@@ -14,6 +14,7 @@ use crate::users::Users;
 /// in its first field if the method needs to read.
 const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
+    ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
