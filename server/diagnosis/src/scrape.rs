@@ -196,7 +196,13 @@ impl Scrape {
             let is_connected = self.set("etcd_network_active_peers").any(|series| series.id("Remote") == id);
             let drift = self.all("graven_peer_clock_drift_seconds").find(|series| series.id("To") == id);
             let clock_drift_ms = drift.map_or(0, |series| millis(series.value));
-            PeerFacts { id, is_connected, is_active: is_leader && is_connected, clock_drift_ms }
+            PeerFacts {
+                id,
+                is_connected,
+                is_active: is_leader && is_connected,
+                clock_drift_ms,
+                ..PeerFacts::default()
+            }
         });
         peers.collect()
     }
@@ -239,7 +245,13 @@ graven_certificate_expiry_seconds{common_name="é \"x\",y=\"} 1\n",file="a\\b"} 
         assert_eq!((facts.member_id, facts.leader, facts.quota_bytes), (10, 10, 2 << 30));
         assert_eq!(
             facts.peers,
-            [PeerFacts { id: 11, is_connected: true, is_active: true, clock_drift_ms: -2500 }]
+            [PeerFacts {
+                id: 11,
+                is_connected: true,
+                is_active: true,
+                clock_drift_ms: -2500,
+                url_error: String::new()
+            }]
         );
         assert!(!facts.backup.unwrap().is_restorable);
         let (file, common_name) = ("a\\b".to_owned(), "é \"x\",y=\"} 1\n".to_owned());

@@ -67,11 +67,11 @@ impl Member {
         id: u64,
         request: Request,
         limit: Duration,
-    ) -> Result<Response, String> {
-        let peers = self.peering.peers.get().ok_or("this member is starting")?;
+    ) -> Result<Response, peers::Error> {
+        let peers = self.peering.peers.get().ok_or(peers::Error::Stopped)?;
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
         let response = timeout(limit, peers.request(id, &request, limit)).await;
-        response.unwrap_or(Err(peers::Error::Timeout)).map_err(|error| error.to_string())
+        response.unwrap_or(Err(peers::Error::Timeout))
     }
 
     pub(crate) fn is_connected_to(&self, id: u64) -> bool {

@@ -137,13 +137,18 @@ fn wrong_peer_url(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     let views: Vec<_> = observers.filter_map(|(_, facts)| peer(facts, member.id)).collect();
     let reaches_others = match &member.facts {
         Some(facts) => facts.uptime_ms >= MIN_UPTIME_MS && facts.peers.iter().any(|peer| peer.is_connected),
-        None => views.iter().any(|view| view.is_active),
+        None => !member.error.is_empty() && is_running(cluster, member),
     };
-    if !reaches_others || views.is_empty() || views.iter().any(|view| view.is_connected) {
+    let has_changed = views.iter().any(|view| view.is_connected && !view.url_error.is_empty());
+    let is_unconnected = !views.is_empty() && views.iter().all(|view| !view.is_connected);
+    if !reaches_others || !(has_changed || is_unconnected) {
         return None;
     }
     let mut cause =
-        format!("the member runs, but no other can reach its peer URL {}", member.peer_urls.join(","));
+        format!("the member runs, but the others cannot reach its peer URL {}", member.peer_urls.join(","));
+    if let Some(view) = views.iter().find(|view| !view.url_error.is_empty()) {
+        cause += &format!(" ({})", view.url_error);
+    }
     let advertised = member.facts.as_ref().map_or(&[][..], |facts| &facts.advertised_peer_urls);
     let update = format!("gravenctl member update {:x} --peer-urls", member.id);
     let remedy = if advertised.iter().any(|url| !member.peer_urls.contains(url)) {
@@ -155,7 +160,7 @@ fn wrong_peer_url(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
              `{update} URL` corrects the member list."
         )
     };
-    Some(Problem::new(Warning, "wrong-peer-url", cause.trim_end(), remedy))
+    Some(Problem::new(Warning, "wrong-peer-url", cause, remedy))
 }
 
 fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {

@@ -13,7 +13,8 @@ const NOW_MS: i64 = 20_000 * DAY_MS;
 /// Three members under load, of which the first leads.
 pub(crate) fn healthy() -> Vec<MemberReport> {
     let member = |id| {
-        let peer = |other| PeerFacts { id: other, is_connected: true, is_active: id == 1, clock_drift_ms: 0 };
+        let peer =
+            |other| PeerFacts { id: other, is_connected: true, is_active: id == 1, ..PeerFacts::default() };
         let load = LoadFacts {
             client: "app".into(),
             reads: 90_000,
@@ -137,7 +138,7 @@ fn third(is_connected: bool, is_active: bool) -> Vec<MemberReport> {
     let mut members = healthy();
     (members[2].facts, members[2].error) = (None, "timeout".into());
     for facts in members.iter_mut().filter_map(|member| member.facts.as_mut()) {
-        facts.peers[1] = PeerFacts { id: 3, is_connected, is_active, clock_drift_ms: 0 };
+        facts.peers[1] = PeerFacts { id: 3, is_connected, is_active, ..PeerFacts::default() };
     }
     members
 }
@@ -148,6 +149,11 @@ fn the_leader_tells_why_a_member_does_not_respond() {
     assert_eq!(codes(third(true, false)), "member-down");
     assert_eq!(codes(third(false, true)), "wrong-peer-url");
     assert_eq!(codes(third(true, true)), "not-examined");
+    for (is_active, expected) in [(true, "wrong-peer-url"), (false, "member-down")] {
+        let mut members = third(true, is_active);
+        members[1].facts.as_mut().unwrap().peers[1].url_error = "refused".into();
+        assert_eq!(codes(members), expected);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod facts;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,43 +40,65 @@ impl Member {
     }
 
     async fn reports(self: &Arc<Self>) -> Vec<MemberReport> {
-        let mut requests = JoinSet::new();
-        for record in self.members.get().members.clone() {
+        let (membership, mut requests) = (self.members.get(), JoinSet::new());
+        for id in membership.others(self.member_id).map(|peer| peer.id) {
             let member = Arc::clone(self);
-            requests.spawn(async move {
-                let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
-                let facts = if id == member.member_id {
-                    Ok(Some(member.facts().await))
-                } else {
-                    member.facts_of(id).await
-                };
-                let (facts, error) = facts.map_or_else(|error| (None, error), |facts| (facts, String::new()));
-                MemberReport {
-                    id,
-                    name,
-                    peer_urls,
-                    client_urls,
-                    is_learner,
-                    facts,
-                    error,
-                    ..Default::default()
-                }
-            });
+            requests.spawn(async move { (id, member.facts_of(id).await) });
         }
-        requests.join_all().await
+        let mut own = self.facts().await;
+        let mut responses: HashMap<_, _> = requests.join_all().await.into_iter().collect();
+        // While a frozen leader did not respond, the others may have elected a new one.
+        (own.leader, own.term) = (self.status.leader(), self.status.term());
+        for peer in &mut own.peers {
+            if let Some(Err(Failure::WrongUrl(error))) = responses.get(&peer.id) {
+                peer.url_error.clone_from(error);
+            }
+        }
+        responses.insert(self.member_id, Ok(Some(own)));
+        let reports = membership.members.iter().cloned().map(|record| {
+            let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
+            let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
+                Ok(facts) => (facts, String::new()),
+                Err(Failure::WrongUrl(error) | Failure::Other(error)) => (None, error),
+            };
+            MemberReport {
+                id,
+                name,
+                peer_urls,
+                client_urls,
+                is_learner,
+                facts,
+                error,
+                ..MemberReport::default()
+            }
+        });
+        reports.collect()
     }
 
     /// `None` for etcd and for earlier releases of Graven.
-    async fn facts_of(&self, id: u64) -> Result<Option<MemberFacts>, String> {
-        let response = self.request_peer_or_error(id, Request::get(FACTS_PATH), PEER_TIMEOUT).await?;
+    async fn facts_of(&self, id: u64) -> Result<Option<MemberFacts>, Failure> {
+        let response = match self.request_peer_or_error(id, Request::get(FACTS_PATH), PEER_TIMEOUT).await {
+            Ok(response) => response,
+            Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
+            Err(error) => return Err(Failure::Other(error.to_string())),
+        };
         match (response.status, MemberFacts::decode(response.body)) {
             (200, Ok(facts)) if facts.member_id == id => Ok(Some(facts)),
-            (200, Ok(facts)) => Err(format!("the member {:x} responds at its peer URL", facts.member_id)),
+            (200, Ok(facts)) => {
+                Err(Failure::WrongUrl(format!("the member {:x} responds there", facts.member_id)))
+            }
             (404, _) if self.is_connected_to(id) => Ok(None),
-            (412, _) => Err("a member of another cluster responds at its peer URL".to_owned()),
-            (status, _) => Err(format!("its peer URL responds with HTTP status {status} and no facts")),
+            (412, _) => Err(Failure::WrongUrl("a member of another cluster responds there".to_owned())),
+            (status, _) => Err(Failure::Other(format!("its peer URL responds with HTTP status {status}"))),
         }
     }
+}
+
+/// Why a peer reported no facts.
+enum Failure {
+    /// The peer does not listen at its URL.
+    WrongUrl(String),
+    Other(String),
 }
 
 /// Clients and prefixes are only for the root role.

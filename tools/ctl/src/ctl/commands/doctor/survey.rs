@@ -1,6 +1,7 @@
 //! Asks the given endpoints, then the client URLs of members without facts, and merges the responses.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use admin_api::gravenpb::{MemberFacts, MemberReport};
@@ -123,7 +124,10 @@ impl Survey {
     }
 
     fn facts(&self, id: u64) -> Option<MemberFacts> {
-        let view = self.views().filter(|view| view.facts(id).is_some()).min_by_key(|view| view.source)?;
+        let view = self
+            .views()
+            .filter(|view| view.facts(id).is_some())
+            .min_by_key(|view| (view.source, view.member_id != id))?;
         let mut facts = view.facts(id)?.clone();
         // etcd does not export the drift between its members, but it dates its responses.
         for peer in facts.peers.iter_mut().filter(|peer| peer.clock_drift_ms == 0) {
@@ -132,7 +136,7 @@ impl Survey {
                 .find(|view| view.member_id == peer.id)
                 .and_then(|view| view.clock_offset.as_ref());
             if let Some((own, other)) = view.clock_offset.as_ref().zip(other) {
-                peer.clock_drift_ms = (other.start() - own.end()).max(0) + (other.end() - own.start()).min(0);
+                peer.clock_drift_ms = least_drift(own, other);
             }
         }
         Some(facts)
@@ -144,5 +148,21 @@ impl Survey {
         let of_peers = peers.filter_map(|view| Some(&view.member(member.id)?.error)).min();
         let direct = member.client_urls.iter().find_map(|url| self.probe_at(url)?.view.as_ref().err());
         of_peers.or(direct).cloned().unwrap_or_else(|| "no endpoint leads to it".to_owned())
+    }
+}
+
+/// How far the other clock is ahead at least, given the bounds of both. 0 if they may be equal.
+fn least_drift(own: &RangeInclusive<i64>, other: &RangeInclusive<i64>) -> i64 {
+    (other.start() - own.end()).max(0) + (other.end() - own.start()).min(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_response_is_no_clock_drift() {
+        let drifts = [-9000..=500, 4000..=5000, -5000..=-4000].map(|other| least_drift(&(0..=1000), &other));
+        assert_eq!(drifts, [0, 3000, -4000]);
     }
 }
