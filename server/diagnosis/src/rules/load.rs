@@ -47,8 +47,10 @@ fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
 }
 
 fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
-    let soonest = cluster.examined().filter_map(|(_, facts)| time_to_fill(facts)).min();
-    let Some((left_ms, per_second)) = soonest.filter(|(left_ms, _)| *left_ms <= FILL_HORIZON_MS) else {
+    // A follower also grows quickly while it catches up.
+    let estimate =
+        cluster.examined().find(|(member, _)| member.is_leader).and_then(|(_, facts)| time_to_fill(facts));
+    let Some((left_ms, per_second)) = estimate.filter(|(left_ms, _)| *left_ms <= FILL_HORIZON_MS) else {
         return;
     };
     let effect = format!(

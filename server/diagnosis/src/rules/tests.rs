@@ -99,6 +99,7 @@ fn thresholds() {
         ("leader-changes", |_, r| r.leader_changes = 4),
         ("no-leader", |f, _| f.leader = 0),
         ("", |_, r| r.growth_bytes = 80 << 20),
+        ("", |f, r| r.growth_bytes = if f.member_id == 2 { 90 << 20 } else { 0 }),
         ("fast-growth", |_, r| r.growth_bytes = 90 << 20),
         ("runaway-writer", |f, r| (r.growth_bytes, f.loads[0].write_bytes) = (90 << 20, 1 << 20)),
         ("", |_, r| (r.growth_bytes, r.revisions) = (90 << 20, 49)),
