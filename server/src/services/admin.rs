@@ -39,6 +39,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Usage", "RevisionTimes") => {
             admission.admit_unary(usage::check_times, |_| Access::Identity, Member::usage_revision_times)
         }
+        ("About", "Version") => {
+            admission.admit_unary(|_| Ok(()), |_| Access::Identity, Member::about_version)
+        }
         (service, method) => Status::unknown_method(service, method).into(),
     }
 }
