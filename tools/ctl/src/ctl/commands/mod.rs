@@ -112,8 +112,7 @@ macro_rules! commands {
 }
 
 pub(crate) static ROOT: Command =
-    Command { subcommands: commands![&doctor::DOCTOR], etcd_variant: Some(&ETCDCTL), ..COMMON };
-    Command { subcommands: commands![&du::DU, &top::TOP], etcd_variant: Some(&ETCDCTL), ..COMMON };
+    Command { subcommands: commands![&doctor::DOCTOR, &du::DU, &top::TOP], etcd_variant: Some(&ETCDCTL), ..COMMON };
 
 /// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
 static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };
