@@ -7,13 +7,13 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine http2 measure tls wal"),
+    ("bench", "api engine http2 measure resolver tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt console diagnosis discovery engine etcd files front mutants peers replication snapshot spans text tls usage wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front mutants peers replication resolver snapshot spans text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
@@ -21,6 +21,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/console", "admin-api engine front"),
     ("server/diagnosis", "admin-api text"),
     ("server/formats/bolt", ""),
+    ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
@@ -29,16 +30,17 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/peers", "dial front replication tls"),
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial tls"),
+    ("server/support/resolver", ""),
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
     ("server/usage", "admin-api engine files front"),
     ("tests/faults", ""),
-    ("tools", "ctl disk"),
+    ("tools", "ctl disk resolver"),
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt diagnosis discovery engine etcd files replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),

@@ -58,7 +58,7 @@ pub(super) fn from_flags(
     Ok(ClusterOptions {
         strict_reconfig_check: flags.bool("strict-reconfig-check"),
         max_learners: usize::try_from(flags.int("max-learners")).unwrap_or(0),
-        auto_promote: flags.bool("learner-auto-promote"),
+        auto_promote: flags.bool("learner-auto-promote") || flags.bool("auto-join"),
         version: reported_version(flags.text("reported-version"))?,
         election,
         downgrade_check: flags.duration("downgrade-check-time"),
@@ -71,7 +71,7 @@ pub(super) fn from_flags(
     })
 }
 
-fn reported_version(text: &str) -> Result<String, ConfigError> {
+pub(crate) fn reported_version(text: &str) -> Result<String, ConfigError> {
     let version = RELEASES.iter().find_map(|(release, full)| match text.strip_prefix(release)? {
         "" => Some((*full).to_owned()),
         patch => Some(format!("{release}.{}", patch.strip_prefix('.')?.parse::<u16>().ok()?)),

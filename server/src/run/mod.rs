@@ -2,6 +2,7 @@
 
 mod accounts;
 mod assembly;
+mod auto_join;
 mod bootstrap;
 mod continuous_backup;
 mod listener_tls;
@@ -14,7 +15,9 @@ mod self_signed;
 mod sockets;
 mod start_log;
 mod storage;
+mod takeover;
 mod tcp_bind;
+mod users;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,12 +39,14 @@ use crate::systemd::LivenessProbe;
 
 use assembly::Assembled;
 pub use assembly::{Components, Hooks};
+use auto_join::AutoJoin;
 use continuous_backup::BackupSetup;
 use listener_tls::ListenerTls;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
 pub use start_log::{is_failed_start_fatal, log_settings};
+use users::UsersFile;
 
 /// A running member.
 pub struct Server {
@@ -50,6 +55,7 @@ pub struct Server {
     backup: Option<backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
+    join: Option<Arc<AutoJoin>>,
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
 }
@@ -65,22 +71,31 @@ impl Server {
 
     /// Like [`Server::start`], with further settings.
     pub fn start_with(config: &Config, options: StartOptions) -> Result<Server> {
-        Server::try_start(config, options).inspect_err(|error| repair::attempt(error.as_ref()))
+        let join = AutoJoin::new(config, options)?;
+        Server::try_start(config, options, join.as_ref()).inspect_err(|error| match &join {
+            Some(join) if error.is::<Removed>() => join.restart_after_removal(),
+            _ => repair::attempt(error.as_ref()),
+        })
     }
 
-    fn try_start(config: &Config, options: StartOptions) -> Result<Server> {
+    fn try_start(config: &Config, options: StartOptions, join: Option<&Arc<AutoJoin>>) -> Result<Server> {
         // Bind first, so that an address in use fails before any file is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
+        let users = UsersFile::read(options)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let client = peer_links::client(config)?;
+        let config = &*takeover::prepare(config, options, &client, &sockets, &listener_tls)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
-        let client = peer_links::client(config)?;
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
-        let mut opened = storage::open(config, options, &client, &metrics)?;
+        let entered =
+            join.map_or(Ok(None), |join| join.enter(config, options, &client, (&sockets, &listener_tls)))?;
+        let mut opened = storage::open(config, options, &client, &metrics, entered)?;
+        join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity))?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
@@ -88,11 +103,17 @@ impl Server {
         let (assembled, loops) =
             assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
         let mut server = Server::run_loops(config, options, assembled, loops, sockets.of_clients())?;
-        server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
+        server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
         server.assembled.wait_until_ready(config)?;
+        if let Some(users) = users {
+            users.apply(&server.assembled.member);
+            server.assembled.links.removal.check()?;
+        }
+        server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();
         repair::remove_old_quarantines(config);
+        takeover::keep_version(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
@@ -126,6 +147,7 @@ impl Server {
             backup: None,
             assembled,
             exporter,
+            join: None,
             grace: config.cluster.request_timeout(),
             client_addresses,
         })
@@ -149,6 +171,12 @@ impl Server {
 
     /// Transfers leadership, drains requests in progress, then closes the log and the engine.
     pub fn stop(self) -> Result<()> {
+        if let Some(join) = &self.join {
+            join.shrink_before_stop(&self.assembled.member);
+            if self.assembled.links.removal.check().is_err() {
+                self.assembled.links.removal.wait();
+            }
+        }
         info!("closing etcd server");
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.

@@ -1,6 +1,7 @@
 //! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
 //! validates and authorizes each request before its handler runs.
 
+mod about;
 mod admin;
 mod admission;
 mod auth;
@@ -8,6 +9,7 @@ mod auth_retry;
 mod cluster;
 mod concurrency;
 mod console;
+mod conversion_probes;
 mod debug;
 mod doctor;
 mod error_precedence;
@@ -29,6 +31,7 @@ mod watch;
 mod while_available;
 
 pub use crate::deprecated::services::*;
+pub(crate) use conversion_probes::ConversionProbes;
 pub(crate) use http::METRICS;
 pub use peer_http::PeerHttpHandler;
 pub use router::Router;

@@ -1,13 +1,13 @@
 //! Tests that need several members, each in its own process.
 
 mod abandoned_calls;
+mod auto_join;
 mod backups;
 mod bootstrap;
 mod corruption;
 mod leader_transfer;
 mod leases;
 mod log_lines;
-mod manual;
 mod metrics;
 mod offline_check;
 mod outages;
@@ -19,4 +19,6 @@ mod repair;
 mod restore;
 mod retry;
 mod snapshots;
+mod usage;
+mod users_file;
 mod versions;
