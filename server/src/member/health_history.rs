@@ -98,7 +98,12 @@ impl Readings {
     fn recent(&self, now: Instant, counters: &Counters) -> Option<RecentFacts> {
         let (start, oldest) = self.counters.front()?;
         let slow_since = self.slow_watchers_since.filter(|_| counters.slow_watchers > 0);
+        // Between compactions the size rises and falls. Only what exceeds the earlier peaks is growth.
+        let sizes = || self.counters.iter().map(|(_, reading)| reading.quota_used_bytes);
+        let peaks = sizes().zip(sizes().skip(1)).filter(|(size, next)| next < size).map(|(size, _)| size);
+        let baseline = peaks.fold(oldest.quota_used_bytes, u64::max);
         Some(RecentFacts {
+            growth_bytes: counters.quota_used_bytes.cast_signed() - baseline.cast_signed(),
             leader_changes: self.leader_changes.iter().map(|(_, count)| count).sum(),
             slow_watchers_ms: slow_since.map_or(0, |since| (now - since).as_millis() as u64),
             ..counters.since(oldest, now - *start)
@@ -151,6 +156,17 @@ impl Member {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn history_that_is_compacted_again_and_again_is_no_growth() {
+        let growth = |size: fn(u64) -> u64| {
+            let (start, mut readings) = (Instant::now(), Readings::default());
+            let reading = |second: u64| Counters { quota_used_bytes: size(second), ..Counters::default() };
+            (0..=19).for_each(|second| readings.record(start + Duration::from_secs(second), reading(second)));
+            readings.recent(start + Duration::from_secs(19), &reading(19)).unwrap().growth_bytes
+        };
+        assert_eq!([growth(|second| second), growth(|second| second % 10)], [19, 0]);
+    }
 
     #[test]
     fn troubles_leave_their_windows() {

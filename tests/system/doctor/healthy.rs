@@ -35,7 +35,7 @@ fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
             Ok::<_, tonic::Status>(())
         });
     }
-    repeat(&cluster[0].client(), 10_000, async |client, _| {
+    repeat(&cluster[0].client(), 5000, async |client, _| {
         let revision = client.put("/compactor", "").await? - 5000;
         client.kv().compact(CompactionRequest { revision: revision.max(1), physical: false }).await
     });
@@ -77,6 +77,8 @@ async fn a_cluster_under_load_has_no_findings() -> Result<()> {
 async fn a_minute_under_full_load_has_no_findings() -> Result<()> {
     let fixture = Fixture::start(graven(3)).await?;
     start_load(&fixture.cluster, 8, 0);
+    // Until history is first compacted, its growth looks like that of a runaway writer.
+    tokio::time::sleep(Duration::from_secs(15)).await;
     let runs = stays_quiet(&fixture.cluster, Duration::from_secs(60)).await?;
     println!("no findings in {runs} runs\n{}", doctor(&fixture.cluster, &[0], &[]).await?.stdout);
     println!("{} writes", fixture.cluster.put("last", "").await?);

@@ -29,7 +29,7 @@ fn background_load(fixture: &Fixture, member: usize) {
 
 #[tokio::test]
 async fn runaway_writer() -> Result<()> {
-    let fixture = Fixture::start(graven(3).flags(&["--quota-backend-bytes=100000000"])).await?;
+    let fixture = Fixture::start(graven(3).flags(&["--quota-backend-bytes=40000000"])).await?;
     background_load(&fixture, 0);
     repeat(&fixture.cluster[1].client(), 20, async |client, round| {
         client.put(&format!("/events/{round}"), &"x".repeat(20_000)).await

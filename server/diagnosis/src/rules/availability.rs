@@ -186,10 +186,12 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         Problem::new(Warning, "member-not-started", cause, remedy)
     } else {
         let cause = format!("the member is stopped, frozen or cut off ({error}){risk}");
-        let remedy = format!(
-            "Start it, or read the last line of its log. If its data is lost, run `gravenctl member remove {id:x}` and \
-             add it again."
-        );
+        let mut remedy = "Start it, or read the last line of its log.".to_owned();
+        // A removal needs a quorum.
+        if running.len() > down.len() {
+            remedy +=
+                &format!(" If its data is lost, run `gravenctl member remove {id:x}` and add it again.");
+        }
         Problem::new(Warning, "member-down", cause, remedy)
     })
 }

@@ -85,10 +85,10 @@ impl Member {
         match (response.status, MemberFacts::decode(response.body)) {
             (200, Ok(facts)) if facts.member_id == id => Ok(Some(facts)),
             (200, Ok(facts)) => {
-                Err(Failure::WrongUrl(format!("the member {:x} responds there", facts.member_id)))
+                Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))
             }
             (404, _) if self.is_connected_to(id) => Ok(None),
-            (412, _) => Err(Failure::WrongUrl("a member of another cluster responds there".to_owned())),
+            (412, _) => Err(Failure::WrongUrl("a member of another cluster responds at that URL".to_owned())),
             (status, _) => Err(Failure::Other(format!("its peer URL responds with HTTP status {status}"))),
         }
     }

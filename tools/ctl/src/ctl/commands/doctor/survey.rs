@@ -147,7 +147,7 @@ impl Survey {
         let peers = self.views().filter(|view| view.source == Source::Diagnose);
         let of_peers = peers.filter_map(|view| Some(&view.member(member.id)?.error)).min();
         let direct = member.client_urls.iter().find_map(|url| self.probe_at(url)?.view.as_ref().err());
-        of_peers.or(direct).cloned().unwrap_or_else(|| "no endpoint leads to it".to_owned())
+        of_peers.or(direct).cloned().unwrap_or_else(|| "its client URL is unknown".to_owned())
     }
 }
 
