@@ -322,6 +322,8 @@ fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
 }
 
 #[cfg(test)]
+mod conversion_tests;
+#[cfg(test)]
 pub(crate) mod power_cuts;
 #[cfg(test)]
 mod tests;

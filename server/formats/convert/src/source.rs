@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bolt::{Entry, Reader, Source};
 use engine::Store;
+use rustix::buffer::spare_capacity;
 use snapshot::{Compacted, Membership};
 
 use crate::Error;
@@ -80,6 +81,11 @@ impl Source for Counted<'_> {
         if before / PROGRESS_BYTES != self.bytes.get() / PROGRESS_BYTES {
             (self.progress)(self.bytes.get());
         }
-        Source::read(&self.file, offset, length)
+        // Unlike `read_exact_at`, this does not first fill the buffer with zeros.
+        let mut bytes = Vec::with_capacity(length.max(1));
+        match rustix::io::pread(&self.file, spare_capacity(&mut bytes), offset) {
+            Ok(read) if read == length => Ok(Cow::Owned(bytes)),
+            _ => Source::read(&self.file, offset, length),
+        }
     }
 }

@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use engine::{Applied, OsFile, Store, SystemBucket};
 use etcd::{Directory, HardState, RaftState, TornTail};
@@ -15,6 +18,7 @@ use crate::source::Database;
 use crate::space::Needs;
 use crate::{Directories, Error, Release, Swap};
 
+const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The log's header of an entry, rounded up.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
@@ -98,8 +102,7 @@ impl Takeover {
     pub fn run(self, segment_bytes: u64, progress: &dyn Fn(u64)) -> Result<Vec<PathBuf>, Error> {
         self.check_space(segment_bytes)?;
         let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
-        self.write_database(&swap.new_member_dir().join("db"), progress)?;
-        self.write_log(&swap.new_wal_dir(), segment_bytes)?;
+        self.write_files(&swap.new_member_dir().join("db"), &swap.new_wal_dir(), segment_bytes, progress)?;
         swap.write(files::MARKER, &files::new_marker())?;
         swap.write(GUARD, GUARD_TEXT)?;
         if let Some(release) = self.release {
@@ -119,10 +122,39 @@ impl Takeover {
         check(2 * self.database.file_bytes()).or_else(|_| check(self.database.store_bytes()?))
     }
 
+    /// Building the database is bound by the CPU. Meanwhile a second thread keeps the disk busy: it writes the log, and
+    /// then syncs the database again and again, so that the last sync has little to wait for.
+    fn write_files(
+        &self,
+        database: &Path,
+        wal_dir: &Path,
+        segment_bytes: u64,
+        progress: &dyn Fn(u64),
+    ) -> Result<(), Error> {
+        // Creates the file as a member does.
+        OsFile::open(database).map_err(Error::io("create", database))?;
+        thread::scope(|scope| {
+            let (is_building, ended) = mpsc::channel::<()>();
+            let write = move || {
+                self.write_log(wal_dir, segment_bytes)?;
+                let file = File::open(database).map_err(Error::io("open", database))?;
+                while ended.recv_timeout(SYNC_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    file.sync_data().map_err(Error::io("sync", database))?;
+                }
+                Ok(())
+            };
+            let writer = thread::Builder::new().name("graven-convert".into()).spawn_scoped(scope, write);
+            let writer = writer.map_err(Error::io("start a thread for", wal_dir))?;
+            let built = self.write_database(database, progress);
+            drop(is_building);
+            built.and(writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })
+    }
+
     fn write_database(&self, path: &Path, progress: &dyn Fn(u64)) -> Result<(), Error> {
-        // Creates the file as a member does, but writes it through the page cache, where the member will find it.
-        let file = OsFile::open(path).and_then(|_| File::options().read(true).write(true).open(path));
-        let file = OsFile::new(file.map_err(Error::io("create", path))?).named(path);
+        // Writes through the page cache, where the member will find the pages.
+        let file = File::options().read(true).write(true).open(path);
+        let file = OsFile::new(file.map_err(Error::io("open", path))?).named(path);
         let mut store = Store::open(Arc::new(file), engine::Options::default()).map_err(Error::at(path))?;
         self.database.restore_into(&mut store, progress)?;
         let etcd::Position { index, term } = self.state.applied;

@@ -114,11 +114,12 @@ impl Journal {
     pub(super) fn undo(&self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         for Move { from, to } in self.moves.iter().rev() {
             let (from, to) = (dirs.path(from), dirs.path(to));
+            // A killed process may not have synced its last rename, in either direction.
+            sync_parents(disk, &from, &to)?;
             if !exists(&from) {
                 disk.rename(&to, &from).map_err(Error::io("put back", &to))?;
+                sync_parents(disk, &to, &from)?;
             }
-            // Also without a rename, because a killed process may not have synced its last one.
-            sync_parents(disk, &to, &from)?;
         }
         Ok(())
     }

@@ -57,6 +57,11 @@ impl Swap {
         if exists(&fence) {
             return Err(Error::unusable(&fence, "the conversion needs this name: move the file away"));
         }
+        // A recovery without the member's `--wal-dir` has not seen these files.
+        let stale = dirs.wal().join(STAGING);
+        if exists(&stale) {
+            fs::remove_dir_all(&stale).map_err(Error::io("remove", &stale))?;
+        }
         let found = member.metadata().map_err(Error::io("stat", &member))?;
         let log_root = if dirs.has_separate_log() { Root::Wal } else { Root::Member };
         let swap =

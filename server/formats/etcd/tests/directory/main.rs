@@ -1,5 +1,6 @@
 //! Reads back written directories, and distinguishes torn writes from corruption.
 
+mod raft_state;
 mod support;
 
 use std::fs::{self, File};

@@ -71,6 +71,7 @@ async fn uncommitted_tail(programs: &Programs) -> anyhow::Result<()> {
         "not the intended state: {before:?}"
     );
     let silent_url = cluster[1].peer_url();
+    refusals::outdated_peer(programs, &mut cluster[0], &silent_url).await?;
     take_over_while_probed(programs, &mut cluster[0], &silent_url).await?;
     cluster[0].kill()?;
     programs.export(&cluster[0], &[]).await?;

@@ -1,6 +1,8 @@
 //! Directories that can't be converted: each is rejected with its cause, and stays as it is.
 
 use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
@@ -25,6 +27,25 @@ async fn is_refused_unchanged(programs: &Programs, member: &mut Member, cause: &
     let before = dir_contents(&member.data_dir());
     is_refused(programs, member, cause).await?;
     ensure!(dir_contents(&member.data_dir()) == before, "the refusal with {cause:?} has changed files");
+    Ok(())
+}
+
+/// `peer_url` is that of a stopped member. A stand-in answers there as etcd 3.5.1.
+pub(super) async fn outdated_peer(
+    programs: &Programs,
+    member: &mut Member,
+    peer_url: &str,
+) -> anyhow::Result<()> {
+    let listener = TcpListener::bind(peer_url.trim_start_matches("http://"))?;
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept()?;
+        drop(listener);
+        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+        let body = r#"{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}"#;
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    });
+    is_refused_unchanged(programs, member, "runs etcd 3.5.1 and needs 3.5.36").await?;
+    println!("an outdated peer is rejected");
     Ok(())
 }
 

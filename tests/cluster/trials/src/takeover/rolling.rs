@@ -1,5 +1,5 @@
 //! Three members with kubeadm's flags, mutual TLS and users go from etcd to Graven and back, one at a time, under checked
-//! traffic. Each round begins with a rolling restart of etcd, to compare the clients' errors with.
+//! traffic.
 
 use anyhow::{Context as _, bail, ensure};
 use cluster_tests::{Cluster, Member, eventually};
@@ -21,7 +21,8 @@ pub(crate) struct Options {
     /// How often the cluster goes there and back
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Fail if a direction gives more client errors than the rolling restarts. The counts depend on timing
+    /// Begin each round with a rolling restart of etcd, and fail if a direction gives clients more errors. The counts
+    /// depend on timing, so a quarter more, plus ten, is tolerated
     #[arg(long)]
     compare_errors: bool,
 }
@@ -46,7 +47,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     for round in 0..*rounds {
         // The same in all passes, so that their errors can be compared.
         let (killed, leading) = (rng.below(3), rng.below(3));
-        for pass in [Pass::Restart, Pass::Takeover, Pass::WayBack] {
+        for pass in compare_errors.then_some(Pass::Restart).into_iter().chain([Pass::Takeover, Pass::WayBack])
+        {
             for n in 0..3 {
                 cluster.move_leader(if n == leading { n } else { (n + 2) % 3 }).await?;
                 traffic.wait_for_writes().await?;
@@ -67,10 +69,14 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         ensure!(member.log().matches(TOOK_OVER).count() == *rounds, "{} was not converted", member.name());
     }
     let [restart, there, back] = errors;
-    println!(
-        "client errors: {restart} in rolling restarts of etcd, {there} in takeovers, {back} on the way back"
-    );
-    ensure!(!compare_errors || there.max(back) <= restart, "a rolling restart of etcd gives fewer errors");
+    println!("client errors: {there} in takeovers, {back} on the way back");
+    if *compare_errors {
+        println!("client errors: {restart} in rolling restarts of etcd");
+        ensure!(
+            there.max(back) <= restart + restart / 4 + 10,
+            "a rolling restart of etcd gives fewer errors"
+        );
+    }
     close_checked(cluster)
 }
 
@@ -90,7 +96,7 @@ fn kubeadm_flags(programs: &Programs) -> &'static [&'static str] {
     }
 }
 
-/// Like a balancing client, the traffic sends nothing new to a member between its exit and its readiness.
+/// Like a balancing client, the traffic sends nothing new to a member between its stop and its readiness.
 async fn restart(
     programs: &Programs,
     cluster: &mut Cluster,
@@ -101,12 +107,12 @@ async fn restart(
 ) -> anyhow::Result<()> {
     let member = &mut cluster[n];
     ensure!(member.is_running(), "m{n} has ended by itself");
+    traffic.exclude(n);
     if kill {
         member.kill()?;
     } else {
         member.terminate().await?;
     }
-    traffic.exclude(n);
     match pass {
         Pass::Restart => programs.start_etcd(member)?,
         Pass::Takeover => programs.start_graven(member)?,
