@@ -37,7 +37,6 @@ mod arch;
 mod descriptors;
 mod limits;
 mod logging;
-mod os_error;
 mod run;
 #[cfg(test)]
 mod simulation;
@@ -46,6 +45,8 @@ mod transport;
 mod version;
 mod wal_method;
 mod wire;
+
+use listen::os_error;
 
 pub use arch::unsupported_arch;
 pub use config::flag_table;

@@ -1,4 +1,4 @@
-//! `graven`: one member.
+//! `graven`: one member, or a proxy.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -23,6 +23,23 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(1);
     }
+    match proxy::parse(std::env::args_os().skip(1)) {
+        proxy::Parsed::NoProxy => {}
+        proxy::Parsed::Run(command) => {
+            return run_proxy(&command).unwrap_or_else(|error| {
+                print_error(&format!("Error: {error:#}"));
+                ExitCode::from(1)
+            });
+        }
+        proxy::Parsed::Help(text) => {
+            print(&text);
+            return ExitCode::SUCCESS;
+        }
+        proxy::Parsed::Invalid(text) => {
+            print_error(&text);
+            return ExitCode::from(1);
+        }
+    }
     let args = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let environment = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
@@ -46,13 +63,7 @@ fn main() -> ExitCode {
     match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,
         Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
-        Ok(Some(signal)) => {
-            if !is_init() {
-                // Die by the signal, so that the shell sees it, as with etcd.
-                let _ = signal_hook::low_level::emulate_default_handler(signal);
-            }
-            ExitCode::SUCCESS
-        }
+        Ok(Some(signal)) => exit_by(signal),
         Err(error) => {
             let error = server::error_chain(error.as_ref());
             let fatal = server::is_failed_start_fatal(&config, &error);
@@ -77,13 +88,33 @@ fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
     manager.ready();
     manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
     let signal = signals.wait(server.removal()).context("cannot start the removal thread")?;
-    if let Some(signal) = signal {
-        let name = if signal == SIGINT { "interrupt" } else { "terminated" };
-        info!(signal = name, "received signal; shutting down");
-    }
     manager.stopping();
     server.stop()?;
     Ok(signal)
+}
+
+/// Runs a proxy until a stop signal.
+fn run_proxy(command: &proxy::Command) -> Result<ExitCode> {
+    let mut signals = StopSignals::listen().context("cannot listen for signals")?;
+    let (level, outputs) = (command.log_level().to_owned(), vec![server::LogOutput::Stderr]);
+    server::start_log(&Logging { level, format: server::LogFormat::Json, outputs, rotation: None })
+        .map_err(anyhow::Error::msg)?;
+    server::raise_descriptor_limit();
+    let proxy = command.start()?;
+    let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
+    manager.ready();
+    let signal = signals.next();
+    manager.stopping();
+    proxy.stop();
+    Ok(signal.map_or(ExitCode::SUCCESS, exit_by))
+}
+
+/// Dies by the signal, so that the shell sees it, as with etcd.
+fn exit_by(signal: i32) -> ExitCode {
+    if !is_init() {
+        let _ = signal_hook::low_level::emulate_default_handler(signal);
+    }
+    ExitCode::SUCCESS
 }
 
 /// SIGINT and SIGTERM. A signal during startup, or a second signal, exits immediately. That is safe because all
@@ -116,8 +147,15 @@ impl StopSignals {
             removal.wait();
             waiting.close();
         })?;
+        Ok(self.next())
+    }
+
+    fn next(&mut self) -> Option<i32> {
         self.exit_immediately.store(false, Ordering::SeqCst);
-        Ok(self.signals.forever().next())
+        let signal = self.signals.forever().next()?;
+        let name = if signal == SIGINT { "interrupt" } else { "terminated" };
+        info!(signal = name, "received signal; shutting down");
+        Some(signal)
     }
 }
 

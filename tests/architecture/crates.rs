@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text tls wal",
+        "api backup bolt discovery engine etcd files front listen mutants peers proxy replication snapshot spans text tls wal",
     ),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
@@ -24,19 +24,25 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/front", "http2 spans text tls"),
     ("server/front/http2", ""),
     ("server/peers", "dial front replication tls"),
+    ("server/proxy", "api dial discovery front listen pflag text tls"),
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial tls"),
+    ("server/support/listen", "files tls"),
+    ("server/support/pflag", "text"),
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
     ("tests/faults", ""),
     ("tools", "ctl disk"),
     // The clients do not depend on the server.
-    ("tools/ctl", "api backup bench bolt discovery engine etcd files replication snapshot text tls wal"),
+    (
+        "tools/ctl",
+        "api backup bench bolt discovery engine etcd files pflag replication snapshot text tls wal",
+    ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),
     ("tools/disk/honesty", "files measure wal"),
-    ("tools/package", "bench ctl disk server"),
+    ("tools/package", "bench ctl disk pflag proxy server"),
     ("wal", "mutants"),
 ];
 

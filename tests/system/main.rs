@@ -22,4 +22,5 @@ mod kill9;
 mod member;
 mod parsers;
 mod process;
+mod proxy;
 mod security;

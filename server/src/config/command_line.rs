@@ -42,12 +42,6 @@ impl fmt::Display for FlagError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Usage(text) | Self::Refused(text) => f.write_str(text),
-            Self::Positional(word) if ["gateway", "grpc-proxy"].contains(&word.as_str()) => {
-                write!(
-                    f,
-                    "{word:?} is not a valid flag: Graven has no such command, but etcd's works with Graven"
-                )
-            }
             Self::Positional(word) => write!(f, "{word:?} is not a valid flag"),
             Self::Shadowed { env } => write!(f, "{SHADOWED}: {env}"),
             Self::Absent { flag } => {
@@ -328,7 +322,10 @@ fn is_quoted(value: &str) -> bool {
 
 /// The text of `--help`.
 pub fn help() -> String {
-    let mut text = String::from("Usage:\n\n  graven [flags]\n    Start a member.\n\nFlags:\n\n");
+    let mut text = String::from(
+        "Usage:\n\n  graven [flags]\n    Start a member.\n\n  graven gateway start [flags]\n    Start a TCP gateway.\n\n  \
+         graven grpc-proxy start [flags]\n    Start a gRPC proxy.\n\nFlags:\n\n",
+    );
     for flag in FLAGS {
         let note = match flag.effect {
             Effect::Used if flag.own => " (not in etcd)",

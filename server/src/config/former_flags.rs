@@ -47,8 +47,7 @@ const fn unused(name: &'static str, kind: Kind, advice: &'static str) -> FormerF
 }
 
 const V2_API: &str = "the v2 API is gone, and clients must use the v3 API";
-const V2_PROXY: &str =
-    "the v2 proxy is gone, but etcd's `etcd grpc-proxy` and `etcd gateway` work with Graven";
+const V2_PROXY: &str = "the v2 proxy is gone; use `graven grpc-proxy start` or `graven gateway start`";
 const V2_DISCOVERY: &str =
     "use --discovery-token with --discovery-endpoints, --discovery-srv or --initial-cluster";
 

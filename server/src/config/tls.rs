@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Suite, Version};
 
+pub use listen::SelfSigned;
+
 use super::command_line::Flags;
 use super::urls::{Listener, Security};
 use super::{ConfigError, reject};
@@ -19,15 +21,6 @@ pub struct Tls {
     pub ignores_auto: bool,
     /// The certificate and key for outgoing connections, instead of the listener's.
     pub dials_with: Option<(PathBuf, PathBuf)>,
-}
-
-/// The parameters of a self-signed certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SelfSigned {
-    /// The hosts for which it is valid.
-    pub hosts: Vec<String>,
-    /// Its validity in years.
-    pub years: u64,
 }
 
 struct FlagNames {

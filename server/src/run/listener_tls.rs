@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use front::tls::{ClientCertificateMonitor, Suite, Tls};
 use tracing::{info, warn};
 
-use super::self_signed;
 use crate::config::{self, Config, Listener, Security};
 use crate::metrics::Metrics;
 
@@ -46,7 +45,7 @@ impl ListenerTls {
     pub(super) fn make(&mut self, config: &Config) -> Result<()> {
         let make = |kind, tls: &config::Tls, listeners: &[Listener]| match &tls.made {
             Some(made) if is_needed(listeners) => {
-                self_signed::make(&tls.settings.certificate, &tls.settings.key, made)
+                listen::make_self_signed(&tls.settings.certificate, &tls.settings.key, made)
                     .with_context(|| format!("failed to get {kind} self-signed certs"))?;
                 open(kind, tls).map(Some)
             }

@@ -9,11 +9,9 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
-mod self_signed;
 mod sockets;
 mod start_log;
 mod storage;
-mod tcp_bind;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

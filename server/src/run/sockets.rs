@@ -13,7 +13,6 @@ use front::loops::{self, BoundSocket, Protocols};
 use tracing::{info, warn};
 
 use super::listener_tls::ListenerTls;
-use super::tcp_bind;
 use crate::config::{Address, Config, Listener, Security};
 use crate::descriptors;
 use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS};
@@ -133,7 +132,7 @@ fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
 
 fn bind(address: &Address, configured: &[SocketAddr], reuse_port: bool) -> Result<BoundSocket> {
     match address {
-        Address::Tcp(tcp) => tcp_bind::bind(*tcp, configured, reuse_port)
+        Address::Tcp(tcp) => listen::bind(*tcp, configured, reuse_port)
             .map(BoundSocket::Tcp)
             .map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error))),
         Address::Unix(path) => bind_unix(path)

@@ -56,7 +56,8 @@ macro_rules! services {
 }
 
 impl Client {
-    pub(crate) fn new(address: SocketAddr) -> Self {
+    /// A client of the member or proxy at this address.
+    pub fn new(address: SocketAddr) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .expect("a socket address is a valid URL authority");
         Self { channel: endpoint.timeout(CALL_TIMEOUT).connect_lazy(), token: Token::default() }

@@ -27,12 +27,15 @@ struct Flags {
     /// Defragments the subject continuously.
     #[arg(long)]
     defragment: bool,
+    /// The subject is a gRPC proxy: leaves out the JSON gateway and the hashes.
+    #[arg(long)]
+    proxy: bool,
 }
 
 #[tokio::main(flavor = "current_thread")]
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
-    let Flags { reference, subject, seed, requests, lie, users, defragment } = Flags::parse();
+    let Flags { reference, subject, seed, requests, lie, users, defragment, proxy } = Flags::parse();
     let seed = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_TWIN_SEED"));
     println!("twin: seed {seed}, {requests} requests");
     let maintenance_loop = match defragment {
@@ -45,7 +48,7 @@ async fn main() -> ExitCode {
         },
         false => None,
     };
-    let options = Options { reference, subject, seed, requests, planted_fault: lie };
+    let options = Options { reference, subject, seed, requests, planted_fault: lie, is_proxy: proxy };
     let outcome = if users { run_users(&options).await } else { run(&options).await };
     if let Some(maintenance_loop) = maintenance_loop {
         let times = maintenance_loop.defragmentations();

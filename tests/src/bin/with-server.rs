@@ -1,13 +1,14 @@
 //! Starts servers on empty data directories, runs a command with their addresses, and stops them.
 //!
 //! Each `--server PROGRAM` starts one server. In the command, `{0}`, `{1}` and so on are replaced by their HOST:PORT.
+//! With `--proxy`, that is the address of the server's proxy.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use clap::Parser;
-use test_support::Server;
+use test_support::{Proxy, Server};
 
 #[derive(Parser)]
 #[command(about)]
@@ -18,6 +19,15 @@ struct Flags {
     /// A flag for every server.
     #[arg(long = "flag", allow_hyphen_values = true)]
     flags: Vec<String>,
+    /// A binary whose proxy stands before a server. May be repeated: the last one is for the last server.
+    #[arg(long = "proxy")]
+    proxies: Vec<PathBuf>,
+    /// `grpc-proxy` or `gateway`.
+    #[arg(long, default_value = "grpc-proxy")]
+    proxy_kind: String,
+    /// A flag for every proxy.
+    #[arg(long = "proxy-flag", allow_hyphen_values = true)]
+    proxy_flags: Vec<String>,
     #[arg(trailing_var_arg = true, required = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -40,15 +50,25 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     for program in &flags.servers {
         servers.push(Server::start_binary(program, &extra)?);
     }
+    let (mut endpoints, mut proxies): (Vec<_>, _) =
+        (servers.iter().map(Server::endpoint).collect(), Vec::new());
+    for (program, endpoint) in flags.proxies.iter().rev().zip(endpoints.iter_mut().rev()) {
+        let mut words = vec!["--endpoints", endpoint];
+        words.extend(flags.proxy_flags.iter().map(String::as_str));
+        let proxy = Proxy::start(program, &flags.proxy_kind, &words)?;
+        *endpoint = proxy.address().to_string();
+        proxies.push(proxy);
+    }
     let mut words = flags.command.iter().map(|word| {
-        servers
+        endpoints
             .iter()
             .enumerate()
-            .fold(word.clone(), |word, (n, server)| word.replace(&format!("{{{n}}}"), &server.endpoint()))
+            .fold(word.clone(), |word, (n, endpoint)| word.replace(&format!("{{{n}}}"), endpoint))
     });
     let program = words.next().context("clap requires a command")?;
     let status =
         Command::new(&program).args(words).status().with_context(|| format!("{program} does not run"))?;
+    drop(proxies);
     for (program, server) in flags.servers.iter().zip(&servers) {
         // etcd exits by re-raising the signal, so the status is not checked.
         let stopped = server.terminate().with_context(|| format!("{} does not stop", program.display()))?;

@@ -38,6 +38,8 @@ pub struct Options {
     pub requests: usize,
     /// A fault to plant in the subject's responses.
     pub planted_fault: Option<PlantedFault>,
+    /// The subject is a gRPC proxy. It has no JSON gateway, and a namespace changes the hashes, so both are left out.
+    pub is_proxy: bool,
 }
 
 /// The statistics of a run.
@@ -75,7 +77,7 @@ impl fmt::Display for Report {
             writeln!(f, "{count:>10} {text}")?;
         }
         writeln!(f, "{:>8} events, checked {} times at watchers", self.events, self.delivered)?;
-        write!(f, "{:>8} compactions with equal hashes; last revision {}", self.compactions, self.revision)
+        write!(f, "{:>8} compactions; last revision {}", self.compactions, self.revision)
     }
 }
 
@@ -88,6 +90,7 @@ struct Run {
     expectations: BTreeMap<(usize, i64), WatchExpectation>,
     report: Report,
     planted_fault: Option<PlantedFault>,
+    is_proxy: bool,
 }
 
 /// Runs to the end. The first difference is returned as an error.
@@ -105,6 +108,7 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
         expectations: BTreeMap::new(),
         report: Report::default(),
         planted_fault: options.planted_fault,
+        is_proxy: options.is_proxy,
     };
     let initial_range =
         Request::Range(RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() });
@@ -179,6 +183,11 @@ impl Run {
 
     /// Sends a request that has one response to both servers and compares them. Returns whether it was rejected.
     async fn exchange(&mut self, request: &Request) -> anyhow::Result<bool> {
+        let request = match request {
+            Request::HashKv(_) if self.is_proxy => return Ok(false),
+            Request::Other(step) if self.is_proxy => &Request::Other(step.in_grpc()),
+            request => request,
+        };
         let (reference, subject) =
             tokio::join!(self.reference.response(request), self.subject.response(request));
         let (mut reference, mut subject) = (reference.context("reference")?, subject.context("subject")?);

@@ -31,6 +31,10 @@ impl Step {
         Step { is_json: CALLS.iter().any(|call| call.path == self.path), ..self }
     }
 
+    pub(super) fn in_grpc(&self) -> Step {
+        Step { is_json: false, ..self.clone() }
+    }
+
     pub(super) fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or_default()
     }

@@ -45,6 +45,7 @@ struct Run {
     report: Report,
     differences: Vec<String>,
     has_planted_fault: bool,
+    is_proxy: bool,
 }
 
 /// Runs to the end. The first difference is returned as an error. Both servers must be empty.
@@ -53,7 +54,8 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let (rng, report) = (SeededRng::new(options.seed), Report::default());
     let (sessions, differences, has_planted_fault) =
         (Vec::new(), Vec::new(), options.planted_fault.is_some());
-    let mut run = Run { targets, rng, sessions, report, differences, has_planted_fault };
+    let mut run =
+        Run { targets, rng, sessions, report, differences, has_planted_fault, is_proxy: options.is_proxy };
     run.begin().await.with_context(|| format!("at the beginning of seed {}", options.seed))?;
     run.verify()?;
     for number in 1..=options.requests {
@@ -263,6 +265,7 @@ impl Run {
 
     /// Returns the response of the reference.
     async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<Summary> {
+        let step = if self.is_proxy { &step.in_grpc() } else { step };
         let call = |at: usize| self.targets[at].call(step, caller.map(|caller| caller.tokens[at].as_str()));
         let (reference, subject) = tokio::try_join!(call(0), call(1)).with_context(|| format!("{step:?}"))?;
         self.compare(caller, step, &reference, subject);

@@ -3,6 +3,7 @@
 //! - [`binary`] finds a binary of the workspace.
 //! - [`Process`] runs a command, collects its log, and waits for log lines and for its exit.
 //! - [`Server`] is a single-member cluster in a [`Process`], with its own data directory and [`Port`]s.
+//! - [`Proxy`] is a gateway or a gRPC proxy in a [`Process`].
 //! - [`http`] sends requests byte for byte over any blocking stream.
 //!
 //! Many threads and many test processes may use the harness at the same time.
@@ -11,6 +12,7 @@ mod binary;
 pub mod http;
 mod port;
 mod process;
+mod proxy;
 mod server;
 
 use std::time::{Duration, Instant};
@@ -18,6 +20,7 @@ use std::time::{Duration, Instant};
 pub use binary::{binary, is_graven, server_binary};
 pub use port::Port;
 pub use process::{Process, Signal};
+pub use proxy::Proxy;
 pub use server::Server;
 
 /// The upper bound of every wait. It is generous because the machine may be busy: only a failing test reaches it.

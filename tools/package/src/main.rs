@@ -3,6 +3,7 @@
 //! They come from the flag definitions, so they cannot get out of date. `tools/package/build` packages them.
 
 mod configuration;
+mod proxy_commands;
 mod server_flags;
 
 use std::fs;
@@ -29,7 +30,7 @@ const SHELLS: [(Shell, &str); 3] = [
 fn main() -> anyhow::Result<()> {
     let dir = Arguments::parse().dir;
     let programs = [
-        server_flags::definition(),
+        server_flags::definition().subcommands(proxy_commands::definitions()).disable_help_subcommand(true),
         ctl::gravenctl_definition(),
         ctl::gravenutl_definition(),
         disk::definition(),

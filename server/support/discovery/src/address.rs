@@ -4,6 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio_rustls::TlsConnector;
 
 /// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +76,13 @@ impl Address {
             _ => return Err("it has no port; expected HOST:PORT".to_owned()),
         }
         Ok(Address { place: Target::Host(authority.to_owned()), is_secure })
+    }
+
+    /// Connects to it, with a TLS handshake if `tls` is given.
+    pub async fn connect(&self, tls: Option<&TlsConnector>) -> io::Result<Box<dyn Stream>> {
+        let stream = self.place.connect().await?;
+        let Some(tls) = tls else { return Ok(stream) };
+        Ok(Box::new(tls.connect(tls::server_name(self.server_name()), stream).await?))
     }
 
     /// The name to verify in the server's certificate. For a Unix socket it is the file name, up to a colon.

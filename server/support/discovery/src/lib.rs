@@ -25,5 +25,5 @@ pub use hosts::{check_advertised, compare_urls};
 pub use registry::register;
 pub use reverse::reverse_lookup;
 pub use service::{Credentials, Service};
-pub use srv::{client_endpoints, members_in_dns};
+pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
 pub use url::{Location, Url, redact_passwords};

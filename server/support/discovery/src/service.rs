@@ -102,11 +102,7 @@ impl Service {
 }
 
 async fn connect(address: Address, tls: Option<TlsConnector>) -> io::Result<TokioIo<Box<dyn Stream>>> {
-    let mut stream = address.place.connect().await?;
-    if let Some(tls) = tls {
-        stream = Box::new(tls.connect(tls::server_name(address.server_name()), stream).await?);
-    }
-    Ok(TokioIo::new(stream))
+    address.connect(tls.as_ref()).await.map(TokioIo::new)
 }
 
 pub(crate) struct Session {

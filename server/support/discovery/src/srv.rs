@@ -7,17 +7,38 @@ use crate::Error;
 use crate::dns::{INVALID_TARGETS, Record, Resolver};
 use crate::hosts::addresses;
 
+/// A client endpoint from an SRV record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientRecord {
+    /// With a scheme.
+    pub url: String,
+    /// Clients use the lowest priority that they can reach.
+    pub priority: u16,
+    /// The share of the connections within a priority.
+    pub weight: u16,
+}
+
 /// Returns the client endpoints of a domain, in the order in which to try them.
 ///
 /// # Errors
 /// If both lookups fail.
 pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Result<Vec<String>, Error> {
+    Ok(client_records(resolver, domain, cluster)?.into_iter().map(|record| record.url).collect())
+}
+
+/// Like [`client_endpoints`], with priorities and weights.
+///
+/// # Errors
+/// If both lookups fail.
+pub fn client_records(resolver: &Resolver, domain: &str, cluster: &str) -> Result<Vec<ClientRecord>, Error> {
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
     for (service, scheme) in services("etcd-client", cluster) {
         match lookup(resolver, &service, domain) {
-            Ok(found) => {
-                endpoints.extend(found.iter().map(|one| format!("{scheme}://{}:{}", one.target, one.port)))
-            }
+            Ok(found) => endpoints.extend(found.iter().map(|one| ClientRecord {
+                url: format!("{scheme}://{}:{}", one.target, one.port),
+                priority: one.priority,
+                weight: one.weight,
+            })),
             Err(why) => errors.push(why),
         }
     }

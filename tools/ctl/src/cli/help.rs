@@ -1,11 +1,10 @@
 //! Help and usage texts in cobra's layout.
 
 use super::exit::Exit;
-use super::flags::{Flag, Kind};
+use super::flags::flag_table;
 use super::output::{write_err, write_out};
 use super::tree::{Action, Command, Group, Invocation, Path};
 use std::fmt::Write;
-use text::format_duration;
 
 pub(crate) const HELP: Command = Command {
     usage: "help [command]",
@@ -122,54 +121,5 @@ fn list_subcommands(out: &mut String, path: &Path) {
         for c in present.iter().filter(|c| c.group == Some(group)) {
             line(out, format_args!("{}", entry(c)));
         }
-    }
-}
-
-/// Lists flags sorted by name, with aligned descriptions. `help` is the description of `--help`.
-pub(crate) fn flag_table(flags: &[&Flag], help: Option<&str>) -> String {
-    let mut rows: Vec<(&str, String, String)> = flags
-        .iter()
-        .map(|flag| (flag.name, head(flag), format!("{}{}", flag.usage, default_note(&flag.kind))))
-        .collect();
-    if let Some(help) = help {
-        rows.push(("help", "  -h, --help".to_owned(), help.to_owned()));
-    }
-    rows.sort_by_key(|row| row.0);
-    let width = rows.iter().map(|(_, head, _)| head.len()).max().unwrap_or(0);
-    rows.iter().fold(String::new(), |mut out, (_, head, text)| {
-        line(&mut out, format_args!("{head:<width$}   {text}"));
-        out
-    })
-}
-
-fn head(flag: &Flag) -> String {
-    let value = match flag.kind {
-        Kind::Bool(_) => "",
-        Kind::Int(_) => " int",
-        Kind::Uint(_) => " uint",
-        Kind::Text(_) => " string",
-        Kind::Duration(_) => " duration",
-        Kind::List(_) => " strings",
-    };
-    match flag.short {
-        Some(short) => format!("  -{short}, --{}{value}", flag.name),
-        None => format!("      --{}{value}", flag.name),
-    }
-}
-
-fn default_note(kind: &Kind) -> String {
-    match kind {
-        Kind::Bool(false)
-        | Kind::Int(0)
-        | Kind::Uint(0)
-        | Kind::Text("")
-        | Kind::Duration(0)
-        | Kind::List([]) => String::new(),
-        Kind::Bool(value) => format!(" (default {value})"),
-        Kind::Int(value) => format!(" (default {value})"),
-        Kind::Uint(value) => format!(" (default {value})"),
-        Kind::Text(value) => format!(" (default \"{value}\")"),
-        Kind::Duration(nanos) => format!(" (default {})", format_duration(*nanos)),
-        Kind::List(items) => format!(" (default [{}])", items.join(",")),
     }
 }

@@ -3,12 +3,13 @@
 pub(crate) mod completion;
 pub(crate) mod definition;
 pub(crate) mod exit;
-pub(crate) mod flags;
 pub(crate) mod help;
 pub(crate) mod output;
 pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;
+
+pub(crate) use pflag as flags;
 
 use exit::{Code, Exit};
 use flags::FlagError;

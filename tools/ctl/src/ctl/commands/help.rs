@@ -1,7 +1,8 @@
 //! The `help` and `options` commands.
 
 use super::super::exit::Exit;
-use super::super::help::{HELP, flag_table};
+use super::super::flags::flag_table;
+use super::super::help::HELP;
 use super::super::print::write_out;
 use super::super::settings::GLOBAL;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};

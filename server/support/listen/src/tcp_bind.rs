@@ -19,11 +19,7 @@ enum Families {
 
 /// `configured` has all TCP addresses of this member. If one of the other family has the same port, a wildcard address
 /// leaves that family to it.
-pub(super) fn bind(
-    address: SocketAddr,
-    configured: &[SocketAddr],
-    reuse_port: bool,
-) -> io::Result<TcpListener> {
+pub fn bind(address: SocketAddr, configured: &[SocketAddr], reuse_port: bool) -> io::Result<TcpListener> {
     let (address, port) = (unmapped(address), address.port());
     let shares_port =
         |other: &SocketAddr| other.port() == port && unmapped(*other).is_ipv4() != address.is_ipv4();

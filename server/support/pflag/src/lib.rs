@@ -1,15 +1,23 @@
 //! Parses flags with the rules and error texts of Go's pflag: `--name value`, `--name=value`, `-n value`, `-nvalue` and
 //! `-n=value`. Flags may appear anywhere before `--`. Only a boolean flag may omit its value.
 
+mod help;
+
+pub use help::flag_table;
+
 use std::collections::BTreeMap;
 use text::{format_duration, parse_bool, parse_duration, parse_int, parse_uint, quote};
 
 /// The type of a flag and its default.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// A switch.
     Bool(bool),
+    /// A signed number.
     Int(i64),
+    /// An unsigned number.
     Uint(u64),
+    /// Any UTF-8 text.
     Text(&'static str),
     /// Nanoseconds.
     Duration(i64),
@@ -17,25 +25,32 @@ pub(crate) enum Kind {
     List(&'static [&'static str]),
 }
 
+/// The definition of a flag.
 #[derive(Debug)]
-pub(crate) struct Flag {
-    pub(crate) name: &'static str,
-    pub(crate) short: Option<char>,
-    pub(crate) kind: Kind,
-    pub(crate) usage: &'static str,
+pub struct Flag {
+    /// Without the dashes.
+    pub name: &'static str,
+    /// The letter of its short form.
+    pub short: Option<char>,
+    /// Its type and default.
+    pub kind: Kind,
+    /// Its line in the help.
+    pub usage: &'static str,
 }
 
 impl Flag {
-    pub(crate) const fn new(name: &'static str, kind: Kind, usage: &'static str) -> Flag {
+    /// Defines a flag without a short form.
+    pub const fn new(name: &'static str, kind: Kind, usage: &'static str) -> Flag {
         Flag { name, short: None, kind, usage }
     }
 
-    pub(crate) const fn with_short(name: &'static str, short: char, kind: Kind, usage: &'static str) -> Flag {
+    /// Defines a flag with a short form.
+    pub const fn with_short(name: &'static str, short: char, kind: Kind, usage: &'static str) -> Flag {
         Flag { name, short: Some(short), kind, usage }
     }
 
     /// A boolean flag without a value means `true`.
-    pub(crate) fn is_boolean(&self) -> bool {
+    pub fn is_boolean(&self) -> bool {
         matches!(self.kind, Kind::Bool(_))
     }
 }
@@ -63,22 +78,26 @@ impl std::fmt::Display for Value {
     }
 }
 
+/// Why parsing stopped.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum FlagError {
+pub enum FlagError {
+    /// The user asks for the help.
     Help,
+    /// With pflag's text.
     Bad(String),
 }
 
 /// The flags that a command accepts, with their values.
 #[derive(Debug)]
-pub(crate) struct Flags {
+pub struct Flags {
     known: Vec<&'static Flag>,
     values: BTreeMap<&'static str, Value>,
     changed: Vec<&'static str>,
 }
 
 impl Flags {
-    pub(crate) fn new(known: impl IntoIterator<Item = &'static Flag>) -> Flags {
+    /// Starts with the defaults.
+    pub fn new(known: impl IntoIterator<Item = &'static Flag>) -> Flags {
         let known: Vec<_> = known.into_iter().collect();
         let values = known.iter().map(|flag| {
             let value = match flag.kind {
@@ -95,34 +114,37 @@ impl Flags {
     }
 
     /// Whether the user set the flag, on the command line or in the environment.
-    pub(crate) fn is_changed(&self, name: &str) -> bool {
+    pub fn is_changed(&self, name: &str) -> bool {
         self.changed.contains(&name)
     }
 
     /// # Panics
     /// If the command has no flag of this name and type. The other getters panic likewise.
-    pub(crate) fn bool(&self, name: &str) -> bool {
+    pub fn bool(&self, name: &str) -> bool {
         match self.values.get(name) {
             Some(Value::Bool(value)) => *value,
             other => panic!("flag {name} is {other:?}"),
         }
     }
 
-    pub(crate) fn int(&self, name: &str) -> i64 {
+    /// The value of a signed flag.
+    pub fn int(&self, name: &str) -> i64 {
         match self.values.get(name) {
             Some(Value::Int(value)) => *value,
             other => panic!("flag {name} is {other:?}"),
         }
     }
 
-    pub(crate) fn uint(&self, name: &str) -> u64 {
+    /// The value of an unsigned flag.
+    pub fn uint(&self, name: &str) -> u64 {
         match self.values.get(name) {
             Some(Value::Uint(value)) => *value,
             other => panic!("flag {name} is {other:?}"),
         }
     }
 
-    pub(crate) fn text(&self, name: &str) -> &str {
+    /// The value of a text flag.
+    pub fn text(&self, name: &str) -> &str {
         match self.values.get(name) {
             Some(Value::Text(value)) => value,
             other => panic!("flag {name} is {other:?}"),
@@ -130,14 +152,15 @@ impl Flags {
     }
 
     /// Nanoseconds.
-    pub(crate) fn duration(&self, name: &str) -> i64 {
+    pub fn duration(&self, name: &str) -> i64 {
         match self.values.get(name) {
             Some(Value::Duration(nanos)) => *nanos,
             other => panic!("flag {name} is {other:?}"),
         }
     }
 
-    pub(crate) fn list(&self, name: &str) -> &[String] {
+    /// The items of a list flag.
+    pub fn list(&self, name: &str) -> &[String] {
         match self.values.get(name) {
             Some(Value::List(items)) => items,
             other => panic!("flag {name} is {other:?}"),
@@ -145,12 +168,12 @@ impl Flags {
     }
 
     /// The value as `--debug` prints it.
-    pub(crate) fn shown(&self, name: &str) -> String {
+    pub fn shown(&self, name: &str) -> String {
         self.values.get(name).map(Value::to_string).unwrap_or_default()
     }
 
     /// Parses `text` into the flag. As in pflag, an invalid number sets the flag to zero.
-    pub(crate) fn set(&mut self, name: &'static str, text: &[u8]) -> Result<(), String> {
+    pub fn set(&mut self, name: &'static str, text: &[u8]) -> Result<(), String> {
         let first = !self.is_changed(name);
         let value = self.values.get_mut(name).expect("only known flags are set");
         let result = match value {
@@ -185,7 +208,8 @@ impl Flags {
         result
     }
 
-    pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, FlagError> {
+    /// Sets the flags in `args`, and returns the other arguments.
+    pub fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, FlagError> {
         let mut positional = Vec::new();
         let mut args = args.iter();
         while let Some(arg) = args.next() {

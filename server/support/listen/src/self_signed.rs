@@ -12,14 +12,21 @@ use rcgen::{
 };
 use tracing::{info, warn};
 
-use crate::config::SelfSigned;
-
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates cannot express a five-digit year.
 const MAX_YEARS: u32 = 1000;
 
+/// The parameters of a self-signed certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SelfSigned {
+    /// The hosts for which it is valid.
+    pub hosts: Vec<String>,
+    /// Its validity in years.
+    pub years: u64,
+}
+
 /// Writes a certificate and its key, unless both exist and the certificate is within its validity period.
-pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
+pub fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
     let now = SystemTime::now();
     if certificate.exists() && key.exists() {
         if !is_outdated(certificate, now) {

@@ -3,7 +3,7 @@
 use std::io;
 
 /// `address already in use` for what Rust calls `Address already in use (os error 98)`.
-pub(crate) fn reason(error: &io::Error) -> String {
+pub fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     let Some(code) = error.raw_os_error() else { return text };
     let text = text.strip_suffix(&format!(" (os error {code})")).unwrap_or(&text);

@@ -1,0 +1,89 @@
+//! The command line: picks a proxy, starts it and stops it.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use pflag::{FlagError, Flags};
+
+use crate::config::{DEFINITIONS, Definition, GATEWAY};
+use crate::gateway::Gateway;
+use crate::grpc::GrpcProxy;
+use crate::{Error, io_thread};
+
+/// What a command line asks for.
+#[derive(Debug)]
+pub enum Parsed {
+    /// The first argument does not name a proxy.
+    NoProxy,
+    /// Print this text to standard output.
+    Help(String),
+    /// Print this text to standard error, and fail.
+    Invalid(String),
+    /// Start a proxy.
+    Run(Command),
+}
+
+/// A proxy and its flags.
+#[derive(Debug)]
+pub struct Command {
+    definition: &'static Definition,
+    flags: Flags,
+}
+
+/// A running proxy.
+pub struct Proxy(Running);
+
+enum Running {
+    Gateway(Gateway),
+    Grpc(GrpcProxy),
+}
+
+/// Parses the arguments after the name of the binary.
+pub fn parse(args: impl IntoIterator<Item = OsString>) -> Parsed {
+    let mut args = args.into_iter().map(OsString::into_vec);
+    let name = args.next().unwrap_or_default();
+    let Some(definition) = DEFINITIONS.iter().find(|known| known.name.as_bytes() == name) else {
+        return Parsed::NoProxy;
+    };
+    let mut flags = Flags::new(definition.flags);
+    let reason = match flags.parse(&args.collect::<Vec<_>>()).as_deref() {
+        Ok([word]) if word == b"start" => return Parsed::Run(Command { definition, flags }),
+        Ok([]) => "the command \"start\" is missing".to_owned(),
+        Ok([word, extra, ..]) if word == b"start" => format!("unexpected argument {}", text::quote(extra)),
+        Ok([word, ..]) => format!("unknown command {}", text::quote(word)),
+        Err(FlagError::Bad(reason)) => reason.clone(),
+        Err(FlagError::Help) => return Parsed::Help(help(definition)),
+    };
+    Parsed::Invalid(format!("Error: {reason}\nRun 'graven {} start --help' for usage.", definition.name))
+}
+
+fn help(Definition { name, about, flags }: &Definition) -> String {
+    let table = pflag::flag_table(&flags.iter().collect::<Vec<_>>(), Some("help for start"));
+    format!("{about}\n\nUsage:\n  graven {name} start [flags]\n\nFlags:\n{table}")
+}
+
+impl Command {
+    /// The level at which the caller starts the log.
+    pub fn log_level(&self) -> &'static str {
+        if self.definition.name != GATEWAY && self.flags.bool("debug") { "debug" } else { "info" }
+    }
+
+    /// Returns when the proxy accepts clients. It does not wait for a member.
+    pub fn start(&self) -> Result<Proxy, Error> {
+        let runtime = io_thread::start()?;
+        Ok(Proxy(match self.definition.name {
+            GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime)?),
+            _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime)?),
+        }))
+    }
+}
+
+impl Proxy {
+    /// Stops accepting clients. The gRPC proxy also waits for the calls in flight. The process must exit afterward.
+    pub fn stop(self) {
+        match self.0 {
+            Running::Gateway(gateway) => gateway.stop(),
+            Running::Grpc(proxy) => proxy.stop(),
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The thread that runs a proxy's connections to members.
+
+use tokio::runtime::{Builder, Handle};
+
+use crate::Error;
+
+/// Starts the thread, which runs until the process exits. Other threads may use `Handle::block_on`.
+pub(crate) fn start() -> Result<Handle, Error> {
+    let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(Error::Thread)?;
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new().name("graven-proxy".into());
+    thread.spawn(move || runtime.block_on(std::future::pending::<()>())).map_err(Error::Thread)?;
+    Ok(handle)
+}
