@@ -53,7 +53,7 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let (mut endpoints, mut proxies): (Vec<_>, _) =
         (servers.iter().map(Server::endpoint).collect(), Vec::new());
     for (program, endpoint) in flags.proxies.iter().rev().zip(endpoints.iter_mut().rev()) {
-        let mut words = vec!["--endpoints", endpoint];
+        let mut words = vec!["--endpoints", endpoint.as_str()];
         words.extend(flags.proxy_flags.iter().map(String::as_str));
         let proxy = Proxy::start(program, &flags.proxy_kind, &words)?;
         *endpoint = proxy.address().to_string();

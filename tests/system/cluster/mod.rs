@@ -17,6 +17,6 @@ mod proposals;
 mod reconfiguration;
 mod repair;
 mod restore;
-mod retry;
+pub(crate) mod retry;
 mod snapshots;
 mod versions;

@@ -1,6 +1,6 @@
 //! The gRPC proxy while members fail.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{LeaseGrantRequest, WatchRequest};
 use cluster_tests::{Client, Plan, eventually};
@@ -8,6 +8,7 @@ use test_support::Port;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
 use super::{Watcher, metric, prefix, reaches, start};
+use crate::cluster::retry::until;
 
 const WATCHERS: &[&str] = &["etcd_debugging_mvcc_watcher_total"];
 
@@ -42,7 +43,7 @@ async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
         for _ in 0..3 {
             last = eventually("a put", async || Ok(client.put("k", "after").await?)).await?;
         }
-        eventually("a renewal", async || Ok(ensure!(client.keep_alive(lease).await? == 600))).await?;
+        until("a renewal", async || Ok(client.keep_alive(lease).await? == 600)).await?;
         cluster.start().await?;
     }
     for watcher in &mut watchers {

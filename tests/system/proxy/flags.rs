@@ -14,9 +14,9 @@ fn a_bad_flag_is_named_and_nothing_starts() {
         ("--nope", "unknown flag: --nope"),
         ("extra", "unexpected argument \"extra\""),
         ("--listen-addr=nowhere", "--listen-addr: listen tcp nowhere"),
-        (&format!("--listen-addr={taken}"), "address already in use"),
+        (&*format!("--listen-addr={taken}"), "address already in use"),
         ("--endpoints=localhost", "--endpoints: \"localhost\": it has no port"),
-        (&format!("--endpoints={free}"), "must not resolve to --listen-addr"),
+        (&*format!("--endpoints={free}"), "must not resolve to --listen-addr"),
         ("--discovery-srv=a.example --discovery-srv-resolver=h", "--discovery-srv-resolver: must be IP"),
     ];
     let of_gateway = [
@@ -49,7 +49,7 @@ fn a_bad_flag_is_named_and_nothing_starts() {
         ("--tls-min-version=TLS1.3 --tls-max-version=TLS1.2", "--tls-min-version: is greater"),
         ("--listen-cipher-suites=x", "--listen-cipher-suites: unexpected TLS cipher suite"),
     ];
-    for (kind, own) in [("gateway", &of_gateway[..]), ("grpc-proxy", &of_grpc)] {
+    for (kind, own) in [("gateway", &of_gateway[..]), ("grpc-proxy", &of_grpc[..])] {
         for (flags, expected) in of_both.iter().chain(own) {
             let mut command = Command::new(server_binary());
             command.args([

@@ -59,7 +59,7 @@ async fn srv_records_give_the_endpoints_and_their_priority() -> Result<()> {
     ]);
     let resolver = format!("--discovery-srv-resolver={dns}");
     let flags =
-        [&resolver, "--discovery-srv=cluster.example.", "--discovery-srv-name=east", "--insecure-discovery"];
+        [&*resolver, "--discovery-srv=cluster.example.", "--discovery-srv-name=east", "--insecure-discovery"];
     let gateway = start("gateway", "", &flags);
     assert_eq!(reached(&gateway).await?, "bbbb");
     b.kill()?;

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use api::etcdserverpb::{LeaseGrantRequest, RangeRequest, SnapshotRequest};
 use api::v3lockpb::LockRequest;
 use cluster_tests::{Client, eventually};
@@ -10,6 +10,7 @@ use test_support::{Port, http};
 use tonic::Code;
 
 use super::{Setup, Watcher, prefix, start};
+use crate::cluster::retry::until;
 
 async fn snapshot(client: &Client) -> Result<Vec<u8>> {
     let (mut parts, mut file) =
@@ -18,6 +19,12 @@ async fn snapshot(client: &Client) -> Result<Vec<u8>> {
         file.extend_from_slice(&part.blob);
     }
     Ok(file)
+}
+
+async fn lock(client: Client, lease: i64) -> Result<()> {
+    client.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: lease }).await?;
+    client.lock().lock(LockRequest { name: "lock".into(), lease }).await?;
+    Ok(())
 }
 
 async fn member_urls(client: &Client) -> Result<Vec<String>> {
@@ -44,17 +51,11 @@ async fn a_snapshot_passes_whole_and_an_unread_one_delays_no_other_call() -> Res
 #[tokio::test]
 async fn a_client_that_leaves_gives_up_its_place_in_a_lock() -> Result<()> {
     let setup = Setup::start(&[]).await;
-    let lock = async |client: Client, lease| {
-        client.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: lease }).await?;
-        client.lock().lock(LockRequest { name: "lock".into(), lease }).await
-    };
     lock(setup.client.clone(), 1).await?;
     let waiting = tokio::spawn(lock(setup.client.clone(), 2));
     for is_queued in [true, false] {
-        eventually("the queue changes", async || {
-            Ok(ensure!(setup.direct.get("lock/2").await?.is_some() == is_queued))
-        })
-        .await?;
+        until("the queue changes", async || Ok(setup.direct.get("lock/2").await?.is_some() == is_queued))
+            .await?;
         waiting.abort();
     }
     Ok(())
@@ -84,7 +85,7 @@ async fn the_pages_follow_the_member() -> Result<()> {
             ("/metrics", "\netcd_server_has_leader 1\n"),
             ("/proxy/metrics", "\netcd_grpc_proxy_cache_hits_total 0\n"),
         ] {
-            eventually(path, async || Ok(ensure!(http::get(address, path)?.body.contains(text)))).await?;
+            until(path, async || Ok(http::get(address, path)?.body.contains(text))).await?;
         }
         assert_eq!(http::get(address, "/version")?.status, 404);
     }
@@ -105,7 +106,7 @@ async fn registered_proxies_are_the_member_list_until_they_stop() -> Result<()> 
     let second = start("grpc-proxy", &setup.server.endpoint(), &flags);
     let mut both = [setup.proxy.address().to_string(), second.address().to_string()];
     both.sort();
-    eventually("both are listed", async || Ok(ensure!(member_urls(&setup.client).await? == both))).await?;
+    until("both are listed", async || Ok(member_urls(&setup.client).await? == both)).await?;
 
     let mut watcher = Watcher::open(&Client::new(second.address()), prefix("k")).await?;
     second.signal(test_support::Signal::TERM)?;
@@ -113,7 +114,7 @@ async fn registered_proxies_are_the_member_list_until_they_stop() -> Result<()> 
     drop(watcher);
     assert_eq!(second.wait()?.signal(), Some(15));
     assert!(second.log().contains("stop listening gRPC proxy client requests"));
-    eventually("one is listed", async || Ok(ensure!(member_urls(&setup.client).await?.len() == 1))).await
+    until("one is listed", async || Ok(member_urls(&setup.client).await?.len() == 1)).await
 }
 
 #[tokio::test]
@@ -125,7 +126,7 @@ async fn a_proxy_renews_its_registration_and_restores_a_lost_one() -> Result<()>
         found.first().map(|kv| kv.lease).ok_or(anyhow::anyhow!("not registered"))
     };
     let id = eventually("it registers", &lease).await?;
-    eventually("it renews", async || Ok(ensure!(setup.member_requests("LeaseKeepAlive") > 0))).await?;
+    until("it renews", async || Ok(setup.member_requests("LeaseKeepAlive") > 0)).await?;
     setup.direct.lease().lease_revoke(api::etcdserverpb::LeaseRevokeRequest { id }).await?;
     assert_ne!(eventually("it registers again", &lease).await?, id);
     Ok(())
