@@ -7,17 +7,21 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine http2 measure tls wal"),
+    ("bench", "api engine http2 measure resolver tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
     (
         "server",
-        "api backup bolt discovery engine etcd files front listen mutants peers proxy replication snapshot spans text tls wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans text tls usage wal",
     ),
+    ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
+    ("server/console", "admin-api engine front"),
+    ("server/diagnosis", "admin-api text"),
     ("server/formats/bolt", ""),
+    ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
@@ -29,15 +33,17 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/support/discovery", "api dial tls"),
     ("server/support/listen", "files tls"),
     ("server/support/pflag", "text"),
+    ("server/support/resolver", ""),
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
     ("server/support/tls", ""),
+    ("server/usage", "admin-api engine files front"),
     ("tests/faults", ""),
-    ("tools", "ctl disk"),
+    ("tools", "ctl disk resolver"),
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "api backup bench bolt discovery engine etcd files pflag replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files pflag replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),

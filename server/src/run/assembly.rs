@@ -11,6 +11,7 @@ use front::loops::{Listener, Loops, PreparedLoops};
 use replication::{Apply as _, Driver, Identity, LogOpener};
 use tracing::info;
 
+use super::auto_join::{Admission, AutoJoin};
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, fail, since_epoch};
@@ -45,14 +46,18 @@ pub(super) struct Assembled {
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
+    _accounts: usage::Recorder,
     data_dir: DataDir,
 }
 
 impl Assembled {
-    pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
+    pub(super) fn serve_peers(&self, listeners: Vec<Listener>, join: Option<&Arc<AutoJoin>>) {
         readiness::finish_replay(&self.member);
-        let pages = PeerHttpHandler::new(&self.member);
-        self.links.peers.serve(listeners, Arc::new(self.transport.clone()), Arc::new(pages));
+        let mut pages: Arc<dyn peers::HttpHandler> = Arc::new(PeerHttpHandler::new(&self.member));
+        if let Some(join) = join {
+            pages = Arc::new(Admission::new(join, &self.member, self.links.peers.client(), pages));
+        }
+        self.links.peers.serve(listeners, Arc::new(self.transport.clone()), pages);
     }
 
     pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
@@ -109,12 +114,24 @@ pub(super) fn assemble(
     member.peering.connect(links.peers.clone());
     links.removal.attach(&member);
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
+    let _accounts = super::accounts::start(config, options, &member)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
+    member.start_health_history(config);
     Ok((
-        Assembled { member, tasks, links, transport, driver, _watchdog: watchdog, _peers_file, data_dir },
+        Assembled {
+            member,
+            tasks,
+            links,
+            transport,
+            driver,
+            _watchdog: watchdog,
+            _peers_file,
+            _accounts,
+            data_dir,
+        },
         loops,
     ))
 }

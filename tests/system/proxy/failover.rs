@@ -18,7 +18,7 @@ async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
     // The proxy learns of the other two from the member list.
     let proxy = start("grpc-proxy", &cluster[0].client_url(), &["--endpoints-auto-sync-interval=200ms"]);
     reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 3).await;
-    let client = Client::new(proxy.address());
+    let client = Client::at(proxy.address());
     let grant = async || Ok(client.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await?);
     let lease = eventually("a lease", grant).await?.into_inner().id;
     let mut watchers =
@@ -71,7 +71,7 @@ async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
     let (server, down) = (test_support::Server::start(&[super::LONG_TIMEOUTS])?, Port::reserve()?);
     let proxy = start("grpc-proxy", &format!("{},{}", down.address(), server.endpoint()), &[]);
     reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 1).await;
-    let client = Client::new(proxy.address());
+    let client = Client::at(proxy.address());
     for revision in 2..8 {
         assert_eq!(client.put("key", "").await?, revision);
     }

@@ -12,7 +12,7 @@ use super::{LONG_TIMEOUTS, start};
 async fn servers() -> Result<[Server; 2]> {
     let servers = [Server::start(&[LONG_TIMEOUTS])?, Server::start(&[LONG_TIMEOUTS])?];
     for (server, name) in servers.iter().zip(["a", "b"]) {
-        Client::new(server.endpoint().parse()?).put("name", name).await?;
+        Client::at(server.endpoint().parse()?).put("name", name).await?;
     }
     Ok(servers)
 }
@@ -21,7 +21,7 @@ async fn servers() -> Result<[Server; 2]> {
 async fn reached(gateway: &Proxy) -> Result<String> {
     let mut names = Vec::new();
     for _ in 0..4 {
-        names.extend(Client::new(gateway.address()).get("name").await?);
+        names.extend(Client::at(gateway.address()).get("name").await?);
     }
     names.sort();
     Ok(names.concat())

@@ -42,8 +42,7 @@ impl Setup {
         let server = Server::start(&[LONG_TIMEOUTS, "--bcrypt-cost=4"]).unwrap();
         let proxy = start("grpc-proxy", &server.endpoint(), flags);
         reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 1).await;
-        let (client, direct) =
-            (Client::new(proxy.address()), Client::new(server.endpoint().parse().unwrap()));
+        let (client, direct) = (Client::at(proxy.address()), Client::at(server.endpoint().parse().unwrap()));
         Setup { proxy, server, client, direct }
     }
 

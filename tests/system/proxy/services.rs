@@ -40,7 +40,7 @@ async fn a_snapshot_passes_whole_and_an_unread_one_delays_no_other_call() -> Res
     for n in 0..8 {
         setup.client.put(&n.to_string(), &"v".repeat(1 << 20)).await?;
     }
-    let _unread = Client::new(setup.proxy.address()).maintenance().snapshot(SnapshotRequest {}).await?;
+    let _unread = Client::at(setup.proxy.address()).maintenance().snapshot(SnapshotRequest {}).await?;
     let file = snapshot(&setup.client).await?;
     assert!(file.len() > 8 << 20 && file == snapshot(&setup.direct).await?);
     assert_eq!(setup.client.status().await?.leader, setup.direct.status().await?.leader);
@@ -108,7 +108,7 @@ async fn registered_proxies_are_the_member_list_until_they_stop() -> Result<()> 
     both.sort();
     until("both are listed", async || Ok(member_urls(&setup.client).await? == both)).await?;
 
-    let mut watcher = Watcher::open(&Client::new(second.address()), prefix("k")).await?;
+    let mut watcher = Watcher::open(&Client::at(second.address()), prefix("k")).await?;
     second.signal(test_support::Signal::TERM)?;
     assert_eq!(watcher.next().await.unwrap_err().downcast::<tonic::Status>()?.code(), Code::Unavailable);
     drop(watcher);

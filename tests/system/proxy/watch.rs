@@ -20,7 +20,7 @@ async fn the_member_serves_one_watcher_for_many_clients() -> Result<()> {
         // From now, from the past, from the past without events, and from the future.
         let start_revision = [0, first, first + 1, first + 3][n % 4];
         let create = WatchCreateRequest { start_revision, ..prefix("k") };
-        watchers.push(Watcher::open(&Client::new(setup.proxy.address()), create).await?);
+        watchers.push(Watcher::open(&Client::at(setup.proxy.address()), create).await?);
         if n == 0 {
             setup.client.put("other", "").await?;
         }
@@ -59,7 +59,7 @@ async fn only_watchers_that_ask_get_periodic_progress() -> Result<()> {
         &[super::LONG_TIMEOUTS, "--watch-progress-notify-interval=100ms"],
     )?;
     let proxy = super::start("grpc-proxy", &server.endpoint(), &[]);
-    let client = Client::new(proxy.address());
+    let client = Client::at(proxy.address());
     let mut silent = Watcher::open(&client, prefix("k")).await?;
     let mut notified =
         Watcher::open(&client, WatchCreateRequest { progress_notify: true, ..prefix("k") }).await?;
@@ -73,7 +73,7 @@ async fn only_watchers_that_ask_get_periodic_progress() -> Result<()> {
 #[tokio::test]
 async fn a_slow_watcher_is_paused_and_then_catches_up() -> Result<()> {
     let setup = Setup::start(&[]).await;
-    let mut slow = Watcher::open(&Client::new(setup.proxy.address()), prefix("k")).await?;
+    let mut slow = Watcher::open(&Client::at(setup.proxy.address()), prefix("k")).await?;
     let mut fast = Watcher::open(&setup.client, prefix("k")).await?;
     let (value, mut written) = ("v".repeat(1 << 20), Vec::new());
     for _ in 0..40 {
@@ -98,7 +98,7 @@ async fn a_large_revision_is_split_only_for_watchers_that_ask() -> Result<()> {
     let create = WatchCreateRequest { prev_kv: true, ..prefix("k") };
     let mut whole = Watcher::open(&setup.client, create.clone()).await?;
     let mut split =
-        Watcher::open(&Client::new(setup.proxy.address()), WatchCreateRequest { fragment: true, ..create })
+        Watcher::open(&Client::at(setup.proxy.address()), WatchCreateRequest { fragment: true, ..create })
             .await?;
     setup
         .direct
