@@ -77,3 +77,14 @@ async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn pings_find_a_member_that_hangs() -> Result<()> {
+    let pings = ["--dial-keepalive-time=10s", "--dial-keepalive-timeout=100ms", "--permit-without-stream"];
+    let setup = super::Setup::start(&pings).await;
+    setup.server.signal(test_support::Signal::STOP)?;
+    until("the connection is closed", async || Ok(setup.proxy.log().contains("keepalive ping failed")))
+        .await?;
+    setup.server.signal(test_support::Signal::CONT)?;
+    eventually("a put", async || Ok(setup.client.put("key", "").await?)).await.map(drop)
+}

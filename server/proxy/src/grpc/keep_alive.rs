@@ -24,7 +24,7 @@ use crate::upstream::{Call, Credentials, is_unavailable};
 
 /// A small part of the shortest TTL, which is 2 s by default.
 const HOLD_TIME: Duration = Duration::from_millis(250);
-/// Renewals move to another endpoint if the member is silent for this long.
+/// If the member is silent for this long and another one is connected, the renewals move there.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most requests of one stream that wait for a response.
 const MAX_WAITING: usize = 65_536;
@@ -225,7 +225,7 @@ pub(super) async fn run(
                 Ok(None) => grpc::STOPPED,
                 Err(status) => status,
             },
-            () = sleep_until(response_due), if session.sent > 0 => {
+            () = sleep_until(response_due), if session.sent > 0 && context.upstream.connected_count() > 1 => {
                 call.iter().for_each(Call::avoid_endpoint);
                 grpc::TIMEOUT
             }

@@ -26,7 +26,7 @@ use crate::upstream::Upstream;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a stopping proxy waits for the removal of its registration, which otherwise expires.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = CALL_TIMEOUT;
 
 /// Lists proxies instead of members, so that a client that syncs its endpoints stays with the proxies.
 #[derive(Clone)]

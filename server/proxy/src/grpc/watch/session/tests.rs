@@ -272,3 +272,23 @@ fn every_watcher_gets_each_event_once_in_any_schedule() {
     }
     assert!(notifications > 0 && metrics.watcher_pauses.get() > 0 && metrics.events_coalescing.get() > 0);
 }
+
+#[test]
+fn a_token_that_has_expired_before_a_failover_makes_the_client_reconnect() {
+    let (mut session, member) = (Session::new(Namespace::new(""), Arc::default()), Member::default());
+    let outbox = Arc::new(Outbox::new(Waker::noop().clone()));
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(Default::default())) };
+    session.command(Command::Open(1, Arc::clone(&outbox)), 0);
+    session.command(Command::Request(1, create, 0), 0);
+    session.response(WatchResponse { created: true, ..member.response(1) });
+    session.connected();
+    let cancel_reason = front::grpc::INVALID_AUTH_TOKEN.to_string();
+    session.response(WatchResponse {
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..member.response(NO_WATCHER)
+    });
+    assert!(matches!(outbox.next(), Next::Frame(_)));
+    assert!(matches!(outbox.next(), Next::End(status) if status.code == front::grpc::Code::Unavailable));
+}
