@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front mutants peers replication resolver snapshot spans text tls usage wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
@@ -28,8 +28,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/front", "http2 spans text tls"),
     ("server/front/http2", ""),
     ("server/peers", "dial front replication tls"),
+    ("server/proxy", "api dial discovery front listen pflag text tls"),
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial tls"),
+    ("server/support/listen", "files tls"),
+    ("server/support/pflag", "text"),
     ("server/support/resolver", ""),
     ("server/support/spans", "dial"),
     ("server/support/text", ""),
@@ -40,12 +43,12 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files pflag replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench honesty measure server wal"),
     ("tools/disk/honesty", "files measure wal"),
-    ("tools/package", "bench ctl disk server"),
+    ("tools/package", "bench ctl disk pflag proxy server"),
     ("wal", "mutants"),
 ];
 

@@ -61,6 +61,11 @@ macro_rules! services {
 }
 
 impl Client {
+    /// A plaintext client of the member or proxy at this address.
+    pub fn at(address: SocketAddr) -> Self {
+        Self::new(address, None)
+    }
+
     pub(crate) fn new(address: SocketAddr, tls: Option<Arc<ClientConfig>>) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
