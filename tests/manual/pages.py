@@ -8,7 +8,7 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 # Every block of these pages must be pasted by a scenario.
-PAGES = ["INSTALL", "MACHINES", "MIGRATE", "SECURITY", "MONITOR", "BACKUP", "UPGRADE", "TROUBLESHOOT"]
+PAGES = ["INSTALL", "KUBERNETES", "MACHINES", "MIGRATE", "SECURITY", "MONITOR", "BACKUP", "UPGRADE", "TROUBLESHOOT"]
 
 
 @dataclass(frozen=True)

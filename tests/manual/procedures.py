@@ -1,5 +1,8 @@
 """The steps that scenarios share: procedures of the manual, the clusters that they start from, and checks."""
 
+import re
+from pathlib import Path
+
 from machines import Machine, Site, eventually
 
 ETCD_UNIT = """[Service]
@@ -98,6 +101,25 @@ def etcd_cluster(site: Site) -> list[Machine]:
     compare_members(members[0])
     close_shells(members)
     return members
+
+
+def kubeadm_cluster(site: Site) -> list[Machine]:
+    """Starts etcd on three nodes, with the manifest and the certificates that kubeadm gives it."""
+    workstation, nodes = with_certificates(site)
+    template = (Path(__file__).parent / "kubeadm-etcd.yaml").read_text()
+    cluster = ",".join(f"{node.name}=https://{node.ip}:2380" for node in nodes)
+    for node in nodes:
+        workstation.run(f"""
+            mkdir -p etcd; cp ca.pem etcd/ca.crt
+            for name in server peer healthcheck-client; do
+                issue ca etcd/$name $name serverAuth,clientAuth {node.ip},IP:127.0.0.1; mv etcd/$name.{{pem,crt}}
+            done
+            tar -c etcd | ssh root@{node.ip} 'mkdir -p /etc/kubernetes/pki && tar -C /etc/kubernetes/pki -x'""")
+        manifest = template.replace("10.0.0.1", node.ip).replace("--name=m1", f"--name={node.name}")
+        node.write("/etc/kubernetes/manifests/etcd.yaml", re.sub("(--initial-cluster=).*", rf"\g<1>{cluster}", manifest))
+        # The package starts no service only if etcd listens already.
+        node.run("kubelet 2>>/var/log/journal &\nuntil ss -ltn | grep :2380; do sleep 0.2; done")
+    return nodes
 
 
 def compare_members(machine: Machine) -> None:

@@ -19,6 +19,7 @@ from procedures import (
     expect,
     graven_cluster,
     is_graven,
+    kubeadm_cluster,
     metrics,
     remove,
     restore_snapshot,
@@ -327,8 +328,33 @@ def migrate_by_import(site: Site) -> None:
     check_migrated(three, graven=True)
 
 
+def kubeadm(site: Site) -> None:
+    three = kubeadm_cluster(site)
+    for node in three:
+        node.paste("INSTALL: Install the package")
+        node.paste("KUBERNETES: Prepare")
+    eventually("etcd serves", lambda: ctl(three[0], "endpoint health --cluster"))
+    ctl(three[0], "put greeting hello")
+    save_snapshot(three[0])
+    ids = voters(three[0])
+    for node in three:
+        node.paste("KUBERNETES: Change the image")
+        compare_members(node)
+    assert all(node.path("/var/lib/etcd/member/GRAVEN").exists() for node in three)
+    assert "    - --allow-outdated-etcd\n" in three[0].path("/etc/kubernetes/manifests/etcd.yaml").read_text()
+    ctl(three[0], "put greeting again")
+    close_shells(three)
+    for node in three:
+        node.paste("KUBERNETES: Back to etcd", 1, 2)
+        node.paste("KUBERNETES: Back to etcd", 3, repeat_on="")
+        node.paste("KUBERNETES: Back to etcd", 4)
+        assert "graven_" not in node.run("curl -sSf http://127.0.0.1:2381/metrics")
+    expect(three, "greeting", "again")
+    assert voters(three[0]) == ids
+
+
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup,
-                     migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import)
+                     migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm)
 }
