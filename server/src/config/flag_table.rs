@@ -294,6 +294,12 @@ pub const FLAGS: &[Flag] = &[
         "etcd version reported to peers and clients: 3.5, 3.6 or 3.7, with or without a patch.",
     ),
     own("allow-outdated-etcd", Bool, "false", "Join etcd members older than 3.5.36, 3.6.14 or 3.7.1."),
+    own(
+        "adopt-etcd-data",
+        Bool,
+        "false",
+        "Convert etcd's data directory in place, and go on as that member.",
+    ),
     own("learner-auto-promote", Bool, "false", "As a learner, request promotion once caught up."),
     own(
         "auto-join",
@@ -343,8 +349,10 @@ pub const FLAGS: &[Flag] = &[
         "response-memory-bytes",
         Uint,
         "0",
-        "Memory for responses that are being built or sent; 0 is 1/8 of the memory, from 32 MiB to 2 GiB.",
+        "Most memory for responses that are being built or sent; 0 is half of the memory, from 128 MiB to 8 GiB.",
     ),
+    own("console", Bool, "false", "Serve a read-only web console below /console/ on the client port."),
+    own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
         "auto-defragment",

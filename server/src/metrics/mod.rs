@@ -50,6 +50,7 @@ pub struct Metrics {
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
+    pub(crate) accounts: Arc<usage::Accounts>,
     slow_apply: Duration,
     slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
@@ -71,13 +72,16 @@ impl Metrics {
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
         initial_series::begin(&families);
+        let private = PrivateFamilies::register(&registry);
+        private.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), crate::arch::name()]).set(1);
         Metrics {
             families,
-            private: PrivateFamilies::register(&registry),
+            private,
             registry,
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),
             traced: Traced::default(),
+            accounts: Arc::default(),
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,
             refresh: Mutex::default(),

@@ -46,6 +46,7 @@ pub(super) struct Assembled {
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
+    _accounts: usage::Recorder,
     data_dir: DataDir,
 }
 
@@ -113,12 +114,24 @@ pub(super) fn assemble(
     member.peering.connect(links.peers.clone());
     links.removal.attach(&member);
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
+    let _accounts = super::accounts::start(config, options, &member)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
+    member.start_health_history(config);
     Ok((
-        Assembled { member, tasks, links, transport, driver, _watchdog: watchdog, _peers_file, data_dir },
+        Assembled {
+            member,
+            tasks,
+            links,
+            transport,
+            driver,
+            _watchdog: watchdog,
+            _peers_file,
+            _accounts,
+            data_dir,
+        },
         loops,
     ))
 }

@@ -1,5 +1,6 @@
 //! Starts a member in this order: storage, state machine and driver, peers, clients. Stops it in reverse order.
 
+mod accounts;
 mod assembly;
 mod auto_join;
 mod bootstrap;
@@ -10,11 +11,10 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
-mod self_signed;
 mod sockets;
 mod start_log;
 mod storage;
-mod tcp_bind;
+mod takeover;
 mod users;
 
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use tracing::info;
 
 use crate::auth::Authorizer;
 use crate::config::{Config, StartOptions};
-use crate::limits::response_memory_bytes;
+use crate::limits::response_memory_limit;
 use crate::logging::events;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -83,11 +83,12 @@ impl Server {
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = UsersFile::read(options)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let client = peer_links::client(config)?;
+        let config = &*takeover::prepare(config, options, &client, &sockets, &listener_tls)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        metrics.budget().set_limit(response_memory_bytes(options.response_memory_bytes, memory::bytes()));
-        let client = peer_links::client(config)?;
+        metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
         let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
         let entered =
             join.map_or(Ok(None), |join| join.enter(config, options, &client, (&sockets, &listener_tls)))?;
@@ -99,7 +100,7 @@ impl Server {
         listener_tls.export_expiries(&metrics);
         let (assembled, loops) =
             assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
-        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
+        let mut server = Server::run_loops(config, options, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
@@ -110,6 +111,7 @@ impl Server {
         }
         server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();
         repair::remove_old_quarantines(config);
+        takeover::keep_version(config);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
@@ -119,11 +121,13 @@ impl Server {
 
     fn run_loops(
         config: &Config,
+        options: StartOptions,
         assembled: Assembled,
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
     ) -> Result<Server> {
-        let services = Arc::new(Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone()));
+        let router = Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone());
+        let services = Arc::new(if options.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
                 let (tracer, exporter) =

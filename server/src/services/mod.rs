@@ -1,16 +1,22 @@
 //! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
 //! validates and authorizes each request before its handler runs.
 
+mod about;
+mod admin;
 mod admission;
 mod auth;
 mod auth_retry;
 mod cluster;
 mod concurrency;
+mod console;
+mod conversion_probes;
 mod debug;
+mod doctor;
 mod error_precedence;
 mod health;
 mod http;
 mod keep_alive;
+mod key_queries;
 mod kv;
 mod lease;
 mod maintenance;
@@ -20,10 +26,12 @@ mod range_stream;
 mod router;
 mod snapshot_stream;
 mod tracing_spans;
+mod usage;
 mod watch;
 mod while_available;
 
 pub use crate::deprecated::services::*;
+pub(crate) use conversion_probes::ConversionProbes;
 pub(crate) use http::METRICS;
 pub use peer_http::PeerHttpHandler;
 pub use router::Router;

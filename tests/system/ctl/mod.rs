@@ -1,7 +1,9 @@
 //! `gravenctl` against a member. This file tests typed input, files in various encodings and exit codes.
 
+mod graven_version;
 mod long_running;
 mod tls;
+mod usage;
 
 use std::io::Write;
 use std::path::Path;
