@@ -24,3 +24,4 @@ mod member;
 mod parsers;
 mod process;
 mod security;
+mod undo;

@@ -7,7 +7,7 @@ use engine::Store;
 use snapshot::Compacted;
 
 use crate::backoff::RetryPolicy;
-use crate::catalog::{Listed, histories};
+use crate::catalog::{Listed, fetch_each, histories};
 use crate::clock::{self, Clock};
 use crate::error::{Error, Result};
 use crate::history::{ClockJumps, History, HistoryRange};
@@ -16,10 +16,8 @@ use crate::location::Location;
 use crate::point::{Target, Time};
 use crate::remote::Remote;
 use crate::replay::{Replay, Restored};
+use crate::verify::{Verified, verify};
 
-/// Limits on the objects fetched concurrently. A single object may exceed the byte limit.
-const MAX_CONCURRENT_FETCHES: usize = 16;
-const MAX_CONCURRENT_BYTES: u64 = 32 << 20;
 /// A restore retries each request for this long.
 pub(crate) const RETRY_PERIOD: Duration = Duration::from_secs(10 * 60);
 
@@ -111,6 +109,12 @@ impl Archive {
         })
     }
 
+    /// Reads every object that a restore may need, and reports on each history, oldest first. `progress` gets the
+    /// stored bytes that were read of the current history, and their total. Fails only if the store does.
+    pub fn verify(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<Verified>> {
+        self.histories.iter().map(|history| verify(&self.remote, history, &*self.clock, progress)).collect()
+    }
+
     fn choose_history(&self, target: Target) -> Result<&History, String> {
         let contains_target = |history: &&History| self.histories.len() == 1 || history.may_contain(target);
         let chosen = match self.histories.iter().filter(contains_target).collect::<Vec<_>>()[..] {
@@ -147,20 +151,10 @@ impl Plan<'_> {
 
     /// Restores the target into an empty store, durably. Discard the store after an error.
     pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored> {
-        let (mut replay, mut left) =
-            (Replay::new(store, self.target, &self.history.timeline), &self.objects[..]);
-        while !left.is_empty() {
-            let fitting =
-                left.iter().take(MAX_CONCURRENT_FETCHES).scan(MAX_CONCURRENT_BYTES, |budget, (_, bytes)| {
-                    budget.checked_sub(*bytes).map(|rest| *budget = rest)
-                });
-            let (now, later) = left.split_at(fitting.count().max(1));
-            let names: Vec<String> = now.iter().map(|(name, _)| name.path(self.history())).collect();
-            for ((name, _), contents) in now.iter().zip(self.remote.get_all(&names)) {
-                replay.apply_object(self.history(), *name, &contents?)?;
-            }
-            left = later;
-        }
+        let mut replay = Replay::new(store, self.target, &self.history.timeline);
+        fetch_each(self.remote, self.history(), &self.objects, |name, contents| {
+            replay.apply_object(self.history(), name, &contents?)
+        })?;
         replay.finish(compacted)
     }
 }

@@ -10,6 +10,9 @@ use crate::remote::{Remote, StoredObject};
 use crate::store_clock;
 
 const HISTORY_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
+/// Limits on the objects fetched concurrently. A single object may exceed the byte limit.
+const MAX_CONCURRENT_FETCHES: usize = 16;
+const MAX_CONCURRENT_BYTES: u64 = 32 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
@@ -67,6 +70,28 @@ pub(crate) fn histories(remote: &Remote) -> Result<Vec<String>> {
     Ok(names)
 }
 
+/// Passes the decoded contents of the objects to `each`, in order.
+pub(crate) fn fetch_each(
+    remote: &Remote,
+    history: &str,
+    mut objects: &[Listed],
+    mut each: impl FnMut(Name, Result<Vec<u8>>) -> Result<()>,
+) -> Result<()> {
+    while !objects.is_empty() {
+        let fitting =
+            objects.iter().take(MAX_CONCURRENT_FETCHES).scan(MAX_CONCURRENT_BYTES, |budget, (_, bytes)| {
+                budget.checked_sub(*bytes).map(|rest| *budget = rest)
+            });
+        let (now, later) = objects.split_at(fitting.count().max(1));
+        let names: Vec<String> = now.iter().map(|(name, _)| name.path(history)).collect();
+        for ((name, _), contents) in now.iter().zip(remote.get_all(&names)) {
+            each(*name, contents)?;
+        }
+        objects = later;
+    }
+    Ok(())
+}
+
 impl Name {
     pub(crate) fn path(self, history: &str) -> String {
         match self {
@@ -109,7 +134,7 @@ impl Checkpoint {
         (!matches!(self.parts[next..], [(name, _)] if name == part(next, true))).then(|| part(next, false))
     }
 
-    fn was_finished(&self) -> bool {
+    pub(crate) fn was_finished(&self) -> bool {
         matches!(self.parts.last(), Some((Name::Part { is_last: true, .. }, _)))
     }
 }

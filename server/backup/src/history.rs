@@ -34,11 +34,11 @@ pub(crate) enum ClockJumps {
 }
 
 pub(crate) struct History {
-    catalog: Catalog,
+    pub(crate) catalog: Catalog,
     /// The head, or why it cannot be read. Only times and the end of the history depend on it.
-    head: Result<Head, String>,
+    pub(crate) head: Result<Head, String>,
     pub(crate) timeline: Timeline,
-    is_locked: bool,
+    pub(crate) is_locked: bool,
 }
 
 impl History {
@@ -72,10 +72,14 @@ impl History {
     pub(crate) fn faults(&self) -> impl Iterator<Item = String> {
         let has_none = self.catalog.complete().next().is_none();
         let no_checkpoint = has_none.then(|| self.explain_no_checkpoint(Target::Newest));
+        self.head.clone().err().into_iter().chain(no_checkpoint).chain(self.jumps())
+    }
+
+    /// Describes the jumps of the writers' clocks.
+    pub(crate) fn jumps(&self) -> impl Iterator<Item = String> {
         let recorded: Vec<Jump> = self.retained_timeline().jumps().collect();
         let jumps = self.unrecorded_jumps().map(|(_, jump)| jump).chain(recorded);
-        let jumps = jumps.map(|jump| format!("in history {}, {jump}", self.name()));
-        self.head.clone().err().into_iter().chain(no_checkpoint).chain(jumps)
+        jumps.map(|jump| format!("in history {}, {jump}", self.name()))
     }
 
     /// Whether the target lies in a range or a gap, by any clock that its writers had.
@@ -142,17 +146,17 @@ impl History {
         }
     }
 
-    fn shown(&self, point: Point) -> Point {
+    pub(crate) fn shown(&self, point: Point) -> Point {
         Point { time: self.timeline.to_wall(point.time), ..point }
     }
 
     /// The newest state known to have existed.
-    fn end(&self) -> Point {
+    pub(crate) fn end(&self) -> Point {
         self.catalog.log_end().max(self.head.as_ref().ok().map(|head| head.end)).unwrap_or_default()
     }
 
     /// Extends a state's time to the last moment at which it is known to have been current.
-    fn extend(&self, point: Point) -> Point {
+    pub(crate) fn extend(&self, point: Point) -> Point {
         let ends = self.catalog.log_spans().map(|(_, to)| to).chain(self.head.iter().map(|head| head.end));
         ends.filter(|end| end.is_same(point)).fold(point, Point::max)
     }
@@ -204,7 +208,7 @@ impl History {
         }
     }
 
-    fn explain_no_checkpoint(&self, target: Target) -> String {
+    pub(crate) fn explain_no_checkpoint(&self, target: Target) -> String {
         let Catalog { history, checkpoints, .. } = &self.catalog;
         match checkpoints.iter().rfind(|one| !target.precedes(one.at)).and_then(|one| one.missing()) {
             Some(part) => format!("object {} is missing", part.path(history)),

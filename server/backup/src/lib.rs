@@ -30,6 +30,7 @@ mod catalog;
 mod checkpoint;
 mod checkpointer;
 mod clock;
+mod continuity;
 #[rustfmt::skip]
 mod deprecated;
 mod descent;
@@ -63,6 +64,7 @@ mod tests;
 mod time_target;
 mod timeline;
 mod transport;
+mod verify;
 
 pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
@@ -76,3 +78,4 @@ pub use point::{Point, Target, Time};
 pub use replay::Restored;
 pub use service::{Backup, Prepared};
 pub use shared::{Health, Member, Options, Role};
+pub use verify::Verified;

@@ -5,6 +5,7 @@
 
 mod any_moment;
 mod operations;
+mod verify;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +19,7 @@ const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75
 const SMALL: [&str; 2] = ["--wal-segment-bytes=3276800", crate::member::LONG_TIMEOUTS];
 
 /// The location of one encrypted backup.
-struct BackupStore {
+pub(crate) struct BackupStore {
     dir: TempDir,
     url: String,
     /// A symlink that points to a directory while the backup is reachable, and to a file otherwise.
@@ -26,7 +27,7 @@ struct BackupStore {
 }
 
 impl BackupStore {
-    fn new() -> BackupStore {
+    pub(crate) fn new() -> BackupStore {
         let dir = tempfile::Builder::new().prefix("site").tempdir().unwrap();
         std::fs::create_dir(dir.path().join("folder")).unwrap();
         std::fs::write(dir.path().join("key"), KEY).unwrap();
@@ -52,12 +53,12 @@ impl BackupStore {
         std::fs::rename(new, &self.link).unwrap();
     }
 
-    fn flags(&self) -> [String; 2] {
+    pub(crate) fn flags(&self) -> [String; 2] {
         [format!("--backup-url={}", self.url), format!("--backup-key-file={}/key", self.dir.path().display())]
     }
 
     /// Starts a new member and waits until its first checkpoint is backed up.
-    fn member(&self, more: &[&str]) -> Server {
+    pub(crate) fn member(&self, more: &[&str]) -> Server {
         let [url, key] = self.flags();
         let flags = [&[&url, &key, "--backup-max-lag=400ms"][..], &SMALL, more].concat();
         let server = Server::start(&flags).unwrap();
@@ -71,7 +72,7 @@ impl BackupStore {
         command
     }
 
-    fn restored(&self, flags: &[&str]) -> Server {
+    pub(crate) fn restored(&self, flags: &[&str]) -> Server {
         let make = |data: &Path| {
             succeeds(self.restore().args(flags).arg("--data-dir").arg(data));
             Ok(())
@@ -101,7 +102,7 @@ fn metrics(server: &Server) -> std::collections::BTreeMap<String, f64> {
     lines.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
 }
 
-fn wait_for_metric(server: &Server, metric: &str, min: i64) {
+pub(crate) fn wait_for_metric(server: &Server, metric: &str, min: i64) {
     until(server, metric, || metrics(server)[metric] >= min as f64);
 }
 

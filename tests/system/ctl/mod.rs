@@ -12,10 +12,10 @@ use test_support::{Server, binary};
 use crate::member::LONG_TIMEOUTS;
 
 /// gravenctl's default timeouts are too short for a busy machine.
-const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];
+pub(crate) const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];
 
 /// stdout, stderr, exit code.
-fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8>, String, i32) {
+pub(crate) fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8>, String, i32) {
     let mut command = Command::new(program);
     command.env_clear().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

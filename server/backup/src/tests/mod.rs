@@ -10,6 +10,7 @@ mod rejections;
 mod restores;
 mod simulation;
 mod stores;
+mod verification;
 mod writers;
 
 use std::path::{Path, PathBuf};

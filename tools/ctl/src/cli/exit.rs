@@ -1,6 +1,6 @@
 //! etcd's exit codes and the error text that goes to stderr.
 
-/// etcd's exit codes, plus `Undecided`.
+/// etcd's exit codes, plus `Undecided` and `Incomplete`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Success,
@@ -13,6 +13,8 @@ pub(crate) enum Code {
     /// A flag exists but its value is not supported.
     BadFeature,
     Interrupted,
+    /// `changes` or `undo` did its work, but has left out what it reported.
+    Incomplete,
     BadArgs,
     /// The exit code of a child process, or any code without a name.
     Other(u8),
@@ -27,6 +29,7 @@ impl Code {
             Code::InvalidInput => 3,
             Code::BadFeature => 4,
             Code::Interrupted => 5,
+            Code::Incomplete => 7,
             Code::BadArgs => 128,
             Code::Other(number) => number,
         }

@@ -1,11 +1,13 @@
 //! The command line of both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit codes.
 
+pub(crate) mod backup_flags;
 pub(crate) mod completion;
 pub(crate) mod definition;
 pub(crate) mod exit;
 pub(crate) mod flags;
 pub(crate) mod help;
 pub(crate) mod output;
+pub(crate) mod progress;
 pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tree;

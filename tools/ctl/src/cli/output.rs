@@ -16,6 +16,11 @@ pub(crate) fn write_err(text: &str) {
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }
 
+/// Writes a remark to stderr.
+pub(crate) fn note(text: &str) {
+    write_err(&format!("note: {text}\n"));
+}
+
 /// Makes text from the network safe for a terminal. Control characters, the marks that change the direction of text,
 /// and bytes that are not UTF-8 become escapes such as `\x1b`.
 pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {

@@ -25,6 +25,8 @@ mod snapshot;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+pub(crate) use snapshot::load_snapshot;
+
 /// Runs one command line. The first of `args` is the name of the binary.
 ///
 /// Invoked as `etcdutl`, the binary uses that name and has etcdutl's commands, texts and bugs.

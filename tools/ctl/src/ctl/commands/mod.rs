@@ -2,6 +2,7 @@
 
 mod alarm;
 mod auth;
+mod changes;
 mod check;
 mod child;
 mod compaction;
@@ -13,6 +14,7 @@ mod elect;
 mod endpoint;
 mod get;
 mod help;
+mod history;
 mod input;
 mod lease;
 mod lock;
@@ -26,6 +28,7 @@ mod script;
 mod snapshot;
 mod snapshot_file;
 mod txn;
+mod undo;
 mod user;
 mod version;
 mod watch;
@@ -109,8 +112,11 @@ macro_rules! commands {
     ]};
 }
 
-pub(crate) static ROOT: Command =
-    Command { subcommands: commands![&doctor::DOCTOR], etcd_variant: Some(&ETCDCTL), ..COMMON };
+pub(crate) static ROOT: Command = Command {
+    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &undo::UNDO],
+    etcd_variant: Some(&ETCDCTL),
+    ..COMMON
+};
 
 /// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
 static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };

@@ -6,6 +6,7 @@ mod hashkv;
 mod inspect;
 mod migrate;
 mod restore;
+mod verify;
 mod version;
 
 use std::ffi::OsString;
@@ -41,6 +42,7 @@ pub(super) static ROOT: Command = Command {
         &inspect::INSPECT,
         &restore::RESTORE,
         &SNAPSHOT,
+        &verify::VERIFY,
         &version::VERSION,
     ],
     action: Action::Overview,

@@ -1,12 +1,13 @@
 //! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
-use backup::{Archive, HistoryRange, Key, Location, Point, Restored, Target};
+use backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
 use snapshot::NewMember;
 
+use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{write_err, write_out};
+use crate::cli::output::{note, write_err, write_out};
 use crate::cli::table;
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
 use crate::utl::snapshot::destination::{self, Destination};
@@ -17,14 +18,14 @@ pub(super) static RESTORE: Command = Command {
     long: "Restores from the backup that members write with --backup-url: the newest state, or the one at a revision or a time.
 --list shows the available ranges. The backup is only read. For a file of `snapshot save`, see `snapshot restore`.",
     flags: &[
-        Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members"),
-        Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup"),
-        Flag::new("backup-ca-file", Kind::Text(""), "PEM file of the CAs that the object store is verified with"),
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
         Flag::new("list", Kind::Bool(false), "List the restorable ranges instead of restoring"),
         Flag::new("history", Kind::Text(""), "The history to restore from, if --list shows several"),
         Flag::new("to-revision", Kind::Int(0), "Restore the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
-        Flag::new("ignore-clock-jumps", Kind::Bool(false), "Take --to-time as the member's clock showed it, even if that clock jumped"),
+        backup_flags::IGNORE_CLOCK_JUMPS,
         destination::DATA_DIR,
         destination::WAL_DIR,
         destination::CLUSTER,
@@ -42,10 +43,10 @@ pub(super) static RESTORE: Command = Command {
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let target = target(&invocation)?;
     if invocation.flags.bool("list") {
-        return list(&open(&invocation)?, invocation.flags.text("write-out"));
+        return list(&open_for_times(&invocation)?, invocation.flags.text("write-out"));
     }
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
-    let archive = open(&invocation)?;
+    let archive = open_for_times(&invocation)?;
     let plan = archive.plan(target).map_err(Exit::error)?;
     if let Some(time) = plan.open_end().filter(|_| beginning.members.len() > 1) {
         return Err(Exit::bad_args(format_args!(
@@ -81,23 +82,6 @@ fn target(invocation: &Invocation<'_>) -> Result<Target, Exit> {
         (false, true, false) => flags.text("to-time").parse().map(Target::Time).map_err(bad_flag("to-time")),
         _ => Err(Exit::bad_args("give only one of --to-revision, --to-time and --list")),
     }
-}
-
-fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
-    let given = |name| Some(invocation.flags.text(name)).filter(|text| !text.is_empty());
-    let url = given("backup-url").ok_or_else(|| Exit::bad_args("restore needs --backup-url"))?;
-    let mut location: Location = url.parse().map_err(bad_flag("backup-url"))?;
-    if let Some(file) = given("backup-ca-file") {
-        location = location.with_ca_file(file.into()).map_err(bad_flag("backup-ca-file"))?;
-    }
-    let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
-    let key = key.map_err(bad_flag("backup-key-file"))?;
-    let archive = Archive::open_with_notes(location, key, given("history"), note).map_err(Exit::error)?;
-    Ok(if invocation.flags.bool("ignore-clock-jumps") { archive.ignoring_clock_jumps() } else { archive })
-}
-
-fn note(text: &str) {
-    write_err(&format!("note: {text}\n"));
 }
 
 fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
@@ -148,8 +132,4 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
     write_out(text.as_bytes());
     archive.faults().for_each(|fault| note(&fault));
     Ok(())
-}
-
-fn bad_flag(flag: &str) -> impl Fn(backup::Error) -> Exit {
-    move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(super) mod destination;
+mod load;
 mod restore;
 mod status;
 mod summary;
@@ -14,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cli::tree::{Action, Command};
 
+pub(crate) use load::load_snapshot;
 pub(super) use restore::ETCD_MAP_SIZE;
 
 pub(super) static SNAPSHOT: Command = Command {

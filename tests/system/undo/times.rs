@@ -1,0 +1,56 @@
+//! Times in place of revisions.
+
+use super::*;
+
+/// The time bounds of a revision, once the member knows both.
+fn bounds(cluster: &Fixture, revision: i64) -> [String; 2] {
+    let known = test_support::poll(|| {
+        let text = cluster.ctl(&format!("changes /a/ --since {} -w json", revision - 1));
+        let change: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+        Some([change["earliest"].as_str()?.to_owned(), change["latest"].as_str()?.to_owned()])
+    });
+    known.expect("the member records times")
+}
+
+fn now() -> String {
+    let output = Command::new("date").args(["-u", "+%FT%T.%3NZ"]).output().unwrap();
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[test]
+fn a_time_never_selects_a_later_revision() {
+    let cluster = Fixture::start(&[]);
+    // The member's record begins some time after its start.
+    test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
+        .unwrap();
+    let mut moments = Vec::new();
+    for number in 0..8 {
+        let before = now();
+        cluster.fill("/a/", number..number + 1, "value");
+        moments.push((before, cluster.revision(), now()));
+    }
+    for (before, revision, after) in &moments {
+        let [earliest, latest] = bounds(&cluster, *revision);
+        assert!(earliest <= *after && *before <= latest, "{earliest} {latest} for {before} {after}");
+        let text = cluster.ctl(&format!("undo /a/ --to-time {before} -w json"));
+        let plan: Value =
+            serde_json::from_str(text.lines().find(|line| line.contains("\"plan\"")).unwrap()).unwrap();
+        let chosen = plan["plan"]["to_revision"].as_i64().unwrap();
+        assert!(
+            chosen == revision - 1 || chosen < *revision && text.contains("note: at"),
+            "{revision}: {text}"
+        );
+        cluster.expect(&format!("changes /a/ --since {before}"), 0, &[&format!("\n{revision} ")]);
+    }
+
+    // In a quiet period the revision is exact.
+    let (revision, expected) = (cluster.revision(), cluster.keys(0));
+    let is_exact = |time: &String| !cluster.ctl(&format!("undo /a/ --to-time {time}")).contains("note");
+    let time = test_support::poll(|| Some(now()).filter(is_exact)).unwrap();
+    cluster.ctl("del /a/ --prefix");
+    cluster.expect("changes /a/ --since 1h", 0, &["created  /a/000000", "deleted  /a/000007"]);
+    cluster.expect(&format!("undo /a/ --to-time {time} --yes"), 0, &[&format!("--to-revision {revision} ")]);
+    assert_eq!(cluster.keys(0), expected);
+    cluster.expect("undo /a/ --to-time 2001-01-01T00:00:00Z --yes", 1, &["record of times begins after"]);
+    cluster.expect("undo /a/ --to-time 2999-01-01T00:00:00Z --yes", 1, &["in the future"]);
+}

@@ -1,0 +1,45 @@
+//! The flags that name a continuous backup, for all commands that read one.
+
+use backup::{Archive, Key, Location};
+
+use super::exit::Exit;
+use super::flags::{Flag, Kind};
+use super::output::note;
+use super::tree::Invocation;
+
+pub(crate) const URL: Flag =
+    Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members");
+pub(crate) const KEY_FILE: Flag =
+    Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup");
+pub(crate) const CA_FILE: Flag =
+    Flag::new("backup-ca-file", Kind::Text(""), "PEM file of the CAs that the object store is verified with");
+pub(crate) const IGNORE_CLOCK_JUMPS: Flag = Flag::new(
+    "ignore-clock-jumps",
+    Kind::Bool(false),
+    "Take --to-time as the member's clock showed it, even if that clock jumped",
+);
+
+/// The command must have the first three flags, and `--history`.
+pub(crate) fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
+    let given = |name| Some(invocation.flags.text(name)).filter(|text| !text.is_empty());
+    let command = invocation.path.command().name();
+    let url =
+        given("backup-url").ok_or_else(|| Exit::bad_args(format_args!("{command} needs --backup-url")))?;
+    let mut location: Location = url.parse().map_err(bad_flag("backup-url"))?;
+    if let Some(file) = given("backup-ca-file") {
+        location = location.with_ca_file(file.into()).map_err(bad_flag("backup-ca-file"))?;
+    }
+    let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
+    let key = key.map_err(bad_flag("backup-key-file"))?;
+    Archive::open_with_notes(location, key, given("history"), note).map_err(Exit::error)
+}
+
+/// Like [`open`], for a command that also has `--ignore-clock-jumps`.
+pub(crate) fn open_for_times(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
+    let archive = open(invocation)?;
+    Ok(if invocation.flags.bool("ignore-clock-jumps") { archive.ignoring_clock_jumps() } else { archive })
+}
+
+pub(crate) fn bad_flag(flag: &str) -> impl Fn(backup::Error) -> Exit {
+    move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
+}

@@ -1,0 +1,163 @@
+//! The keys below a prefix, their past changes, and the times of revisions, for `changes` and `undo`.
+//!
+//! Only the times need a member of Graven. Everything else is etcd's API.
+
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::usage_client::UsageClient;
+use admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse};
+use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::watch_create_request::FilterType;
+use api::mvccpb::Event;
+use backup::Time;
+use bytes::Bytes;
+
+use super::super::client::{CallError, Retry, StatusText};
+use super::super::exit::Exit;
+use super::super::range::{Extent, bounds};
+use super::super::session::Session;
+use super::watch_stream::WatchStream;
+
+pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
+/// A member ignores a progress request while the watcher is catching up, so it is repeated.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+/// After this long without a response, a read checks that the cluster is still available.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Above the largest value that a member can store with sensible limits.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+pub(super) struct Prefix<'s> {
+    pub(super) session: &'s Session,
+    pub(super) key: Bytes,
+    pub(super) range_end: Bytes,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Events {
+    All,
+    Deletions,
+}
+
+/// How a read of past changes ended.
+#[must_use]
+pub(super) enum Replayed {
+    Completely,
+    /// The remaining changes before this revision are gone.
+    CompactedAt(i64),
+}
+
+impl<'s> Prefix<'s> {
+    pub(super) fn new(session: &'s Session, prefix: &[u8]) -> Prefix<'s> {
+        let (key, range_end) = bounds(prefix, Extent::Prefix);
+        Prefix { session, key, range_end }
+    }
+
+    pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
+        let (client, deadline) = (&self.session.client, self.session.deadline());
+        let limit = if request.limit > 1 { MAX_RESPONSE_BYTES } else { usize::MAX };
+        self.session.call(Retry::Yes, deadline, async |channel| {
+            let mut kv = KvClient::new(channel).max_decoding_message_size(limit.min(client.limits().1));
+            kv.range(client.request(request.clone(), deadline)).await
+        })
+    }
+
+    /// The current revision, by a linearizable read.
+    pub(super) fn header(&self) -> Result<pb::ResponseHeader, Exit> {
+        let request = pb::RangeRequest { key: self.key.clone(), count_only: true, ..Default::default() };
+        Ok(self.range(&request).map_err(Exit::error)?.header.unwrap_or_default())
+    }
+
+    /// Passes the events after revision `after`, up to `until`, to `each`. A revision is never split.
+    pub(super) fn replay(
+        &self,
+        after: i64,
+        until: i64,
+        events: Events,
+        mut each: impl FnMut(&[Event]) -> Result<(), Exit>,
+    ) -> Result<Replayed, Exit> {
+        if after >= until {
+            return Ok(Replayed::Completely);
+        }
+        let mut stream = WatchStream::new(&self.session.client).needing_leader();
+        let watcher = stream.watch(pb::WatchCreateRequest {
+            key: self.key.clone(),
+            range_end: self.range_end.clone(),
+            start_revision: after + 1,
+            filters: if events == Events::Deletions { vec![FilterType::Noput.into()] } else { Vec::new() },
+            ..Default::default()
+        });
+        let mut probe_at = Instant::now() + PROBE_INTERVAL;
+        loop {
+            // Connecting may take longer than the progress interval, and would start over.
+            let wait = if stream.is_acknowledged(watcher) { PROGRESS_INTERVAL } else { PROBE_INTERVAL };
+            let Ok(updates) = self.session.run(async { tokio::time::timeout(wait, stream.next()).await })
+            else {
+                if Instant::now() >= probe_at {
+                    self.header()?;
+                    probe_at = Instant::now() + PROBE_INTERVAL;
+                }
+                stream.request_progress();
+                continue;
+            };
+            for update in updates {
+                match (update.end, update.report.compact_revision) {
+                    (None, _) => {}
+                    (Some(_), revision @ 1..) => return Ok(Replayed::CompactedAt(revision)),
+                    (Some(why), _) => return Err(Exit::error(why)),
+                }
+                let events = update.report.events.unwrap_or_default();
+                each(&events[..events.partition_point(|event| revision_of(event) <= until)])?;
+                let header = update.report.header.unwrap_or_default();
+                if events.last().map_or(header.revision, revision_of) >= until {
+                    return Ok(Replayed::Completely);
+                }
+            }
+        }
+    }
+
+    /// `None` if the member is etcd.
+    pub(super) fn times(&self, request: RevisionTimesRequest) -> Result<Option<RevisionTimesResponse>, Exit> {
+        let (client, deadline) = (&self.session.client, self.session.deadline());
+        let send = async |channel| {
+            UsageClient::new(channel).revision_times(client.request(request.clone(), deadline)).await
+        };
+        match self.session.call(Retry::Yes, deadline, send) {
+            Err(CallError::Status(StatusText { code: tonic::Code::Unimplemented, .. })) => Ok(None),
+            response => response.map(Some).map_err(Exit::error),
+        }
+    }
+
+    /// The member's clock.
+    pub(super) fn now(&self) -> Result<Time, Exit> {
+        let response = self.times(RevisionTimesRequest::default())?.ok_or_else(has_no_times)?;
+        Ok(Time(response.now_ms.saturating_mul(1000)))
+    }
+
+    /// The revisions that may have been current at `time`. `at_least` is certainly not from after it.
+    pub(super) fn revisions_at(&self, time: Time) -> Result<RevisionBounds, Exit> {
+        // The member rounds its times down, so its record for this millisecond may be from after `time`.
+        let time_ms = time.0.div_euclid(1000);
+        let request = RevisionTimesRequest { times_ms: vec![time_ms - 1, time_ms], ..Default::default() };
+        let response = self.times(request)?.ok_or_else(has_no_times)?;
+        if time_ms > response.now_ms {
+            let now = Time(response.now_ms.saturating_mul(1000));
+            return Err(Exit::error(format_args!("{time} is in the future: the member's clock shows {now}")));
+        }
+        match &response.revisions[..] {
+            [before, at] => Ok(RevisionBounds { at_least: before.at_least, at_most: at.at_most }),
+            _ => Err(has_no_times()),
+        }
+    }
+}
+
+pub(super) fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+fn has_no_times() -> Exit {
+    Exit::error(
+        "this member does not record the times of revisions: give a revision, or ask a member of Graven",
+    )
+}

@@ -1,0 +1,147 @@
+//! `undo`: returns the keys below a prefix to an earlier state, while the cluster serves.
+//!
+//! ```text
+//!   --to-revision        --as-of               this run begins        it ends
+//!   -----|-----------------|------------------------|-------------------|----->
+//!         changes to undo    other clients' changes: conflicts, which stay
+//! ```
+//!
+//! `source` opens the earlier state. `plan` compares it with the current one, key by key, and `apply` writes each
+//! difference under the guard that the key is still as the plan saw it. `report` prints, and `rerun` builds the command
+//! that repeats the plan.
+//!
+//! # Why an interruption is harmless
+//!
+//! Nothing is remembered between runs, except `--as-of` on the command line. A key that an earlier run has written equals
+//! the earlier state, so it is not in the next plan. A key that was a conflict has changed after `--as-of`, so it is one
+//! again.
+
+mod apply;
+mod pages;
+mod plan;
+mod report;
+mod rerun;
+mod source;
+
+use backup::Target;
+
+use super::super::exit::{Code, Exit};
+use super::super::flags::{Flag, Flags, Kind};
+use super::super::session::Session;
+use super::super::tree::{Action, Command, Group, Invocation};
+use super::history::Prefix;
+use crate::cli::backup_flags::{self, bad_flag};
+use plan::{ExpiredLeases, LaterDeletions, Plan, Rules};
+use report::Report;
+use rerun::Rerun;
+use source::Source;
+
+pub(super) static UNDO: Command = Command {
+    usage: "undo <prefix> (--to-revision <n> | --to-time <time>) [options]",
+    short: "Returns the keys below a prefix to an earlier state",
+    long: "Shows what it would take to return the keys below a prefix to an earlier state, and does it only with --yes.
+Deleted keys are created again, changed keys get their old values, and keys created since are deleted. The state comes
+from the cluster's history or, if that is compacted, from --backup-url or --snapshot.
+
+A key that another client changes after the plan's revision (--as-of) is a conflict: it is reported and not overwritten.
+Use the command that the plan prints, also to continue after an interruption.
+
+The exit code is 7 if --yes has left out keys.
+",
+    examples: "  {ctl} undo /config/ --to-revision 48211
+  {ctl} undo /config/ --to-revision 48211 --as-of 48990 --yes
+  {ctl} undo /config/ --to-time 2026-01-31T14:05:00Z --backup-url s3://backups/graven",
+    group: Some(Group::KeyValue),
+    flags: &[
+        Flag::new("to-revision", Kind::Int(0), "Return to the state at this revision"),
+        Flag::new("to-time", Kind::Text(""), "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
+        Flag::new("as-of", Kind::Int(0), "Keep all changes after this revision; the default is the current one"),
+        Flag::new("yes", Kind::Bool(false), "Write the changes instead of showing them"),
+        Flag::new("all", Kind::Bool(false), "List every key, not only the first 20 and all conflicts"),
+        Flag::new("expired-leases", Kind::Text("skip"), "For a key whose lease is gone: skip it, or detach it from the lease"),
+        Flag::new("recreate-deleted", Kind::Bool(false), "Also create keys that were deleted after --as-of"),
+        Flag::new("snapshot", Kind::Text(""), "Take the state from this file of `snapshot save`"),
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
+        Flag::new("history", Kind::Text(""), "The history of the backup, if it has several"),
+        backup_flags::IGNORE_CLOCK_JUMPS,
+        Flag::new("allow-other-cluster", Kind::Bool(false), "Accept a backup or snapshot of another cluster or history"),
+    ],
+    usage_error: Code::BadArgs,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let [prefix] = invocation.args.clone().try_into().map_err(|_| Exit::bad_args("undo takes one prefix"))?;
+    let (target, expired_leases) = parse(&invocation.flags, &prefix)?;
+    // Before the environment is merged into the flags.
+    let rerun = Rerun::new(&invocation, &prefix);
+    let session = Session::open(&mut invocation)?;
+    let flags = &invocation.flags;
+    let mut report = Report::new(session.style.format, flags)?;
+    let prefix = Prefix::new(&session, &prefix);
+
+    let began = prefix.header()?;
+    let as_of = if flags.is_changed("as-of") { flags.int("as-of") } else { began.revision };
+    if as_of > began.revision {
+        return Err(Exit::error(format_args!("--as-of: the cluster is only at revision {}", began.revision)));
+    }
+    if flags.bool("yes") {
+        apply::check_permission(&prefix)?;
+    }
+    let source = Source::open(&invocation, &prefix, target, &mut report.progress)?;
+    if source.revision > as_of && !flags.bool("allow-other-cluster") {
+        return Err(Exit::error(format_args!(
+            "revision {} is after the plan's revision {as_of}",
+            source.revision
+        )));
+    }
+    let later_deletions =
+        if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
+    let rules = Rules { as_of, expired_leases, later_deletions };
+    let plan = Plan::make(&prefix, &source, rules, &mut report)?;
+    let command = rerun.command(&source, as_of);
+    report.planned(&source, &plan, as_of, &command);
+    if !flags.bool("yes") {
+        return Ok(());
+    }
+    let revision = apply::apply(&prefix, plan, expired_leases, &mut report)
+        .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
+    report.applied(source.revision, as_of, revision)
+}
+
+fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> {
+    let given = |name| flags.is_changed(name);
+    if let Some(name) = ["to-revision", "as-of"].into_iter().find(|name| given(name) && flags.int(name) < 1) {
+        return Err(Exit::bad_args(format_args!("--{name} must be at least 1")));
+    }
+    if given("snapshot") && given("backup-url") {
+        return Err(Exit::bad_args("give only one of --snapshot and --backup-url"));
+    }
+    let of_backup = ["backup-key-file", "backup-ca-file", "history", "ignore-clock-jumps"];
+    if let Some(name) = of_backup.into_iter().find(|name| given(name) && !given("backup-url")) {
+        return Err(Exit::bad_args(format_args!("--{name} needs --backup-url")));
+    }
+    if given("allow-other-cluster") && !given("snapshot") && !given("backup-url") {
+        return Err(Exit::bad_args("--allow-other-cluster needs --snapshot or --backup-url"));
+    }
+    // It may come from an unset variable of a script.
+    if prefix.is_empty() && flags.bool("yes") && !given("as-of") {
+        return Err(Exit::bad_args(
+            "the empty prefix means all keys: leave out --yes, and use the command in the plan",
+        ));
+    }
+    let target = match (given("to-revision"), given("to-time")) {
+        (true, false) => Target::Revision(flags.int("to-revision")),
+        (false, true) => Target::Time(flags.text("to-time").parse().map_err(bad_flag("to-time"))?),
+        (false, false) if given("snapshot") => Target::Newest,
+        _ => return Err(Exit::bad_args("give one of --to-revision and --to-time")),
+    };
+    match flags.text("expired-leases") {
+        "skip" => Ok((target, ExpiredLeases::Skip)),
+        "detach" => Ok((target, ExpiredLeases::Detach)),
+        _ => Err(Exit::bad_args("--expired-leases must be skip or detach")),
+    }
+}

@@ -1,0 +1,187 @@
+//! Prints the plan and the result, as text or as one JSON object per line.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::super::super::exit::{Code, Exit};
+use super::super::super::flags::Flags;
+use super::super::super::print::{Format, write_out};
+use super::plan::{Plan, Step};
+use super::source::{Origin, Source};
+use crate::cli::output::printable;
+use crate::cli::progress::Progress;
+
+const LISTED_KEYS: u64 = 20;
+
+/// What happens to a key that differs from the earlier state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Create,
+    Revert,
+    Delete,
+    /// Another client has changed the key after the plan's revision.
+    Conflict,
+    /// The key's lease no longer exists.
+    Expired,
+    /// The write with its guard exceeds the limit on requests.
+    TooLarge,
+}
+
+/// In the order of [`Outcome`].
+const NAMES: [&str; 6] = ["create", "revert", "delete", "conflict", "expired", "too_large"];
+
+type Counts = [u64; NAMES.len()];
+
+pub(super) struct Report {
+    pub(super) progress: Progress,
+    pub(super) is_applying: bool,
+    is_json: bool,
+    lists_all: bool,
+    /// The steps of the plan.
+    planned: Counts,
+    /// The keys that were written or left out.
+    actual: Counts,
+}
+
+impl Report {
+    pub(super) fn new(format: Format, flags: &Flags) -> Result<Report, Exit> {
+        if !matches!(format, Format::Simple | Format::Json) {
+            return Err(format.unsupported());
+        }
+        Ok(Report {
+            progress: Progress::new(),
+            is_applying: flags.bool("yes"),
+            is_json: format == Format::Json,
+            lists_all: format == Format::Json || flags.bool("all"),
+            planned: Counts::default(),
+            actual: Counts::default(),
+        })
+    }
+
+    /// A planned write. With `--yes` it is listed only when it is done.
+    pub(super) fn step(&mut self, step: &Step) {
+        self.planned[step.outcome() as usize] += 1;
+        if !self.is_applying && (self.lists_all || self.planned.iter().sum::<u64>() <= LISTED_KEYS) {
+            self.list(step.outcome(), &step.key);
+        }
+    }
+
+    /// A key that was written or left out.
+    pub(super) fn key(&mut self, outcome: Outcome, key: &[u8]) {
+        self.actual[outcome as usize] += 1;
+        let is_listed = match outcome {
+            Outcome::Conflict | Outcome::TooLarge => true,
+            Outcome::Expired => self.actual[outcome as usize] <= LISTED_KEYS,
+            Outcome::Create | Outcome::Revert | Outcome::Delete => false,
+        };
+        if is_listed || self.lists_all {
+            self.list(outcome, key);
+        }
+    }
+
+    pub(super) fn planned(&mut self, source: &Source, plan: &Plan, as_of: i64, command: &str) {
+        let counts: Counts = std::array::from_fn(|outcome| self.planned[outcome] + self.actual[outcome]);
+        let (revision, leases) = (source.revision, plan.leases);
+        let origin = match &source.origin {
+            Origin::Cluster => "the cluster's history".to_owned(),
+            Origin::Snapshot => "the snapshot".to_owned(),
+            Origin::Backup { history } => format!("history {history} of the backup"),
+        };
+        if self.is_json {
+            let plan = json!({
+                "to_revision": revision,
+                "as_of": as_of,
+                "source": origin,
+                "keys": named(counts),
+                "leases": leases,
+                "command": command,
+            });
+            return self.print(&format!("{}\n", json!({ "plan": plan })));
+        }
+        let mut out = String::new();
+        if !self.is_applying && !self.lists_all && plan.steps > LISTED_KEYS {
+            out += &format!("... and {} more; --all lists them\n", plan.steps - LISTED_KEYS);
+        }
+        out += &format!("Plan as of revision {as_of}, to return to revision {revision} from {origin}:\n");
+        let [create, revert, delete, ..] = counts;
+        out += &lines(&[
+            (create, "to create again"),
+            (revert, "to revert to the earlier value"),
+            (delete, "to delete, created since"),
+            (leases.attached, "of these: attached to the earlier lease, which is alive"),
+            (leases.detached, "of these: without the earlier lease, which is gone; they will not expire"),
+            (leases.taken, "of these: taken from a live lease, whose owner is not told"),
+        ]);
+        out += &left_out(counts);
+        out += &match (plan.steps, self.is_applying) {
+            (0, _) => "There is nothing to write.\n".to_owned(),
+            (_, false) => format!("Nothing was changed. To apply this plan:\n  {command}\n"),
+            (_, true) => format!("If this is interrupted, continue with:\n  {command}\n"),
+        };
+        self.print(&out);
+    }
+
+    /// `revision` is the result of `apply`.
+    pub(super) fn applied(&mut self, target: i64, as_of: i64, revision: Option<i64>) -> Result<(), Exit> {
+        let [create, revert, delete, rest @ ..] = self.actual;
+        let is_complete = rest == [0; 3] && revision.is_some();
+        let out = if self.is_json {
+            let result = json!({ "revision": revision, "as_of": as_of, "keys": named(self.actual) });
+            format!("{}\n", json!({ "result": result }))
+        } else {
+            let verdict = match revision {
+                Some(now) if is_complete => {
+                    format!("At revision {now} the prefix is as it was at revision {target}.")
+                }
+                Some(now) => {
+                    format!("At revision {now} all other keys are as they were at revision {target}.")
+                }
+                None => {
+                    "A compaction hides what other clients changed during this run, so more keys may differ."
+                        .to_owned()
+                }
+            };
+            let written = lines(&[(create, "created"), (revert, "reverted"), (delete, "deleted")]);
+            format!("Done:\n{written}{}{verdict}\n", left_out(self.actual))
+        };
+        self.print(&out);
+        if is_complete { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+    }
+
+    fn list(&mut self, outcome: Outcome, key: &[u8]) {
+        let name = NAMES[outcome as usize];
+        self.print(&match self.is_json {
+            true => format!("{}\n", json!({ "action": name, "key": STANDARD.encode(key) })),
+            false => format!("{name:<9} {}\n", printable(key)),
+        });
+    }
+
+    fn print(&mut self, text: &str) {
+        self.progress.erase();
+        write_out(text.as_bytes());
+    }
+}
+
+fn left_out([.., conflict, expired, too_large]: Counts) -> String {
+    lines(&[
+        (conflict, "in conflict: changed by other clients after the plan's revision, and left as they are"),
+        (
+            expired,
+            "skipped: the earlier lease is gone; --expired-leases=detach restores them without a lease",
+        ),
+        (too_large, "skipped: too large for --max-request-bytes"),
+    ])
+}
+
+fn lines(counts: &[(u64, &str)]) -> String {
+    counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, text)| format!("{count:>9} {text}\n"))
+        .collect()
+}
+
+fn named(counts: Counts) -> Value {
+    NAMES.into_iter().zip(counts).collect()
+}

@@ -1,0 +1,71 @@
+//! Builds the shell command that applies a plan: this command line, with the revisions that the plan has used.
+
+use super::super::super::tree::Invocation;
+use super::source::{Origin, Source};
+use crate::cli::output::printable;
+
+/// The plan replaces these flags, or they are secret.
+const LEFT_OUT: [&str; 9] = [
+    "to-revision",
+    "to-time",
+    "as-of",
+    "yes",
+    "history",
+    "ignore-clock-jumps",
+    "password",
+    "auth-jwt-token",
+    "debug",
+];
+
+pub(super) struct Rerun {
+    program: &'static str,
+    prefix: Vec<u8>,
+    /// Each after a space.
+    flags: String,
+}
+
+impl Rerun {
+    pub(super) fn new(invocation: &Invocation<'_>, prefix: &[u8]) -> Rerun {
+        let known = invocation.path.command().flags.iter().chain(invocation.path.inherited());
+        let given =
+            known.filter(|flag| invocation.flags.is_changed(flag.name) && !LEFT_OUT.contains(&flag.name));
+        let flags = given.map(|flag| {
+            let value = match flag.name {
+                "endpoints" => invocation.flags.list(flag.name).join(","),
+                "user" => invocation.flags.text(flag.name).split(':').next().unwrap_or_default().to_owned(),
+                name => invocation.flags.shown(name),
+            };
+            match flag.is_boolean() && value == "true" {
+                true => format!(" --{}", flag.name),
+                false => format!(" --{}={}", flag.name, quote(value.as_bytes())),
+            }
+        });
+        Rerun { program: invocation.path.program.name, prefix: prefix.to_vec(), flags: flags.collect() }
+    }
+
+    pub(super) fn command(&self, source: &Source, as_of: i64) -> String {
+        let history = match &source.origin {
+            Origin::Backup { history } => format!(" --history={history}"),
+            Origin::Cluster | Origin::Snapshot => String::new(),
+        };
+        let flags = format!("--to-revision {} --as-of {as_of}{}{history} --yes", source.revision, self.flags);
+        let (program, prefix) = (self.program, quote(&self.prefix));
+        match self.prefix.starts_with(b"-") {
+            true => format!("{program} undo {flags} -- {prefix}"),
+            false => format!("{program} undo {prefix} {flags}"),
+        }
+    }
+}
+
+/// One word for bash or zsh, without control characters.
+fn quote(word: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,@%+".contains(byte);
+    let text = printable(word);
+    if !word.is_empty() && word.iter().all(is_plain) {
+        text
+    } else if text.as_bytes() == word {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    } else {
+        format!("$'{}'", word.escape_ascii())
+    }
+}

@@ -1,0 +1,182 @@
+//! Where the earlier state comes from: the cluster's history, or a backup or snapshot that is restored into a scratch
+//! file.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::cluster_client::ClusterClient;
+use api::mvccpb::KeyValue;
+use backup::Target;
+use engine::{OsFile, Store, View};
+use snapshot::Compacted;
+
+use super::super::super::client::{CallError, Retry, StatusText};
+use super::super::super::exit::Exit;
+use super::super::super::range::ZERO;
+use super::super::super::tree::Invocation;
+use super::super::history::Prefix;
+use crate::cli::backup_flags;
+use crate::cli::output::{note, printable};
+use crate::cli::progress::Progress;
+use crate::utl::load_snapshot;
+
+/// The keys outside of the prefix that are compared with a backup or snapshot.
+const SAMPLE_KEYS: i64 = 1000;
+
+pub(super) struct Source {
+    pub(super) revision: i64,
+    pub(super) origin: Origin,
+    /// `None` for the cluster's history.
+    pub(super) view: Option<View>,
+    /// Whether a sign of another cluster or history is an error.
+    is_strict: bool,
+    _store: Option<Store>,
+}
+
+pub(super) enum Origin {
+    Cluster,
+    Snapshot,
+    Backup { history: String },
+}
+
+impl Source {
+    pub(super) fn open(
+        invocation: &Invocation<'_>,
+        prefix: &Prefix<'_>,
+        target: Target,
+        progress: &mut Progress,
+    ) -> Result<Source, Exit> {
+        let flags = &invocation.flags;
+        let is_strict = !flags.bool("allow-other-cluster");
+        let (store, revision, origin) = if flags.is_changed("backup-url") {
+            let archive = backup_flags::open_for_times(invocation)?;
+            let plan = archive.plan(target).map_err(Exit::error)?;
+            let (own, history) = (prefix.header()?.cluster_id, plan.history().to_owned());
+            match archive.cluster_id(&history).filter(|_| is_strict) {
+                Some(id) if id != own => {
+                    return Err(foreign(format_args!(
+                        "cluster {id:x} wrote it, and this is cluster {own:x}"
+                    )));
+                }
+                _ => progress.line(|| "reading the backup".to_owned()),
+            }
+            let mut store = scratch_store()?;
+            let restored = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?;
+            (store, restored.revision, Origin::Backup { history })
+        } else if flags.is_changed("snapshot") {
+            let revision = revision_of(prefix, target)?;
+            progress.line(|| "reading the snapshot".to_owned());
+            let mut store = scratch_store()?;
+            let members =
+                load_snapshot(Path::new(flags.text("snapshot")), &mut store).map_err(Exit::error)?;
+            if is_strict && !member_ids(prefix)?.iter().any(|id| members.contains(id)) {
+                return Err(foreign("it names none of this cluster's members"));
+            }
+            let (oldest, newest) = (store.compact_revision().max(1), store.revision());
+            let revision = revision.unwrap_or(newest);
+            if !(oldest..=newest).contains(&revision) {
+                return Err(Exit::error(format_args!(
+                    "the snapshot has revisions {oldest} to {newest}, not {revision}"
+                )));
+            }
+            (store, revision, Origin::Snapshot)
+        } else {
+            let revision = revision_of(prefix, target)?.expect("only a snapshot needs no target");
+            return Ok(Source { revision, origin: Origin::Cluster, view: None, is_strict, _store: None });
+        };
+        let source =
+            Source { revision, origin, view: Some(store.reader().view()), is_strict, _store: Some(store) };
+        source.check_sample(prefix)?;
+        Ok(source)
+    }
+
+    /// Fails if a current key cannot descend from what the source has under its name. The IDs do not tell, because a
+    /// restored cluster may keep them.
+    pub(super) fn check_descent(&self, current: &KeyValue, earlier: Option<&KeyValue>) -> Result<(), Exit> {
+        let descends = current.create_revision > self.revision
+            || earlier.is_some_and(|earlier| match current.mod_revision > self.revision {
+                true => earlier.create_revision == current.create_revision,
+                false => earlier == current,
+            });
+        if descends || !self.is_strict {
+            return Ok(());
+        }
+        Err(foreign(format_args!("it disagrees with the cluster about {}", printable(&current.key))))
+    }
+
+    /// A prefix that was deleted has no keys left to compare.
+    fn check_sample(&self, prefix: &Prefix<'_>) -> Result<(), Exit> {
+        let Some(view) = self.view.as_ref().filter(|_| self.is_strict) else { return Ok(()) };
+        let request = pb::RangeRequest {
+            key: ZERO,
+            range_end: ZERO,
+            limit: SAMPLE_KEYS,
+            keys_only: true,
+            ..Default::default()
+        };
+        let sample = match prefix.range(&request) {
+            Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => return Ok(()),
+            response => response.map_err(Exit::error)?.kvs,
+        };
+        sample.iter().try_for_each(|current| {
+            let earlier = view.get(&current.key, self.revision).map_err(Exit::error)?.map(|item| KeyValue {
+                create_revision: item.head.create,
+                mod_revision: item.head.modified,
+                version: item.head.version,
+                ..current.clone()
+            });
+            self.check_descent(current, earlier.as_ref())
+        })
+    }
+}
+
+/// Asks the member about a time. In doubt this is the earlier revision, because the later one may be the mistake.
+fn revision_of(prefix: &Prefix<'_>, target: Target) -> Result<Option<i64>, Exit> {
+    let time = match target {
+        Target::Newest => return Ok(None),
+        Target::Revision(revision) => return Ok(Some(revision)),
+        Target::Time(time) => time,
+    };
+    let bounds = prefix.revisions_at(time)?;
+    let (earliest, latest) = (bounds.at_least, bounds.at_most);
+    if earliest == 0 {
+        return Err(Exit::error(format_args!(
+            "the member's record of times begins after {time}: use --to-revision, another member, or --backup-url"
+        )));
+    }
+    if earliest < latest {
+        note(&format!(
+            "at {time} the revision was between {earliest} and {latest}; using {earliest}, which may undo a little more. \
+             To choose a revision, see `changes --since {earliest}`"
+        ));
+    }
+    Ok(Some(earliest))
+}
+
+/// In an unlinked file that only this user can read.
+fn scratch_store() -> Result<Store, Exit> {
+    let directory = std::env::temp_dir();
+    let file = tempfile::tempfile_in(&directory).map_err(|error| {
+        Exit::error(format_args!("cannot create a file in {}: {error}; set TMPDIR", directory.display()))
+    })?;
+    Store::open(Arc::new(OsFile::new(file).named(&directory)), engine::Options::default())
+        .map_err(Exit::error)
+}
+
+fn member_ids(prefix: &Prefix<'_>) -> Result<Vec<u64>, Exit> {
+    let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
+    let send = async |channel| {
+        ClusterClient::new(channel)
+            .member_list(client.request(pb::MemberListRequest::default(), deadline))
+            .await
+    };
+    let response = prefix.session.call(Retry::Yes, deadline, send).map_err(Exit::error)?;
+    Ok(response.members.iter().map(|member| member.id).collect())
+}
+
+fn foreign(why: impl std::fmt::Display) -> Exit {
+    Exit::error(format_args!(
+        "the earlier state seems to be of another cluster or history: {why}; to use it anyway, add --allow-other-cluster"
+    ))
+}

@@ -1,0 +1,86 @@
+//! The `verify` command: checks a continuous backup without restoring it.
+
+use backup::{Point, Verified};
+use serde_json::{Value, json};
+use text::byte_size;
+
+use crate::cli::backup_flags;
+use crate::cli::exit::{Code, Exit};
+use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::{printable, write_out};
+use crate::cli::progress::Progress;
+use crate::cli::tree::{Action, Arguments, Command, Invocation};
+
+pub(super) static VERIFY: Command = Command {
+    usage: "verify --backup-url {url} [options]",
+    short: "Checks that a continuous backup can be restored, without restoring it",
+    long: "Reads every object that a restore may need, and checks that it is present, intact, decryptable and continues the one
+before it. Prints the revisions and times that can be restored, and each faulty object. Nothing is written.
+
+The exit code is 0 if the backup is sound, 1 if it has a fault, and 2 if it could not be read.",
+    flags: &[
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
+        Flag::new("history", Kind::Text(""), "Check only this history"),
+    ],
+    arguments: Arguments::Rejected,
+    usage_error: Code::BadArgs,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    let render: fn(&[Verified]) -> String = match invocation.flags.text("write-out") {
+        "simple" => |histories| histories.iter().map(as_text).collect(),
+        "json" => |histories| format!("{}\n", histories.iter().map(as_json).collect::<Value>()),
+        _ => return Err(Exit::bad_args("unsupported output format")),
+    };
+    let archive = backup_flags::open(&invocation).map_err(|exit| match exit.code {
+        Code::BadArgs => exit,
+        _ => Exit { code: Code::Undecided, ..exit },
+    })?;
+    let mut progress = Progress::new();
+    let histories = archive.verify(&mut |read, total| progress.bar(read, total, "bytes"));
+    progress.erase();
+    let histories = histories.map_err(|error| Exit::new(Code::Undecided, error))?;
+    write_out(render(&histories).as_bytes());
+    match histories.iter().all(|history| history.faults.is_empty()) {
+        true => Ok(()),
+        false => Err(Exit::silent(Code::Error)),
+    }
+}
+
+fn as_text(verified: &Verified) -> String {
+    let Verified { history, ranges, faults, notes, objects, bytes, .. } = verified;
+    let verdict = match (faults.is_empty(), verified.is_newest_restorable) {
+        (true, _) => "sound",
+        (false, true) => "FAULTY, but its newest state can be restored",
+        (false, false) => "FAULTY, and its newest state cannot be restored",
+    };
+    let ranges = ranges.iter().map(|(from, to)| {
+        format!(
+            "restorable: revisions {} to {}, times {} to {}",
+            from.revision, to.revision, from.time, to.time
+        )
+    });
+    let faults = faults.iter().map(|fault| format!("fault: {fault}"));
+    let notes = notes.iter().map(|note| format!("note: {note}"));
+    let lines: String =
+        ranges.chain(faults).chain(notes).map(|line| format!("  {}\n", printable(line))).collect();
+    format!("history {history}: {verdict} (read {objects} objects, {})\n{lines}", byte_size(*bytes))
+}
+
+fn as_json(verified: &Verified) -> Value {
+    let point = |point: &Point| json!({ "revision": point.revision, "time": point.time.to_string() });
+    let ranges = verified.ranges.iter().map(|(from, to)| json!({ "from": point(from), "to": point(to) }));
+    json!({
+        "history": verified.history,
+        "restorable": ranges.collect::<Value>(),
+        "newest_restorable": verified.is_newest_restorable,
+        "faults": verified.faults,
+        "notes": verified.notes,
+        "objects": verified.objects,
+        "bytes": verified.bytes,
+    })
+}
