@@ -23,5 +23,6 @@ mod kill9;
 mod member;
 mod parsers;
 mod process;
+mod proxy;
 mod security;
 mod undo;

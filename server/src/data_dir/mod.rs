@@ -9,6 +9,7 @@
 //!   member/first-peers   the initial peers, until the database has the membership
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
+//!   member/revision-times when revisions were applied; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!
@@ -321,6 +322,8 @@ fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
     disk.sync(marker)
 }
 
+#[cfg(test)]
+mod conversion_tests;
 #[cfg(test)]
 pub(crate) mod power_cuts;
 #[cfg(test)]

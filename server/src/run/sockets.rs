@@ -13,7 +13,6 @@ use front::loops::{self, BoundSocket, Protocols};
 use tracing::{info, warn};
 
 use super::listener_tls::ListenerTls;
-use super::tcp_bind;
 use crate::config::{Address, Config, Listener, Security};
 use crate::descriptors;
 use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS};
@@ -80,15 +79,14 @@ impl Sockets {
             let can_open = bound.security == Security::Plain || listener_tls.clients().is_some();
             bound.audience != Audience::Peers && bound.serves.http && can_open
         };
-        let share = |bound: &BoundListener| {
-            let socket = match &bound.socket {
-                BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
-                BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
-            };
-            let (address, serves) = (bound.address.clone(), Protocols::HTTP);
-            Ok(BoundListener { socket, address, serves, ..*bound }.open(listener_tls))
-        };
+        let share = |bound: &BoundListener| bound.duplicate(Protocols::HTTP, listener_tls);
         self.0.iter().filter(serves_probes).map(share).collect()
+    }
+
+    /// Duplicates the sockets of one audience, for a server that runs before the member does.
+    pub(super) fn share(&self, audience: Audience, tls: &ListenerTls) -> io::Result<Vec<loops::Listener>> {
+        let shared = self.0.iter().filter(|bound| bound.audience == audience);
+        shared.map(|bound| bound.duplicate(bound.serves, tls)).collect()
     }
 
     /// Removes the sockets of one audience, and logs that they are served.
@@ -99,6 +97,14 @@ impl Sockets {
 }
 
 impl BoundListener {
+    fn duplicate(&self, serves: Protocols, tls: &ListenerTls) -> io::Result<loops::Listener> {
+        let socket = match &self.socket {
+            BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
+            BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
+        };
+        Ok(BoundListener { socket, address: self.address.clone(), serves, ..*self }.open(tls))
+    }
+
     fn open(self, listener_tls: &ListenerTls) -> loops::Listener {
         let BoundListener { socket, security, audience, serves, .. } = self;
         let tls = || {
@@ -151,7 +157,7 @@ fn tcp_addresses(config: &Config) -> Vec<SocketAddr> {
 
 fn bind(address: &Address, configured: &[SocketAddr], reuse_port: bool) -> Result<BoundSocket> {
     match address {
-        Address::Tcp(tcp) => tcp_bind::bind(*tcp, configured, reuse_port)
+        Address::Tcp(tcp) => listen::bind(*tcp, configured, reuse_port)
             .map(BoundSocket::Tcp)
             .map_err(|error| anyhow!("listen tcp {tcp}: bind: {}", reason(&error))),
         Address::Unix(path) => bind_unix(path)

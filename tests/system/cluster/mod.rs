@@ -1,6 +1,7 @@
 //! Tests that need several members, each in its own process.
 
 mod abandoned_calls;
+mod auto_join;
 mod backups;
 mod bootstrap;
 mod corruption;
@@ -16,6 +17,8 @@ mod proposals;
 mod reconfiguration;
 mod repair;
 mod restore;
-mod retry;
+pub(crate) mod retry;
 mod snapshots;
+mod usage;
+mod users_file;
 mod versions;

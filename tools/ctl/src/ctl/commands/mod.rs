@@ -10,6 +10,7 @@ mod defrag;
 mod del;
 mod doctor;
 mod downgrade;
+mod du;
 mod elect;
 mod endpoint;
 mod get;
@@ -27,6 +28,7 @@ mod role;
 mod script;
 mod snapshot;
 mod snapshot_file;
+mod top;
 mod txn;
 mod undo;
 mod user;
@@ -113,7 +115,7 @@ macro_rules! commands {
 }
 
 pub(crate) static ROOT: Command = Command {
-    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &undo::UNDO],
+    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &du::DU, &top::TOP, &undo::UNDO],
     etcd_variant: Some(&ETCDCTL),
     ..COMMON
 };
