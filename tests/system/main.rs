@@ -25,3 +25,4 @@ mod parsers;
 mod process;
 mod proxy;
 mod security;
+mod undo;
