@@ -18,6 +18,9 @@ from console_tab import Tab, cluster, prefix_range, put
 from kubernetes_data import protobuf_object
 from look import CHECK_SCRIPT, VIEWPORTS
 
+# isort: split
+from harness import GRAVENCTL, TIMEOUTS, run
+
 POD = "/registry/pods/shop/web-1"
 SECRET = "/registry/secrets/shop/db"
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)<&sol;script>"
@@ -137,8 +140,8 @@ def test_changes_appear_live_with_their_undo_command(tab, members):
     tab.go(key_route("/live/app/b"))
     tab.wait("text('del') == 'b' && text('#history').includes('deleted')")
     assert tab.texts("#undo code") == [f"gravenctl undo /live/app/b --to-revision {revision}"]
-    put(members[1], {"/live/app/b": "again"})
-    tab.wait("text('#lines') == 'again' && texts('#history tbody tr').length == 3")
+    run(GRAVENCTL, f"--endpoints={members[1].endpoint}", *TIMEOUTS, *commands[0].split()[1:], "--yes")
+    tab.wait("text('#lines > div') == 'b' && texts('#history tbody tr').length == 3")
 
 
 def test_a_shell_reads_the_undo_command_as_it_is_meant(tab, members):
