@@ -78,7 +78,7 @@ async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
 #[ignore = "tests/doctor/run"]
 async fn obstacles_to_a_migration() -> Result<()> {
     for (name, flag, code, text) in [
-        ("etcd-3.6.5", "--name=m0", "migration-etcd-outdated", "Upgrade etcd to 3.6.14"),
+        ("etcd-3.5.1", "--name=m0", "migration-etcd-outdated", "Upgrade etcd to 3.5.36"),
         ("etcd-3.5.36", "--enable-v2=true", "migration-v2", "--enable-v2"),
         ("etcd-3.5.36", "--name=m0", "migration-settings", "--reported-version 3.5"),
         (
@@ -108,7 +108,7 @@ async fn graven_joins_exactly_the_clusters_without_an_obstacle() -> Result<()> {
     current.cluster.start().await?;
     expect_first(&current.cluster, &[learner], &MIGRATION, "migration-learner", &["m1: "]).await?;
 
-    let mut outdated = Fixture::start(Plan::mix(&[&program("etcd-3.6.5")?])).await?;
+    let mut outdated = Fixture::start(Plan::mix(&[&program("etcd-3.5.1")?])).await?;
     expect_first(&outdated.cluster, &[0], &MIGRATION, "migration-etcd-outdated", &[]).await?;
     ensure!(outdated.cluster.join(server_binary(), Role::Learner).await.is_err());
     outdated.cluster[1].logs("outdated etcd members").await
