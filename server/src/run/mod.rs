@@ -11,12 +11,10 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
-mod self_signed;
 mod sockets;
 mod start_log;
 mod storage;
 mod takeover;
-mod tcp_bind;
 mod users;
 
 use std::net::SocketAddr;

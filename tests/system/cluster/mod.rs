@@ -17,7 +17,7 @@ mod proposals;
 mod reconfiguration;
 mod repair;
 mod restore;
-mod retry;
+pub(crate) mod retry;
 mod snapshots;
 mod usage;
 mod users_file;
