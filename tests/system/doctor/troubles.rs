@@ -191,8 +191,14 @@ async fn clock_drift() -> Result<()> {
     let variables = [("LD_PRELOAD", &*library), ("FAKETIME", "+30"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     fixture.cluster[1].environment = variables.map(|(name, value)| (name.into(), value.into())).into();
     fixture.cluster.start().await?;
-    let report =
-        expect_first(&fixture.cluster, &[0], &[], "clock-drift", &["m1: the clock is 30 s ahead"]).await?;
+    let report = expect_first(
+        &fixture.cluster,
+        &[0],
+        &[],
+        "clock-drift",
+        &["m1: the clock is 30 s ahead of the other members'"],
+    )
+    .await?;
     assert!(report["findings"][1]["code"] != "clock-drift");
     Ok(())
 }
