@@ -19,7 +19,8 @@ import time
 import urllib.request
 from pathlib import Path
 
-from mixin import TIMEOUT, query, scraping
+sys.dont_write_bytecode = True
+from mixin import TIMEOUT, query, scraping  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]

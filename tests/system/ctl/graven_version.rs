@@ -27,7 +27,7 @@ fn endpoint_status_has_the_version_unless_it_is_called_as_etcdctl() {
         String::from_utf8(stdout).expect("UTF-8")
     };
     for (format, expected) in [
-        ("table", format!(" Graven {VERSION} |\n")),
+        ("table", format!(" Graven {VERSION} \u{2502}\n")),
         ("json", format!("}},\"GravenVersion\":\"{VERSION}\"}}]\n")),
         ("fields", format!("\n\"GravenVersion\" : \"{VERSION}\"\n")),
     ] {
