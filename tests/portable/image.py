@@ -37,18 +37,22 @@ def build(programs, out, *flags, **options):
 
 
 class Image:
-    """One tag of the archive, unpacked."""
+    """One tag of the archive. The tags share one unpacked layer."""
 
     numbers = itertools.count()
 
     def __init__(self, archive, tag, work, uses_runc):
-        self.work, self.bundle, self.uses_runc = work, work / tag, uses_runc
+        self.work, self.root, self.uses_runc = work, work / "rootfs", uses_runc
         layout = f"{work}/layout:{tag}"
         output_of("skopeo", "--insecure-policy", "copy", f"oci-archive:{archive}:{tag}", f"oci:{layout}")
         self.manifest = json.loads(output_of("skopeo", "inspect", "--raw", f"oci:{layout}"))
         self.config = json.loads(output_of("skopeo", "inspect", "--config", f"oci:{layout}"))["config"]
-        output_of("umoci", "unpack", *([] if os.geteuid() == 0 else ["--rootless"]), "--image", layout, self.bundle)
-        self.root = self.bundle / "rootfs"
+        flags = ["--image", layout] + ([] if os.geteuid() == 0 else ["--rootless"])
+        if not self.root.exists():
+            output_of("umoci", "raw", "unpack", *flags, self.root)
+        self.spec = work / f"{tag}.json"
+        output_of("umoci", "raw", "runtime-config", *flags, "--rootfs", self.root, self.spec)
+        self.is_read_only = False
 
     def command(self, *words):
         """Runs `words` as a pod with the host's network would, with `volume` of the work directory mounted."""
@@ -56,9 +60,9 @@ class Image:
             variables = [one.replace("PATH=", f"PATH={self.root}") for one in self.config["Env"]]
             program = re.sub("^/usr/local/bin/", "", words[0])
             return ["env", "-i", "-C", f"{self.root}{self.config['WorkingDir']}", *variables, program, *words[1:]]
-        spec = json.loads((self.bundle / "config.json").read_text())
+        spec = json.loads(self.spec.read_text())
         spec["process"] |= {"args": words, "terminal": False, "rlimits": []}
-        spec["root"]["path"] = str(self.root)
+        spec["root"] = {"path": str(self.root), "readonly": self.is_read_only}
         spec["linux"]["namespaces"] = [one for one in spec["linux"]["namespaces"] if one["type"] != "network"]
         volume = str(self.work / "volume")
         spec["mounts"].append({"source": volume, "destination": volume, "type": "bind", "options": ["rbind"]})
@@ -151,10 +155,10 @@ def check_default_command(image):
 
 def check_kubeadm_pod(image, root_image, etcd):
     """The pod has kubeadm's flags and files. etcd runs in it first, and then only the image changes."""
-    volume = image.work / "volume"
-    data, key, cert = volume / "etcd", volume / "server.key", volume / "server.crt"
+    volume, root_image.is_read_only = image.work / "volume", True
+    data, key, cert = volume / "data", volume / "server.key", volume / "server.crt"
     data.mkdir(mode=0o700)
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=node-1", "-addext",
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node-1", "-addext",
                     "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert], check=True, capture_output=True)
     key.chmod(0o600)
     client, peer, metrics = (f"127.0.0.1:{port}" for port in free_ports(3))
