@@ -19,7 +19,7 @@ struct Flags {
     /// A flag for every server.
     #[arg(long = "flag", allow_hyphen_values = true)]
     flags: Vec<String>,
-    /// A binary whose proxy stands before a server. May be repeated: the last one is for the last server.
+    /// A binary whose proxy is in front of a server. May be repeated: the last one is for the last server.
     #[arg(long = "proxy")]
     proxies: Vec<PathBuf>,
     /// `grpc-proxy` or `gateway`.
