@@ -1,4 +1,4 @@
-//! `graven gateway start` and `graven grpc-proxy start`: stateless proxies between clients and the members of a cluster.
+//! `graven gateway start` and `graven grpc-proxy start`: stateless proxies between clients and members.
 //!
 //! ```text
 //!   command    picks the proxy, starts and stops it

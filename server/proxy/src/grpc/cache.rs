@@ -84,8 +84,8 @@ impl Cache {
         lock(&self.entries).by_key.len()
     }
 
-    /// `revision` returns the highest that clients have seen through this proxy. It is called under the lock, so a write
-    /// is either included in it or removes the reservation.
+    /// `revision` returns the highest that clients have seen through this proxy. It is called under the lock, so a
+    /// write is either included in it or removes the reservation.
     pub(super) fn look_up(
         &self,
         credentials: &Credentials,

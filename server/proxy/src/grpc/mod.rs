@@ -1,4 +1,4 @@
-//! The gRPC proxy. Calls pass through undecoded, except where the cache, the namespace or coalescing needs their fields.
+//! The gRPC proxy. Calls pass through undecoded, unless the cache, the namespace or coalescing needs their fields.
 //!
 //! ```text
 //!   client --> services --+--> unary: cache, namespace ---------------------+--> upstream --> member

@@ -17,8 +17,8 @@
 //!   future start revision, which would block the progress notifications of the whole stream.
 //! - **Merging.** A group moves into the live group of its range once that group's cursor is not ahead of its own. Its
 //!   watchers keep their cursors, and skip the events below them.
-//! - **A slow client** has a bounded outbox. When it is full, a watcher leaves its group and keeps only its cursor. Once
-//!   the client has read everything, the watcher replays from the member's history.
+//! - **A slow client** has a bounded outbox. When it is full, a watcher leaves its group and keeps only its cursor.
+//!   Once the client has read everything, the watcher replays from the member's history.
 //! - **Failover.** When the stream to the member ends, all groups are created again at another one, from their cursors.
 //!   Periodic progress requests keep the cursors of idle groups ahead of compaction.
 //!
