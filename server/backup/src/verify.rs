@@ -8,7 +8,7 @@ use crate::clock::Clock;
 use crate::continuity::Continuity;
 use crate::error::{Error, Result};
 use crate::history::{ClockJumps, History};
-use crate::point::{Point, Target};
+use crate::point::{Point, Target, Time};
 use crate::remote::Remote;
 
 /// The result of verifying one history.
@@ -77,10 +77,10 @@ fn verify_as_listed(
         verified.faults.push(history.explain_no_checkpoint(Target::Newest));
     }
     let total = segments.iter().flat_map(|segment| &segment.objects).map(|(_, bytes)| bytes).sum();
-    let mut is_joined = false;
+    let mut joined = None;
     for segment in &segments {
         let broken = read(remote, history, segment, &mut verified, &mut |bytes| progress(bytes, total))?;
-        is_joined = add_range(history, segment, broken, is_joined, &mut verified);
+        joined = add_range(history, segment, broken, joined, &mut verified);
     }
     verified.ranges.retain(|(from, to)| from.revision <= to.revision);
     for (from, to) in &mut verified.ranges {
@@ -146,22 +146,27 @@ fn read(
     Ok(broken)
 }
 
-/// Adds what the segment restores, to the last range if `is_joined`. Returns whether it reaches the next segment.
+/// Adds what the segment restores. If it reaches the next segment, returns the time at which its log ends. `joined` is
+/// that result of the segment before it.
 fn add_range(
     history: &History,
     segment: &Segment,
     broken: Option<usize>,
-    is_joined: bool,
+    joined: Option<Time>,
     verified: &mut Verified,
-) -> bool {
+) -> Option<Time> {
     let sound = &segment.objects[..broken.unwrap_or(segment.objects.len())];
-    let end = match sound.last() {
-        None | Some((Name::Part { is_last: false, .. }, _)) => return false,
-        Some((name, _)) => name.end(),
+    let (end, log_time) = match sound.last()?.0 {
+        Name::Part { is_last: false, .. } => return None,
+        Name::Part { at, .. } => (at, joined.map_or(at.time, |time| time.min(at.time))),
+        Name::Log { to, .. } => (to, to.time),
     };
     let reaches_next = segment.next.is_some_and(|next| next.index <= end.index);
     // To find where a revision ends, a restore also reads the object after it.
-    let mut last = if broken.is_some() { just_before(end) } else { history.extend(end) };
+    let mut last = match broken {
+        Some(_) => just_before(Point { time: log_time, ..end }),
+        None => history.extend(end),
+    };
     if let Some(limit) = segment.next.map(just_before) {
         last = Point { revision: last.revision.min(limit.revision), time: last.time.min(limit.time), ..last };
     }
@@ -175,11 +180,11 @@ fn add_range(
             verified.is_newest_restorable = history.head.is_ok();
         }
     }
-    match verified.ranges.last_mut().filter(|_| is_joined) {
+    match verified.ranges.last_mut().filter(|_| joined.is_some()) {
         Some((_, to)) => *to = last,
         None => verified.ranges.push((segment.start, last)),
     }
-    reaches_next
+    reaches_next.then_some(log_time)
 }
 
 fn just_before(point: Point) -> Point {

@@ -8,11 +8,13 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
+use api::mvccpb::KeyValue;
 use prost::Message as _;
 
 use super::super::super::client::{CallError, Retry};
 use super::super::super::exit::Exit;
 use super::super::history::{Events, Prefix, Replayed};
+use super::pages::Pages;
 use super::plan::{ExpiredLeases, Fingerprint, Plan, Step, fingerprint};
 use super::report::{Outcome, Report};
 
@@ -160,17 +162,30 @@ impl Writer<'_> {
     /// The guards miss a change to a key that needed no write, or that was already written.
     fn report_other_changes(&mut self, after: i64) -> Result<Option<i64>, Exit> {
         let (prefix, until) = (self.prefix, self.prefix.header()?.revision);
-        let replayed = prefix.replay(after, until, Events::All, |events| {
-            for kv in events.iter().flat_map(|event| &event.kv) {
-                if !self.own.contains(&kv.mod_revision)
-                    && self.found_done.get(&fingerprint(&kv.key)).is_none_or(|at| *at < kv.mod_revision)
-                {
-                    self.leave_out(Outcome::Conflict, &kv.key);
-                }
+        if after == until {
+            return Ok(Some(until));
+        }
+        // A watch of the puts would return every value that this run has written.
+        let mut keys = Pages::keys_only(prefix, until);
+        while let Some(kv) = keys.peek()?.cloned() {
+            keys.take(&kv.key);
+            if kv.mod_revision > after {
+                self.report_unless_own(&kv);
             }
+        }
+        let replayed = prefix.replay(after, until, Events::Deletions, |events| {
+            events.iter().flat_map(|event| &event.kv).for_each(|kv| self.report_unless_own(kv));
             Ok(())
         })?;
         Ok(matches!(replayed, Replayed::Completely).then_some(until))
+    }
+
+    fn report_unless_own(&mut self, change: &KeyValue) {
+        if !self.own.contains(&change.mod_revision)
+            && self.found_done.get(&fingerprint(&change.key)).is_none_or(|at| *at < change.mod_revision)
+        {
+            self.leave_out(Outcome::Conflict, &change.key);
+        }
     }
 }
 

@@ -19,6 +19,7 @@ pub(super) struct Pages<'a> {
     /// `None` reads from the cluster.
     view: Option<&'a View>,
     revision: i64,
+    keys_only: bool,
     page: std::vec::IntoIter<KeyValue>,
     /// Where the next page begins. `None` after the last one.
     next: Option<Bytes>,
@@ -29,7 +30,12 @@ pub(super) struct Pages<'a> {
 impl<'a> Pages<'a> {
     pub(super) fn new(prefix: &'a Prefix<'a>, view: Option<&'a View>, revision: i64) -> Pages<'a> {
         let (page, next) = (Vec::new().into_iter(), Some(prefix.key.clone()));
-        Pages { prefix, view, revision, page, next, limit: FIRST_PAGE_KEYS }
+        Pages { prefix, view, revision, keys_only: false, page, next, limit: FIRST_PAGE_KEYS }
+    }
+
+    /// The cluster's keys without their values.
+    pub(super) fn keys_only(prefix: &'a Prefix<'a>, revision: i64) -> Pages<'a> {
+        Pages { keys_only: true, ..Pages::new(prefix, None, revision) }
     }
 
     pub(super) fn peek(&mut self) -> Result<Option<&KeyValue>, Exit> {
@@ -51,8 +57,8 @@ impl<'a> Pages<'a> {
     }
 
     fn read_cluster(&mut self, key: Bytes) -> Result<(Vec<KeyValue>, bool), Exit> {
-        let (range_end, revision) = (self.prefix.range_end.clone(), self.revision);
-        let mut request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+        let (range_end, revision, keys_only) = (self.prefix.range_end.clone(), self.revision, self.keys_only);
+        let mut request = pb::RangeRequest { key, range_end, revision, keys_only, ..Default::default() };
         loop {
             request.limit = self.limit as i64;
             match self.prefix.range(&request) {
