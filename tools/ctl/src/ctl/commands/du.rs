@@ -23,7 +23,7 @@ pub(super) static DU: Command = Command {
 Bytes are those of keys and values. History is what a compaction would discard.
 The first call after a start reads the keys, and --command-timeout limits that only if it is given.
 ",
-    examples: "{ctl} du\n{ctl} du /registry/ --depth 2 -w json",
+    examples: "  {ctl} du\n  {ctl} du /registry/ --depth 2 -w json",
     group: Some(Group::ClusterMaintenance),
     flags: &[
         Flag::with_short("depth", 'd', Kind::Uint(1), "levels below the prefix to tell apart, up to 16"),

@@ -27,7 +27,7 @@ pub(super) static TOP: Command = Command {
 Each member counts the requests that it receives, and the endpoints are added up. Only root sees clients.
 In a terminal the screen is live. Otherwise, and with -w json, one report is printed.
 ",
-    examples: "{ctl} top --cluster\n{ctl} top /registry/ --depth 1 --window 30m -w json",
+    examples: "  {ctl} top --cluster\n  {ctl} top /registry/ --depth 1 --window 30m -w json",
     group: Some(Group::ClusterMaintenance),
     flags: &[
         Flag::new("cluster", Kind::Bool(false), "use all members of the cluster"),
