@@ -2,6 +2,7 @@
 
 mod alarm;
 mod auth;
+mod changes;
 mod check;
 mod child;
 mod compaction;
@@ -14,6 +15,7 @@ mod elect;
 mod endpoint;
 mod get;
 mod help;
+mod history;
 mod input;
 mod lease;
 mod lock;
@@ -28,6 +30,7 @@ mod snapshot;
 mod snapshot_file;
 mod top;
 mod txn;
+mod undo;
 mod user;
 mod version;
 mod watch;
@@ -111,8 +114,11 @@ macro_rules! commands {
     ]};
 }
 
-pub(crate) static ROOT: Command =
-    Command { subcommands: commands![&doctor::DOCTOR, &du::DU, &top::TOP], etcd_variant: Some(&ETCDCTL), ..COMMON };
+pub(crate) static ROOT: Command = Command {
+    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &du::DU, &top::TOP, &undo::UNDO],
+    etcd_variant: Some(&ETCDCTL),
+    ..COMMON
+};
 
 /// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
 static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };
