@@ -2,22 +2,21 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Instant;
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
-use front::grpc::{CallId, ConnectionObserver, NewConnection};
+use front::grpc::CallId;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};
-use crate::observer::Observer;
+use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
-use crate::times::{Mark, RevisionTimes};
+use crate::times::{Mark, RevisionTimes, wall_ms};
 use crate::traffic::Traffic;
 
 const DEFAULT_SLOW_REQUESTS: usize = 20;
@@ -58,11 +57,6 @@ impl Accounts {
     /// False after [`Accounts::stop_counting_requests`].
     pub fn counts_requests(&self) -> bool {
         self.counts_requests.load(Ordering::Relaxed)
-    }
-
-    /// Counts the calls of a connection.
-    pub fn observe(self: &Arc<Self>, connection: &NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
-        self.counts_requests().then(|| Observer::new(self, connection) as _)
     }
 
     /// Keeps a slow request that has just ended, and fills in its time, key and client.
@@ -146,13 +140,4 @@ impl Accounts {
     fn age_ms(&self) -> u64 {
         self.created.elapsed().as_millis() as u64
     }
-}
-
-/// Milliseconds since 1970.
-pub(crate) fn wall_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,6 +13,7 @@
 mod accounts;
 mod clients;
 mod limits;
+mod lock;
 mod observer;
 mod prefix;
 mod recorder;

@@ -29,7 +29,7 @@ thread_local! {
     static OBSERVERS: RefCell<Vec<Weak<Observer>>> = const { RefCell::new(Vec::new()) };
 }
 
-pub(crate) struct Observer {
+struct Observer {
     accounts: Arc<Accounts>,
     connection: Arc<Connection>,
     /// A copy of the connection's user that needs no lock.
@@ -45,8 +45,15 @@ pub fn note_user(call: CallId, user: &str) {
     }
 }
 
+impl Accounts {
+    /// Counts the calls of a connection.
+    pub fn observe(self: &Arc<Self>, connection: &NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
+        self.counts_requests().then(|| Observer::new(self, connection) as _)
+    }
+}
+
 impl Observer {
-    pub(crate) fn new(accounts: &Arc<Accounts>, new: &NewConnection<'_>) -> Rc<Observer> {
+    fn new(accounts: &Arc<Accounts>, new: &NewConnection<'_>) -> Rc<Observer> {
         let user = new.common_name.unwrap_or_default();
         let connection = accounts.clients.open(ConnectionId::of(new.call), new.address, user);
         let observer =

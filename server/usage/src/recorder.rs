@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use engine::Reader;
 
-use crate::accounts::{Accounts, lock};
+use crate::accounts::Accounts;
+use crate::lock::lock;
 use crate::times::{RevisionTimes, TimesFile};
 
 const TICK: Duration = Duration::from_millis(100);

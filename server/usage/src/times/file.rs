@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use tracing::warn;
 
 use super::{MAX_MARKS, Mark, RevisionTimes};
-use crate::accounts::lock;
+use crate::lock::lock;
 
 const RECORD_BYTES: usize = 20;
 const MAX_FILE_BYTES: usize = (1 + MAX_MARKS) * RECORD_BYTES;

@@ -12,18 +12,23 @@ mod file;
 #[cfg(test)]
 mod tests;
 
+use std::time::SystemTime;
+
 use admin_api::gravenpb as pb;
 use engine::Reader;
 
 pub(crate) use file::TimesFile;
-
-use crate::accounts::wall_ms;
 
 const MAX_MARKS: usize = 16 << 10;
 /// Thinning leaves marks this fraction of their age apart: 7 seconds after an hour, and 3 minutes after a day.
 const AGE_PER_GAP: i64 = 512;
 /// Nothing is recorded while the clock is behind the last mark. After this long, the marks ahead of it are dropped.
 const MAX_WAIT_FOR_CLOCK_MS: u64 = 60_000;
+
+/// Milliseconds since 1970.
+pub(crate) fn wall_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {

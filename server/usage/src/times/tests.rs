@@ -1,7 +1,7 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::accounts::lock;
+use crate::lock::lock;
 
 const IDS: [u64; 2] = [1, 2];
 

@@ -16,8 +16,8 @@ use admin_api::gravenpb as pb;
 pub(crate) use sampler::Sampler;
 use slots::Slots;
 
-use crate::accounts::lock;
 use crate::limits::{MAX_TRAFFIC_SECONDS, or_default};
+use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
 
