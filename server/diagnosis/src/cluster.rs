@@ -5,8 +5,6 @@ use std::cmp::Reverse;
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{Finding, MemberFacts, MemberReport, RecentFacts};
 
-use crate::migration::{self, EtcdSettings};
-use crate::rules;
 use crate::words::names;
 
 /// What is known about a cluster.
@@ -70,21 +68,6 @@ impl Cluster {
     /// The rows of the table.
     pub fn members(&self) -> &[MemberReport] {
         &self.members
-    }
-
-    /// The findings, worst first.
-    pub fn diagnose(&self) -> Vec<Finding> {
-        let mut findings = Findings::default();
-        rules::apply(self, &mut findings);
-        findings.sorted()
-    }
-
-    /// Like [`Cluster::diagnose`], with the obstacles to replacing etcd members by Graven.
-    pub fn diagnose_before_migration(&self, settings: &[EtcdSettings]) -> Vec<Finding> {
-        let mut findings = Findings::default();
-        rules::apply(self, &mut findings);
-        migration::apply(self, settings, &mut findings);
-        findings.sorted()
     }
 
     /// The members that reported facts.
@@ -154,7 +137,7 @@ impl Findings {
         problems.into_iter().for_each(|(members, problem)| self.add(&members, problem));
     }
 
-    fn sorted(mut self) -> Vec<Finding> {
+    pub(crate) fn sorted(mut self) -> Vec<Finding> {
         self.0.sort_by_key(|finding| Reverse(finding.severity));
         self.0
     }

@@ -9,6 +9,7 @@
 
 mod cluster;
 mod counters;
+mod diagnose;
 mod loads;
 mod migration;
 mod rules;
