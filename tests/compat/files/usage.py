@@ -25,12 +25,12 @@ ROUNDS = int(os.environ.get("GRAVEN_ROUNDS", "6"))
 VALUE_BYTES = 64
 # Keys such as /registry/pods/namespace-07/pod-9e3779b97f4a7c15.
 KEY_BYTES = 48
-DATA = ["--keys=kubernetes", f"--key-space={KEYS}", f"--value-size={VALUE_BYTES}"]
+DATA = ["--keys=kubernetes", f"--value-size={VALUE_BYTES}"]
 
 
 def write(graven: Member, keys: int) -> None:
-    graven.bench("txn-put", *DATA, "--distribution=sequential", "--operations=100", f"--total={keys // 100}",
-                 "--warm-up=0", "--clients=4")
+    """Puts each of the first keys once."""
+    graven.bench("range", "--fill", *DATA, f"--key-space={keys}", "--clients=1024", "--total=1", "--warm-up=0")
 
 
 def du(graven: Member, *flags: str) -> dict[str, int]:
@@ -59,7 +59,7 @@ def first_screen(graven: Member) -> bool:
 
 def p99_beside(graven: Member, work: Callable[[], object]) -> list[float]:
     """The p99 of gets and of puts while `work` is repeated."""
-    load = ["--rate=4000", "--connections=8", "--duration=3s", "--warm-up=500ms", *DATA]
+    load = ["--rate=4000", "--connections=8", "--duration=3s", "--warm-up=500ms", f"--key-space={KEYS}", *DATA]
     with ThreadPoolExecutor() as pool:
         table = pool.submit(graven.bench, "mixed", *load)
         while not table.done():
