@@ -91,6 +91,8 @@ def main():
             browser.emulate(1360, os.environ.get("GRAVEN_SCHEME", "dark"), height=880)
             load(members[0], keys)
             tab.wait_until_loaded()
+            findings = tab.texts("#findings li")
+            assert not findings, f"the machine is too busy for the picture: {findings}"
             picture = tab.screenshot()
         for connection in watches:
             connection.close()
