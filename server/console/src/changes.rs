@@ -37,12 +37,17 @@ pub async fn changes(
     };
     let limit = limits::rows(request.limit);
     let mut changes = Vec::new();
-    while end > first && changes.len() < limit && !budget.is_spent() {
+    let first_end = end;
+    'windows: while end > first && changes.len() < limit && !budget.is_spent() {
         let start = first.max(end - WINDOW_REVISIONS);
         let mut window = Vec::new();
         for change in contents.changes(start) {
             let change = change?;
             budget.spend(0).await;
+            // The first window is always finished, so that each call makes progress.
+            if budget.is_spent() && end < first_end {
+                break 'windows;
+            }
             if change.revision.main >= end {
                 break;
             }

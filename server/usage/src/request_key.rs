@@ -19,6 +19,9 @@ const COMPARE_KEY: u32 = 3;
 const OP_RANGE: u32 = 1;
 const OP_PUT: u32 = 2;
 const OP_DELETE: u32 = 3;
+const OP_TXN: u32 = 4;
+/// How deep the key is looked for in nested txns.
+const MAX_DEPTH: u8 = 2;
 
 /// A key, or a prefix of all keys of a request. The default is the empty prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,13 +59,13 @@ impl RequestKey {
 
     /// The key or prefix of the first write of an encoded `TxnRequest`, or else of its first read.
     pub fn of_txn(message: &[u8]) -> RequestKey {
-        of_txn(message).0
+        of_txn(message, 0).0
     }
 
     /// The key of an encoded request of the KV service, and whether it may write. Any bytes are accepted.
     pub(crate) fn parse(method: Method, message: &[u8]) -> (RequestKey, bool) {
         match method {
-            Method::Txn => of_txn(message),
+            Method::Txn => of_txn(message, 0),
             Method::Put => of_op(OP_PUT, message),
             Method::DeleteRange => of_op(OP_DELETE, message),
             _ => of_op(OP_RANGE, message),
@@ -87,10 +90,16 @@ fn of_op(op: u32, message: &[u8]) -> (RequestKey, bool) {
     (RequestKey::new(field(message, KEY), range_end), op != OP_RANGE)
 }
 
-fn of_txn(message: &[u8]) -> (RequestKey, bool) {
+fn of_txn(message: &[u8], depth: u8) -> (RequestKey, bool) {
     let ops =
         || fields(message).filter(|(tag, _)| *tag != TXN_COMPARE).filter_map(|(_, op)| fields(op).next());
     let write = ops().find(|(op, _)| matches!(*op, OP_PUT | OP_DELETE));
+    if write.is_none()
+        && depth < MAX_DEPTH
+        && let Some((_, nested)) = ops().find(|(op, _)| *op == OP_TXN)
+    {
+        return of_txn(nested, depth + 1);
+    }
     match write.or_else(|| ops().find(|(op, _)| *op == OP_RANGE)) {
         Some((op, request)) => of_op(op, request),
         None => (RequestKey::new(field(field(message, TXN_COMPARE), COMPARE_KEY), &[]), false),
@@ -178,5 +187,16 @@ mod tests {
                 assert!(RequestKey::parse(method, &message).0.bytes.len() <= message.len());
             }
         }
+    }
+
+    #[test]
+    fn a_nested_write_counts_under_its_key() {
+        let txn = |request| TxnRequest {
+            success: vec![RequestOp { request: Some(request) }],
+            ..Default::default()
+        };
+        let put = txn(Request::RequestPut(PutRequest { key: "/a/b".into(), ..Default::default() }));
+        let (key, is_write) = RequestKey::parse(Method::Txn, &txn(Request::RequestTxn(put)).encode_to_vec());
+        assert_eq!((&key.bytes[..], is_write), (&b"/a/b"[..], true));
     }
 }

@@ -40,6 +40,9 @@ fn a_time_never_selects_a_later_revision() {
             chosen == revision - 1 || chosen < *revision && text.contains("note: at"),
             "{revision}: {text}"
         );
+        if text.contains("note: at") {
+            cluster.expect(&format!("undo /a/ --to-time {before} --yes"), 1, &["leave out --yes"]);
+        }
         cluster.expect(&format!("changes /a/ --since {before}"), 0, &[&format!("\n{revision} ")]);
     }
 

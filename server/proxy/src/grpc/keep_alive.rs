@@ -28,6 +28,8 @@ const HOLD_TIME: Duration = Duration::from_millis(250);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most requests of one stream that wait for a response.
 const MAX_WAITING: usize = 65_536;
+/// The most renewals that wait for a member. They outlive the streams that asked for them.
+const MAX_RENEWALS: usize = 4 * MAX_WAITING;
 
 type Reply = oneshot::Sender<Result<Bytes, Status>>;
 
@@ -127,6 +129,9 @@ struct Session {
 
 impl Session {
     fn request(&mut self, Waiter { lease, client, reply }: Waiter) {
+        if self.renewals.len() >= MAX_RENEWALS {
+            return drop(reply.send(Err(grpc::REQUEST_TOO_MANY_REQUESTS)));
+        }
         match self.holds.get_mut(&lease) {
             Some(hold) if hold.owner != Some(client) => hold.replies.push(reply),
             Some(_) => self.renewals.push_back(Renewal { lease, replies: vec![reply] }),

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use api::etcdserverpb::WatchRequest;
 use bytes::Bytes;
-use front::grpc::{Code, Status, Stream, StreamOut};
+use front::grpc::{self, Code, Status, Stream, StreamOut};
 use prost::Message;
 
 use super::outbox::{Next, Outbox};
@@ -16,6 +16,8 @@ use crate::grpc::sessions::SessionHandle;
 
 /// The most bytes of a stream's requests that wait for their turn.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
+/// Every member accepts this size. A larger request could make a member end the stream that the clients share.
+const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// What a queued request takes besides its bytes.
 const REQUEST_OVERHEAD: usize = 256;
 
@@ -38,6 +40,9 @@ impl WatchStream {
 
     fn request(&self, message: &[u8]) -> Result<(), Status> {
         self.context.upstream.check_size(message.len())?;
+        if message.len() > MAX_REQUEST_BYTES {
+            return Err(grpc::REQUEST_TOO_LARGE);
+        }
         let bytes = message.len() + REQUEST_OVERHEAD;
         if self.outbox.queued_request_bytes.fetch_add(bytes, Relaxed) > MAX_QUEUED_BYTES {
             return Err(Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests"));

@@ -65,7 +65,7 @@ impl Source {
             let restored = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?;
             (store, restored.revision, Origin::Backup { history })
         } else if flags.is_changed("snapshot") {
-            let revision = revision_of(prefix, target)?;
+            let revision = revision_of(prefix, target, flags.bool("yes"))?;
             progress.line(|| "reading the snapshot".to_owned());
             let mut store = scratch_store()?;
             let members =
@@ -82,7 +82,8 @@ impl Source {
             }
             (store, revision, Origin::Snapshot)
         } else {
-            let revision = revision_of(prefix, target)?.expect("only a snapshot needs no target");
+            let revision =
+                revision_of(prefix, target, flags.bool("yes"))?.expect("only a snapshot needs no target");
             return Ok(Source { revision, origin: Origin::Cluster, view: None, is_strict, _store: None });
         };
         let source =
@@ -132,7 +133,7 @@ impl Source {
 }
 
 /// Asks the member about a time. In doubt this is the earlier revision, because the later one may be the mistake.
-fn revision_of(prefix: &Prefix<'_>, target: Target) -> Result<Option<i64>, Exit> {
+fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result<Option<i64>, Exit> {
     let time = match target {
         Target::Newest => return Ok(None),
         Target::Revision(revision) => return Ok(Some(revision)),
@@ -143,6 +144,12 @@ fn revision_of(prefix: &Prefix<'_>, target: Target) -> Result<Option<i64>, Exit>
     if earliest == 0 {
         return Err(Exit::error(format_args!(
             "the member's record of times begins after {time}: use --to-revision, another member, or --backup-url"
+        )));
+    }
+    // The range is as wide as an absence of the member, so nobody may act on it unseen.
+    if earliest < latest && is_applying {
+        return Err(Exit::error(format_args!(
+            "at {time} the revision was between {earliest} and {latest}: leave out --yes, and run the command in the plan"
         )));
     }
     if earliest < latest {
