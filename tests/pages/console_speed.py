@@ -84,10 +84,10 @@ def beside_a_search(member):
 
 def main():
     with cluster(1, FLAGS) as [member]:
-        member.bench("txn-put", *KEY_FLAGS, "--distribution=sequential", "--operations=100", f"--total={KEYS // 100}",
-                     "--warm-up=0", "--clients=16")
+        member.bench("range", "--fill", *KEY_FLAGS, "--clients=512", "--connections=4", "--total=1", "--warm-up=0")
         count = member.request("kv/range", key=encoded("\0"), range_end=encoded("\0"), count_only=True)["count"]
-        print(f"{int(count):,} keys")
+        assert int(count) == KEYS, f"the member has {count} keys"
+        print(f"{KEYS:,} keys")
         is_met = [beside_a_search(member), first_screens(member)]
     sys.exit(0 if all(is_met) else "a goal is missed")
 
