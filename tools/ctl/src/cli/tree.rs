@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn suggests_similar_commands() {
         assert_eq!(suggestions(&ROOT, "gett"), ["get"]);
-        assert_eq!(suggestions(&ROOT, "le"), ["get", "del", "lease", "role"]);
+        assert_eq!(suggestions(&ROOT, "le"), ["get", "del", "lease", "role", "du"]);
         assert_eq!(suggestions(&ROOT, "delx"), ["del"]);
         assert_eq!(suggestions(&ROOT, "nothing-like-it"), [""; 0]);
     }

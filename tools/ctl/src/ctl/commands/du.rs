@@ -26,7 +26,7 @@ The first call after a start reads the keys, and --command-timeout limits that o
     examples: "  {ctl} du\n  {ctl} du /registry/ --depth 2 -w json",
     group: Some(Group::ClusterMaintenance),
     flags: &[
-        Flag::with_short("depth", 'd', Kind::Uint(1), "levels below the prefix to tell apart, up to 16"),
+        Flag::new("depth", Kind::Uint(1), "levels below the prefix to tell apart, up to 16"),
         Flag::new("limit", Kind::Uint(20), "number of prefixes to show, up to 10000"),
         SEPARATOR,
     ],

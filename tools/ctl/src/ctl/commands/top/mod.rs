@@ -38,12 +38,7 @@ In a terminal the screen is live. Otherwise, and with -w json, one report is pri
             Kind::Uint(1),
             "print this many reports instead of a live screen; 0 is no limit",
         ),
-        Flag::with_short(
-            "depth",
-            'd',
-            Kind::Uint(0),
-            "levels below the prefix to tell apart; 0 finds the busy ones",
-        ),
+        Flag::new("depth", Kind::Uint(0), "levels below the prefix to tell apart; 0 finds the busy ones"),
         Flag::new("interval", Kind::Duration(2_000_000_000), "time between reports"),
         Flag::new("limit", Kind::Uint(10), "rows of each table, up to 1000; a live screen shows what fits"),
         du::SEPARATOR,
