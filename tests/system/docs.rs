@@ -117,6 +117,8 @@ fn the_manual_has_the_metrics_of_a_member() {
         all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
         all.contains("graven_wal_probe_median_seconds")
     });
+    // A member without peers has no sample of this one.
+    all.insert("graven_peer_clock_drift_seconds".to_owned());
     let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
     let headings = ["## Metrics that etcd does not have", "### With continuous backup"];
     let listed: BTreeSet<String> =

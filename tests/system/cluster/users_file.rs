@@ -15,7 +15,7 @@ const DENIED: &str = "permission denied";
 
 fn declare(cluster: &mut Cluster, users: &[&str]) -> Result<()> {
     let path = cluster.dir().join("users.json");
-    fs::write(cluster.dir().join("root"), "root's password\n")?;
+    fs::write(cluster.dir().join("root"), "\u{feff}root's password\r\n")?;
     fs::write(&path, format!(r#"{{"users": [{}]}}"#, users.join(",")))?;
     cluster.iter_mut().for_each(|member| member.set_flag(&format!("--users-file={}", path.display())));
     Ok(())

@@ -102,3 +102,19 @@ fn a_restored_database_does_not_take_the_log_from_before() {
     }
     next_step(Path::new(&data), 0);
 }
+
+#[test]
+fn a_member_does_not_start_empty_inside_etcds_member_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("snap")).unwrap();
+    std::fs::write(dir.path().join("snap/db"), "etcd's").unwrap();
+    let mut command = std::process::Command::new(test_support::server_binary());
+    command.args(
+        ["--listen-client-urls", "--advertise-client-urls", "--listen-peer-urls"]
+            .map(|flag| format!("{flag}=http://127.0.0.1:0")),
+    );
+    let process = test_support::Process::spawn(command.arg("--data-dir").arg(dir.path())).unwrap();
+    assert_eq!(process.wait().unwrap().code(), Some(1));
+    assert!(process.log().contains("give its parent as the data directory"), "{}", process.log());
+    assert!(!dir.path().join("member").exists());
+}

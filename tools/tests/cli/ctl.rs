@@ -114,7 +114,7 @@ fn help_goes_to_stdout() {
     for (line, begins) in [
         (
             "",
-            "A simple command line client for etcd3.\n\nUsage:\n  gravenctl [command]\n\nKey-value commands\n  compaction  ",
+            "A simple command line client for etcd3.\n\nUsage:\n  gravenctl [command]\n\nKey-value commands\n  changes  ",
         ),
         ("--help", "A simple command line client for etcd3.\n"),
         ("help", "A simple command line client for etcd3.\n"),

@@ -59,7 +59,9 @@ impl Unusable {
                 "if it is not running, remove the directory `member` and the log, and repeat the restore or import"
             }
             Unusable::Incomplete => "put the missing files back, or restore into another directory",
-            Unusable::MemberDirectory => "name it `member`, and give its parent as the data directory",
+            Unusable::MemberDirectory => {
+                "give its parent as the data directory, and name it `member` if it has another name"
+            }
             Unusable::Nested => {
                 "move the inner `member` in place of the outer one, or out of the data directory"
             }
@@ -104,7 +106,8 @@ impl Contents {
             return Ok(Contents::Etcd { found });
         }
         let Some(found) = found else {
-            let is_member = data_dir.join("db").is_file() && was_complete(data_dir, &data_dir.join("wal"));
+            let is_member = data_dir.join("snap/db").is_file()
+                || data_dir.join("db").is_file() && was_complete(data_dir, &data_dir.join("wal"));
             return Ok(if is_member {
                 Contents::Unusable(Unusable::MemberDirectory)
             } else {

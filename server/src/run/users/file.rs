@@ -54,7 +54,7 @@ enum RawAccess {
 
 /// Reads the file, and the files of the passwords.
 pub(super) fn read(path: &Path) -> Result<Vec<DeclaredUser>> {
-    let RawFile { users } = serde_json::from_slice(&fs::read(path)?)?;
+    let RawFile { users } = serde_json::from_str(without_bom(&fs::read_to_string(path)?))?;
     let mut names = BTreeSet::new();
     for RawUser { name, .. } in &users {
         ensure!((1..=MAX_NAME_BYTES).contains(&name.len()), "a name must have 1 to {MAX_NAME_BYTES} bytes");
@@ -98,9 +98,14 @@ impl RawPermission {
     }
 }
 
+/// Editors on Windows begin a file with a byte order mark.
+fn without_bom(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
 fn read_password(path: &Path) -> Result<String> {
     let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let password = text.trim_end_matches(['\r', '\n']);
+    let password = without_bom(&text).trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "{} is empty", path.display());
     if let Err(status) = check_password(password) {
         bail!("{}: {}", path.display(), status.message);

@@ -99,6 +99,10 @@ impl Probe {
         let rejection = match self.diagnose(channel).await? {
             Ok(view) => return Ok(view),
             Err(status) if status.code() == Code::Unimplemented => match self.status(channel).await? {
+                // A proxy lists itself without an id, and passes each call to another member.
+                Ok((_, members)) if members.iter().any(|member| member.id == 0) => {
+                    return Err("it is a gRPC proxy: give the address of a member".to_owned());
+                }
                 Ok((status, members)) => return Ok(self.view_with_status(&status, members).await),
                 Err(status) => status,
             },
