@@ -123,6 +123,8 @@ async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
         if round == 3 {
             server.kill().unwrap();
             server.restart().unwrap();
+            // du is serializable. A linearizable read waits until the last entries of the log are applied.
+            ctl(&server, "get /");
         }
         let du = report(&server, "du");
         let sums =
