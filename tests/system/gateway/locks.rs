@@ -72,7 +72,9 @@ async fn a_lock_passes_to_the_next_waiter() {
         let mut short = Request::new(lock(1));
         short.set_timeout(waits.next().expect("the waiter leaves the queue"));
         let late = locks.lock(short).await.expect_err("the lock is held");
-        assert!(matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
+        // etcd may reset the stream at the deadline, which tonic reports as a transport error.
+        let is_reset = format!("{late:?}").contains("CANCEL");
+        assert!(is_reset || matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
         if timeout(Duration::from_secs(5), wait_for_queue(&mut clients, "l", 1)).await.is_ok() {
             break;
         }
