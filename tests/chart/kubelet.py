@@ -197,7 +197,7 @@ class Pod:
         mounts = [(Path(path), path, "ro") for path in LIBRARIES]
         mounts += [(self.kubelet.programs / name, f"/usr/local/bin/{name}", "ro") for name in PROGRAMS]
         mounts += [(shared / name, f"/etc/{name}", "ro") for name in ("hosts", "resolv.conf")]
-        mounts += [(Path(path), path, "rw") for path in ("/proc", "/dev/null")]
+        mounts += [(Path(path), path, "rw") for path in ("/proc", "/dev/null", "/dev/random", "/dev/urandom")]
         mounts += [(self.volumes[mount["name"]], mount["mountPath"], "ro" if mount.get("readOnly") else "rw")
                    for mount in self.container["volumeMounts"]]
         lines = []
