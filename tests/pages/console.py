@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 from urllib.parse import quote
 
-from browser import Browser
+from browser import TIMEOUT_SECONDS, Browser
 from console_tab import Tab, cluster, prefix_range, put
 from kubernetes_data import protobuf_object
 from look import CHECK_SCRIPT, VIEWPORTS
@@ -33,7 +33,16 @@ def key_route(key, more=""):
     return f"#/keys?key={quote(key)}{more}"
 
 
+def records_times(member):
+    [bounds] = member.request("graven/usage/revisiontimes", times_ms=[time.time_ns() // 10**6])["revisions"]
+    return "at_least" in bounds
+
+
 def fill(member):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not records_times(member):
+        assert time.monotonic() < deadline, "the member does not record the times of revisions"
+        time.sleep(0.05)
     for release in ("one", "two"):
         put(member, {POD: protobuf_object("Pod", "shop", "web-1", {"app": "web", "release": release})})
     put(member, {SECRET: "password=hunter2"})

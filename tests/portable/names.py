@@ -6,6 +6,7 @@ address that a client connects to tells how the name was resolved.
 usage: names.py DIRECTORY-OF-PROGRAMS ETCDCTL
 """
 
+import os
 import shutil
 import socket
 import subprocess
@@ -122,6 +123,10 @@ def main():
             group.wait("dnsmasq starts", lambda: any("started" in line for line in list(dnsmasq.log)))
             (root / "etc").mkdir()
             add_foreign_module(root)
+            # gravenctl randomizes its retries. Files stand in for the devices, which only root could create.
+            (root / "dev").mkdir()
+            for name in ("random", "urandom"):
+                (root / "dev" / name).write_bytes(os.urandom(4096))
             wrong = []
             for name, nsswitch, resolv, expected in CASES:
                 configure(root, nsswitch, resolv)
