@@ -17,7 +17,7 @@ from browser import Browser
 from console_tab import Tab, cluster, encoded
 
 # isort: split
-from figures import FLAGS, p99
+from figures import LARGE_FILL_FLAGS, p99
 
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
 SECONDS = int(os.environ.get("GRAVEN_SECONDS", "5"))
@@ -83,7 +83,7 @@ def beside_a_search(member):
 
 
 def main():
-    with cluster(1, FLAGS) as [member]:
+    with cluster(1, LARGE_FILL_FLAGS) as [member]:
         member.bench("range", "--fill", *KEY_FLAGS, "--clients=512", "--connections=4", "--total=1", "--warm-up=0")
         count = member.request("kv/range", key=encoded("\0"), range_end=encoded("\0"), count_only=True)["count"]
         assert int(count) == KEYS, f"the member has {count} keys"

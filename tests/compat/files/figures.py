@@ -23,6 +23,8 @@ VALUE_BYTES = int(os.environ.get("GRAVEN_VALUE_BYTES", "1900"))
 ROUNDS = 3
 PUTS_PER_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
 FLAGS = f"--quota-backend-bytes={1 << 40}"
+# Millions of keys in random order change pages faster than checkpoints write them, and a fill must not be rejected.
+LARGE_FILL_FLAGS = f"{FLAGS} --checkpoint-bytes={2 << 30}"
 
 
 def seconds(*args: object) -> float:

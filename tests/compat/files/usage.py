@@ -17,7 +17,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from figures import FLAGS, p99
+from figures import FLAGS, LARGE_FILL_FLAGS, p99
 from harness import GRAVEN, GRAVENCTL, Member, b64, member, run, temp_dir
 
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
@@ -86,9 +86,9 @@ def effect_on_others(graven: Member) -> bool:
 
 def measure_du(work: Path) -> bool:
     """The first call in a store of rewritten keys reads their records. It is reported, but has no goal."""
-    with member(GRAVEN, work / "du", FLAGS) as graven:
+    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
         write(graven, KEYS)
-    with member(GRAVEN, work / "du", FLAGS) as graven:
+    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
         met = [first_screen(graven), timed_du(graven, "first after a start", 0), timed_du(graven, "again", 0)]
         write(graven, KEYS // 10)
         met.append(timed_du(graven, "just after a tenth was rewritten", KEYS // 10))
@@ -96,7 +96,7 @@ def measure_du(work: Path) -> bool:
         met += [timed_du(graven, "after a compaction", 0), effect_on_others(graven)]
         write(graven, KEYS)
         graven.request("kv/compaction", revision=graven.revision(), physical=True)
-    with member(GRAVEN, work / "du", FLAGS) as graven:
+    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
         timed_du(graven, "all rewritten, first after a start", 0)
     return all(met)
 
