@@ -181,10 +181,10 @@ impl Config {
         if limits.pending == 0 || limits.batch_bytes == 0 {
             return Err(Error::Config("the proposal limits must not be zero".to_owned()));
         }
-        let max_entry_bytes =
-            limits.proposal_bytes.max(limits.batch_bytes) + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;
-        if max_entry_bytes > self.append_bytes() {
-            let why = format!("entries of {max_entry_bytes} bytes need segments of at least twice that");
+        // A larger proposal gets a longer segment.
+        let max_batch_bytes = limits.batch_bytes + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;
+        if max_batch_bytes > self.append_bytes() {
+            let why = format!("batches of {max_batch_bytes} bytes need segments of at least twice that");
             return Err(Error::Config(why));
         }
         Ok(())

@@ -89,6 +89,7 @@ pub use queue::peer_inbox::PeerInbox;
 pub use queue::proposer::{Proposer, Rejected};
 pub use read_index::ReadIndexResult;
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
+pub use startup::logged_changes::LoggedChange;
 pub use startup::{Log, LogOpener, decode_identity, encode_identity};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,

@@ -239,6 +239,24 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         }
     }
 
+    fn work_until_published(&self) {
+        let Some(mut slot) = self.try_lock() else { return };
+        let mut last_index = None;
+        loop {
+            Pool::step(self, &mut slot, false);
+            let jobs = self.with_core(&mut slot, |core, _| {
+                let is_published =
+                    core.status.applied() >= *last_index.get_or_insert(core.status.last_index());
+                // Apply is never postponed, because this thread may leave after the write.
+                if is_published { Ok(Jobs::new(None, None)) } else { take_jobs(core, &mut true) }
+            });
+            match jobs.filter(|jobs| !jobs.is_empty()) {
+                Some(jobs) => slot = self.run(slot, jobs),
+                None => return self.leave(slot, false),
+            }
+        }
+    }
+
     fn complete_proposal(&self) -> bool {
         let Some(mut slot) = self.try_lock() else { return false };
         let write = self.with_core(&mut slot, |core, taken| {

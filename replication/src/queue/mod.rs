@@ -36,6 +36,7 @@ pub(crate) struct Inputs<T> {
     pub(crate) canceled: Vec<u128>,
     /// This member was removed from its cluster.
     pub(crate) is_removed: bool,
+    pub(crate) wants_maintenance: bool,
     /// Empty lists whose allocations are reused.
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
 }
@@ -63,6 +64,7 @@ impl<T> Default for Inputs<T> {
             transfer_to: None,
             canceled: Vec::new(),
             is_removed: false,
+            wants_maintenance: false,
             spare_callers: Vec::new(),
         }
     }
@@ -90,7 +92,7 @@ impl<T> Inputs<T> {
     /// Whether there is anything but proposals and reads.
     fn has_events(&self) -> bool {
         let has_command = self.transfer_to.is_some() || self.is_removed || !self.canceled.is_empty();
-        has_command || !self.changes.is_empty() || !self.inbox.is_empty()
+        has_command || self.wants_maintenance || !self.changes.is_empty() || !self.inbox.is_empty()
     }
 
     /// The entry size, if the only input is one small proposal.
@@ -132,12 +134,14 @@ impl From<SpaceEffect> for Admission {
     }
 }
 
-/// The driver, for a caller that has become active. Both methods leave the handoff again.
+/// The driver, for a caller that has become active. All methods leave the handoff again.
 pub(crate) trait InlineRunner: Send + Sync {
     /// Steps raft once, and runs no job.
     fn step(&self);
     /// Writes and applies the only proposal if the member is idle and alone, and returns whether it did.
     fn complete_proposal(&self) -> bool;
+    /// Runs jobs like a worker, until the queued proposals are published or other threads have all their jobs.
+    fn work_until_published(&self);
 }
 
 /// Shared by all callers and the driver.
@@ -228,7 +232,7 @@ impl<T> Queue<T> {
             let mut batch = ProposalBatch::new(bytes + INITIAL_BATCH_BYTES, VecDeque::new(), admission.term);
             batch.push(proposal, ticket, admission.effect);
             let mut unsent = Some(batch);
-            let put = self.push_and_wake(|inputs| inputs.proposals.extend(unsent.take()));
+            let put = self.put(wake, |inputs| inputs.proposals.extend(unsent.take()));
             put.map_err(|why| {
                 let callers = unsent.map(ProposalBatch::into_callers);
                 (callers.and_then(|mut callers| callers.pop_front()).map(|caller| caller.ticket), why)
@@ -313,6 +317,19 @@ impl<T> Queue<T> {
 
     pub(crate) fn report_removal(&self) {
         let _ = self.push_and_wake(|inputs| inputs.is_removed = true);
+    }
+
+    pub(crate) fn request_maintenance(&self) {
+        let _ = self.push_and_wake(|inputs| inputs.wants_maintenance = true);
+    }
+
+    /// Runs the jobs of a `Wake::Deferred` proposal on this thread, unless another thread is about to.
+    pub(crate) fn work_until_published(&self) {
+        if self.handoff.enter_if_due(|_| true)
+            && let Some(runner) = self.runner_or_leave()
+        {
+            runner.work_until_published();
+        }
     }
 
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.

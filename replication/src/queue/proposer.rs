@@ -7,7 +7,7 @@ use bytes::Buf;
 
 use crate::membership::MembershipChange;
 use crate::queue::handoff::Wake;
-use crate::queue::{Admission, Queue};
+use crate::queue::{Admission, LARGE_PROPOSAL_BYTES, Queue};
 use crate::state_machine::{RejectReason, SpaceEffect};
 
 /// A proposal that was not queued.
@@ -19,8 +19,8 @@ pub struct Rejected<T> {
     pub why: RejectReason,
 }
 
-/// Submits proposals to the driver. Cheap to clone, thread-safe, and never blocks. On a follower, the calling thread may
-/// forward the proposal itself.
+/// Submits proposals to the driver. Cheap to clone, thread-safe, and blocks only where a method says so. On a
+/// follower, the calling thread may forward the proposal itself.
 ///
 /// Unless storage fails, each queued ticket reaches `apply_proposal`, `apply_conf_change` or `reject` exactly once.
 pub struct Proposer<T> {
@@ -55,7 +55,23 @@ impl<T> Proposer<T> {
         ticket: T,
         effect: SpaceEffect,
     ) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, effect, Wake::Deferred)
+        // A large proposal never runs inline.
+        let wake = if proposal.remaining() < LARGE_PROPOSAL_BYTES { Wake::Deferred } else { Wake::Worker };
+        self.queue.propose(proposal, ticket, effect, wake)
+    }
+
+    /// Like `propose`, for a thread that would only wait for the result. Instead of waking a worker, it does the worker's
+    /// jobs for a proposal of any size, so it may wait for a new segment or run a step of maintenance. The ticket may
+    /// still be pending on return.
+    pub fn propose_and_work(
+        &self,
+        proposal: impl Buf,
+        ticket: T,
+        effect: SpaceEffect,
+    ) -> Result<(), Rejected<T>> {
+        self.queue.propose(proposal, ticket, effect, Wake::Deferred)?;
+        self.queue.work_until_published();
+        Ok(())
     }
 
     /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
@@ -79,6 +95,11 @@ impl<T> Proposer<T> {
     /// sent to the leader. See [`Apply::caller_id`](crate::Apply::caller_id).
     pub fn cancel(&self, caller: u128) {
         self.queue.cancel(caller);
+    }
+
+    /// Runs [`Maintain::run_maintenance`](crate::Maintain::run_maintenance) soon, without waiting for a tick.
+    pub fn request_maintenance(&self) {
+        self.queue.request_maintenance();
     }
 
     /// Reports that this member was removed from its cluster. All proposals and reads fail with `Stopped` from now on.

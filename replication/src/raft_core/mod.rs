@@ -295,6 +295,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.is_removed |= mem::take(&mut inputs.is_removed);
+        self.apply.needs_maintenance |= mem::take(&mut inputs.wants_maintenance);
         if let Some(why) = self.unavailable() {
             self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
             self.reject_callers(why);

@@ -1,6 +1,7 @@
 //! Startup: opens and replays the log, or bootstraps a new one.
 
 mod force_new_cluster;
+pub(crate) mod logged_changes;
 mod replay;
 
 use std::sync::Arc;

@@ -119,6 +119,25 @@ fn a_single_caller_runs_its_proposal_inline() {
     assert_eq!(proposals(&journal), expected);
 }
 
+#[test]
+fn a_caller_does_the_work_for_a_large_proposal() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut state, journal) = Recorder::new();
+    state.applies_early = true;
+    let driver = start(config(dir.path(), 62), state).unwrap();
+    let (callers, proposal, started) = (Callers::new(), vec![b'x'; 64 << 10], Instant::now());
+    // A worker may take over any one of them, so continue until the caller has published one itself.
+    let mut count = 0;
+    while journal.lock().unwrap().publisher != Some(thread::current().id()) {
+        assert!(started.elapsed() < TIMEOUT && count < 1000, "workers publish every proposal");
+        driver.proposer().propose_and_work(&proposal[..], callers.ticket(count), SpaceEffect::Needs).unwrap();
+        assert_eq!(callers.applied().0, count);
+        count += 1;
+    }
+    driver.stop().unwrap();
+    assert_eq!(proposals(&journal).len() as u64, count);
+}
+
 /// The response would wait for them.
 #[test]
 fn no_proposal_runs_inline_if_there_are_peers() {
@@ -431,7 +450,7 @@ fn rejects_a_log_that_does_not_match_the_state() {
     assert!(!dir.path().join("elsewhere").exists(), "no log is created for a state that has lost its own");
     let invalid: [&dyn Fn(&mut replication::Config); 3] =
         [&|config| config.election_ticks = 1, &|config| config.limits.pending = 0, &|config| {
-            config.wal.segment_bytes = 2 * config.limits.proposal_bytes as u64
+            config.wal.segment_bytes = 2 * config.limits.batch_bytes as u64
         }];
     for invalid in invalid {
         assert!(matches!(try_start(state.at, invalid), Error::Config(_)));

@@ -42,6 +42,8 @@ pub(crate) struct Journal {
     pub(crate) changes: Vec<(Position, MembershipChange)>,
     pub(crate) leaderships: Vec<Leadership>,
     pub(crate) progress: Vec<Progress>,
+    /// The thread that last responded to a caller.
+    pub(crate) publisher: Option<std::thread::ThreadId>,
     pub(crate) failed: Option<String>,
     pub(crate) responses_after_failure: usize,
 }
@@ -196,6 +198,7 @@ impl Apply for Recorder {
             journal.responses_after_failure += self.waiting.len();
         }
         for (ticket, response) in self.waiting.drain(..) {
+            journal.publisher = Some(std::thread::current().id());
             // The caller may be gone.
             let _ = ticket.response.send((ticket.caller, response));
         }
