@@ -73,6 +73,8 @@ pub struct OsFile {
     name: String,
     /// Whether the map is locked in memory (mlock).
     locked: bool,
+    /// Whether mapping the file installs the SIGBUS handler.
+    handles_signal: bool,
 }
 
 #[derive(Debug)]
@@ -85,7 +87,8 @@ struct Direct {
 impl OsFile {
     /// Uses an open file (read and write). Writes go through the page cache.
     pub fn new(file: std::fs::File) -> Self {
-        OsFile { file, direct: None, is_coherent: false, name: "the database".into(), locked: false }
+        let name = "the database".into();
+        OsFile { file, direct: None, is_coherent: false, name, locked: false, handles_signal: true }
     }
 
     /// Opens the file at `path`, creating it when it does not exist.
@@ -116,6 +119,12 @@ impl OsFile {
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
     pub fn locked(self) -> Self {
         OsFile { locked: true, ..self }
+    }
+
+    /// Leaves the process's signal handlers alone. By default, mapping the file installs a SIGBUS handler, which names
+    /// the unreadable page on stderr before the process dies.
+    pub fn without_signal_handler(self) -> Self {
+        OsFile { handles_signal: false, ..self }
     }
 
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
@@ -230,7 +239,10 @@ impl File for OsFile {
     }
 
     fn map(&self, reserve: u64) -> io::Result<Map> {
-        let map = Map::of_file(&self.file, reserve)?.watched(&self.name);
+        let mut map = Map::of_file(&self.file, reserve)?;
+        if self.handles_signal {
+            map = map.watched(&self.name);
+        }
         if !self.locked {
             return Ok(map);
         }

@@ -30,7 +30,7 @@ pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, Changes, Checkpoint,
     CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, ExportedRecords,
     ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head, HeldView, History,
-    Inspection, Item, KeyRange, KeySizes, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Options, Range,
-    ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent, StoredChange, SystemBucket,
-    View, Write, applied, audit, check, inspect,
+    Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer,
+    OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent,
+    StoredChange, SystemBucket, View, Write, applied, audit, check, inspect,
 };

@@ -28,7 +28,7 @@ struct Frame<'t> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
+pub(crate) enum Direction {
     Forward,
     Back,
 }
@@ -51,12 +51,17 @@ impl<'t> Cursor<'t> {
         self.build_key(found)
     }
 
+    /// Moves to the last key < `key`. Returns false, and becomes unpositioned, if there is none.
+    pub(crate) fn seek_before(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let found = self.descend_to(key).and_then(|()| self.try_step(Direction::Back, Skip::Nothing));
+        self.build_key(found)
+    }
+
     pub(crate) fn first(&mut self) -> Result<bool, Error> {
         let found = self.try_end(Direction::Forward);
         self.build_key(found)
     }
 
-    #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn last(&mut self) -> Result<bool, Error> {
         let found = self.try_end(Direction::Back);
         self.build_key(found)
@@ -78,12 +83,10 @@ impl<'t> Cursor<'t> {
         self.frames.last().map(|leaf| (leaf.page, leaf.index))
     }
 
-    /// Moves to the first key after the current leaf.
-    pub(crate) fn next_leaf(&mut self, skip: Skip) -> Result<bool, Error> {
-        if let Some(leaf) = self.frames.last_mut() {
-            leaf.index = leaf.page.len() - 1;
-        }
-        let found = self.try_step(Direction::Forward, skip);
+    /// Moves to the nearest key beyond the current leaf.
+    pub(crate) fn next_leaf(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
+        self.frames.pop();
+        let found = self.try_step(direction, skip);
         self.build_key(found)
     }
 
@@ -111,20 +114,25 @@ impl<'t> Cursor<'t> {
     }
 
     fn try_seek(&mut self, key: &[u8]) -> Result<bool, Error> {
+        self.descend_to(key)?;
+        if self.frames.last().is_some_and(|leaf| leaf.index < leaf.page.len()) {
+            return Ok(true);
+        }
+        self.try_step(Direction::Forward, Skip::Nothing)
+    }
+
+    /// Sets the path to `key` or its insertion point, which may be the end of its leaf.
+    fn descend_to(&mut self, key: &[u8]) -> Result<(), Error> {
         self.frames.clear();
-        let Some(mut page) = self.bucket.root_page()? else { return Ok(false) };
+        let Some(mut page) = self.bucket.root_page()? else { return Ok(()) };
         while !page.is_leaf() {
             let index = page.child_for(key);
             self.frames.push(Frame { page, index });
             page = self.bucket.child(page, index)?;
         }
         let (Ok(index) | Err(index)) = page.search(key);
-        if index < page.len() {
-            self.frames.push(Frame { page, index });
-            return Ok(true);
-        }
-        self.frames.push(Frame { page, index: page.len() - 1 });
-        self.try_step(Direction::Forward, Skip::Nothing)
+        self.frames.push(Frame { page, index });
+        Ok(())
     }
 
     fn try_end(&mut self, direction: Direction) -> Result<bool, Error> {
@@ -143,8 +151,8 @@ impl<'t> Cursor<'t> {
             self.key.truncate(leaf.page.prefix_len());
             self.key.extend_from_slice(leaf.page.suffix(leaf.index));
             self.steps += 1;
-            if self.steps == STEPS_BEFORE_PREFETCH && direction == Direction::Forward {
-                self.prefetch_next_leaf();
+            if self.steps == STEPS_BEFORE_PREFETCH {
+                self.prefetch_next_leaf(direction);
             }
             return Ok(true);
         }
@@ -153,11 +161,14 @@ impl<'t> Cursor<'t> {
     }
 
     /// Prefetches the next leaf into the CPU cache, for a scan that is likely to reach it.
-    pub(crate) fn prefetch_next_leaf(&self) {
-        if let [.., branch, _] = &self.frames[..]
-            && branch.index + 1 < branch.page.len()
-        {
-            self.bucket.shared.cpu_prefetch(branch.page.child(branch.index + 1).page, PAGE_BYTES);
+    pub(crate) fn prefetch_next_leaf(&self, direction: Direction) {
+        let [.., branch, _] = &self.frames[..] else { return };
+        let next = match direction {
+            Direction::Forward => branch.index + 1,
+            Direction::Back => branch.index.wrapping_sub(1),
+        };
+        if next < branch.page.len() {
+            self.bucket.shared.cpu_prefetch(branch.page.child(next).page, PAGE_BYTES);
         }
     }
 

@@ -196,7 +196,7 @@ pub(crate) use check::check_with;
 pub use check::{BucketReport, Finding, Holes, Report};
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use copying_cursor::CopyingCursor;
-pub(crate) use cursor::{Cursor, Skip};
+pub(crate) use cursor::{Cursor, Direction, Skip};
 pub(crate) use defragment::Defragment;
 pub(crate) use descent::Descent;
 pub(crate) use early_values::{EarlyWrite, EarlyWriteDone};

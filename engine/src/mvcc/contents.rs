@@ -7,10 +7,10 @@ use mutants::fault;
 
 use super::extent::Location;
 use super::head::{Newest, StoredHead};
-use super::record::{KeyValue, KeyedEvent, Record};
+use super::record::{Event, KeyValue, Record};
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use super::state::State;
-use super::{Head, Revision, SystemBucket};
+use super::{Head, KeyValueRef, Revision, SystemBucket};
 use crate::btree::{BucketView, CopyingCursor, Cursor, OpenBytes, ReadTxn, Tree, Trust, Value};
 use crate::error::Error;
 use crate::schema::{self, Bucket};
@@ -96,6 +96,11 @@ impl<'v> Contents<'v> {
             Some(bytes) => Ok(self.resolve(key, bytes, at)?.map(|found| found.item(key, *self))),
             None => Ok(None),
         }
+    }
+
+    /// The key and its value at a revision; `None` when the key does not exist there.
+    pub fn get_key_value(&self, key: &[u8], at: i64) -> Result<Option<KeyValueRef<'v>>, Error> {
+        self.get(key, at)?.map(|item| item.key_value()).transpose()
     }
 
     /// The keys attached to a lease, ascending.
@@ -278,19 +283,15 @@ impl<'v> Contents<'v> {
     }
 
     /// The event of a key's newest record, found through its head.
-    fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<&'v [u8], Error> {
+    fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<Event<'v>, Error> {
         match self.newest_event(head, location)? {
-            Some((event, found)) if found == key => Ok(event),
+            Some(event) if event.key == key => Ok(event),
             _ => Err(misplaced_record(head)),
         }
     }
 
-    /// The event and the key of the record that a head points to; `None` if the record there does not match the head.
-    pub(crate) fn newest_event(
-        &self,
-        head: &Head,
-        location: Location,
-    ) -> Result<Option<KeyedEvent<'v>>, Error> {
+    /// The event of the record that a head points to; `None` if the record there does not match the head.
+    pub(crate) fn newest_event(&self, head: &Head, location: Location) -> Result<Option<Event<'v>>, Error> {
         let revision = Revision::new(head.modified, head.sub);
         let finder = RecordFinder::new(self);
         let record = match finder.locate(revision, location)? {
@@ -301,7 +302,7 @@ impl<'v> Contents<'v> {
                 record_of(&extent, revision)?
             }
         };
-        Ok(record.key().map(|key| (record.event(), key)))
+        Ok(Event::parse(record.event(), head.modified))
     }
 
     /// A record that compaction may have dropped.
@@ -371,16 +372,28 @@ impl<'k, 'v> Item<'k, 'v> {
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {
             Stored::Event(event) => Ok(event),
-            Stored::At(location) => self.contents.event(self.key, &self.head, location),
+            Stored::At(location) => Ok(self.contents.event(self.key, &self.head, location)?.bytes),
         }
     }
 
     /// The value.
     pub fn value(&self) -> Result<&'v [u8], Error> {
-        let kv = KeyValue::parse(self.record()?).filter(|kv| kv.key == self.key);
+        self.key_value().map(|found| found.value)
+    }
+
+    /// The key and the value, both borrowed from the view.
+    #[inline]
+    pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
         let revision = self.head.modified;
-        kv.map(|kv| kv.value)
-            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
+        let event = match self.stored {
+            Stored::At(location) => self.contents.event(self.key, &self.head, location)?,
+            Stored::Event(event) => {
+                Event::parse(event, revision).filter(|event| event.key == self.key).ok_or_else(|| {
+                    inconsistent(format_args!("the record of revision {revision} is malformed"))
+                })?
+            }
+        };
+        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }
 
     /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with

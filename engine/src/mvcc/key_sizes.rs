@@ -9,7 +9,7 @@ use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
 use super::head::Newest;
 use super::record::{KeyValue, Record};
 use super::{End, KeyRange, Revision, varint};
-use crate::btree::Skip;
+use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::schema;
 
@@ -41,7 +41,7 @@ impl Contents<'_> {
                 End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
                 End::Unbounded => leaf.len(),
             };
-            cursor.prefetch_next_leaf();
+            cursor.prefetch_next_leaf(Direction::Forward);
             for index in first..end {
                 let head = self.value(leaf.value(index))?;
                 leaf.key(index, &mut entry);
@@ -51,7 +51,7 @@ impl Contents<'_> {
                     return Ok(ControlFlow::Break(()));
                 }
             }
-            found = end == leaf.len() && cursor.next_leaf(Skip::Nothing)?;
+            found = end == leaf.len() && cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -94,8 +94,8 @@ impl Contents<'_> {
         let (revision, mut sizes) = (Revision::new(head.modified, head.sub), KeySizes::default());
         if revision.main <= self.compact_revision() {
             if !deleted {
-                let (event, _) = self.newest_event(head, *location)?.ok_or_else(|| misplaced_record(head))?;
-                (sizes.keys, sizes.live_bytes) = (1, measure(event, revision)?.1);
+                let event = self.newest_event(head, *location)?.ok_or_else(|| misplaced_record(head))?;
+                (sizes.keys, sizes.live_bytes) = (1, measure(event.bytes, revision)?.1);
             }
             return Ok(sizes);
         }

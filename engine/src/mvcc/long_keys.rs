@@ -147,7 +147,7 @@ impl<'v> Contents<'v> {
         stored: Stored<'v>,
     ) -> Result<Item<'v, 'v>, Error> {
         let found = match stored {
-            Stored::At(location) => self.newest_event(&head, location)?,
+            Stored::At(location) => self.newest_event(&head, location)?.map(|event| (event.bytes, event.key)),
             Stored::Event(event) => super::record::key_of(event).map(|key| (event, key)),
         };
         let (event, key) = found.ok_or_else(|| misplaced_record(&head))?;

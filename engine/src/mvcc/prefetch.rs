@@ -9,7 +9,7 @@ use super::extent::{Extent, Location};
 use super::long_keys::is_long;
 use super::record::Record;
 use super::records::{Located, RecordFinder};
-use super::{Head, Revision};
+use super::{Head, KeyValueRef, Revision};
 use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;
 use crate::mmap::prefetch;
@@ -94,16 +94,32 @@ impl<'v> Prefetch<'v> {
         };
         self.next += 1;
         // The record must contain this key.
-        if let Some((event, key)) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
-            && key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
+        if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
+            && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
-            return Ok(Some(Item::new(key, *head, contents, Stored::Event(event))));
+            return Ok(Some(Item::new(event.key, *head, contents, Stored::Event(event.bytes))));
         }
         leaf.key(*index, &mut self.key);
         if is_long(&self.key) {
             return contents.long_item(&self.key, *head, *stored).map(Some);
         }
         Ok(Some(Item::new(&self.key, *head, contents, *stored)))
+    }
+
+    /// Returns the next key with its value.
+    #[inline]
+    pub(crate) fn take_key_value(
+        &mut self,
+        contents: Contents<'v>,
+    ) -> Result<Option<KeyValueRef<'v>>, Error> {
+        if let Some(BatchKey { leaf, index, head, record: Some(record), .. }) = self.keys.get(self.next)
+            && let Some(event) = Record::event_of(record, head.modified)
+            && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
+        {
+            self.next += 1;
+            return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: *head }));
+        }
+        self.take(contents)?.map(|item| item.key_value()).transpose()
     }
 
     /// Finds the records of all keys and prefetches their bytes.

@@ -1,20 +1,22 @@
 //! Range reads and counts.
 
 use super::contents::{Contents, Item, KeyState};
+use super::key_values::KeyValueRef;
 use super::prefetch::{BATCH, Prefetch};
 use super::{End, KeyRange, Revision};
-use crate::btree::{Cursor, Page, Skip, Weight};
+use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
 use crate::schema;
 
-/// The keys of a range in ascending order, at one revision. An item borrows its key from the iterator until the next
-/// step. Records live as long as the view.
+/// The keys of a range at one revision, in ascending order by default. An item borrows its key from the iterator until
+/// the next step. Records live as long as the view.
 pub struct Range<'v> {
     contents: Contents<'v>,
     cursor: Cursor<'v>,
     /// Converted to tree keys by the first step.
     range: KeyRange,
     at: i64,
+    direction: Direction,
     position: Position,
     /// The current leaf, and its unvisited indexes within the range.
     leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
@@ -45,6 +47,7 @@ impl<'v> Contents<'v> {
             contents: *self,
             cursor: self.cursor(schema::KEYS),
             at,
+            direction: Direction::Forward,
             position: if range.is_empty() { Position::After } else { Position::Before },
             range: range.clone(),
             leaf: None,
@@ -120,6 +123,15 @@ impl<'v> Range<'v> {
         self
     }
 
+    /// Returns the keys in descending order. Call it before the first step.
+    pub fn descending(mut self) -> Range<'v> {
+        debug_assert_eq!(self.ahead.len(), 0, "the order is set before the first step");
+        if self.range.end != End::Single {
+            self.direction = Direction::Back;
+        }
+        self
+    }
+
     /// The next key that exists at the revision.
     #[inline]
     pub fn try_next(&mut self) -> Result<Option<Item<'_, 'v>>, Error> {
@@ -127,6 +139,16 @@ impl<'v> Range<'v> {
             self.fill()?;
         }
         self.ahead.take(self.contents)
+    }
+
+    /// The next key with its value. The caller will read at most `wanted` keys, including this one.
+    #[inline]
+    pub(super) fn next_key_value(&mut self, wanted: usize) -> Result<Option<KeyValueRef<'v>>, Error> {
+        if self.ahead.is_empty() {
+            self.batch = self.batch.min(wanted);
+            self.fill()?;
+        }
+        self.ahead.take_key_value(self.contents)
     }
 
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
@@ -161,10 +183,15 @@ impl<'v> Range<'v> {
         let latest = self.contents.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
         if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
-            self.cursor.prefetch_next_leaf();
+            self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
         }
-        for index in indexes.by_ref().take(self.batch - self.ahead.len()) {
+        for _ in self.ahead.len()..self.batch {
+            let index = match self.direction {
+                Direction::Forward => indexes.next(),
+                Direction::Back => indexes.next_back(),
+            };
+            let Some(index) = index else { break };
             if latest && leaf.weight(index) == Weight::Dead {
                 continue;
             }
@@ -192,22 +219,31 @@ impl<'v> Range<'v> {
         if self.position == Position::Before && self.range.is_long() {
             self.range = self.contents.tree_range_of(&self.range)?;
         }
-        let found = match self.position {
-            Position::Before => self.cursor.seek(&self.range.start)?,
-            Position::Inside => self.cursor.next_leaf(if latest { Skip::Dead } else { Skip::Nothing })?,
-            Position::After => false,
+        let skip = if latest { Skip::Dead } else { Skip::Nothing };
+        let found = match (self.position, self.direction, &self.range.end) {
+            (Position::Before, Direction::Forward, _) => self.cursor.seek(&self.range.start)?,
+            (Position::Before, Direction::Back, End::Before(end)) => self.cursor.seek_before(end)?,
+            (Position::Before, Direction::Back, _) => self.cursor.last()?,
+            (Position::Inside, ..) => self.cursor.next_leaf(self.direction, skip)?,
+            (Position::After, ..) => false,
         };
         self.position = Position::After;
         let Some((leaf, index)) = self.cursor.leaf().filter(|_| found) else { return Ok(false) };
-        let end = match &self.range.end {
-            End::Single => leaf.search(&self.range.start).map_or(index, |found| found + 1),
-            End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
-            End::Unbounded => leaf.len(),
+        let first_not_below = |key: &[u8]| leaf.search(key).unwrap_or_else(|before| before);
+        let indexes = match (self.direction, &self.range.end) {
+            (Direction::Back, _) => first_not_below(&self.range.start)..index + 1,
+            (_, End::Single) => index..leaf.search(&self.range.start).map_or(index, |found| found + 1),
+            (_, End::Before(end)) => index..first_not_below(end),
+            (_, End::Unbounded) => index..leaf.len(),
         };
-        if end == leaf.len() {
+        let reaches_edge = match self.direction {
+            Direction::Forward => indexes.end == leaf.len(),
+            Direction::Back => indexes.start == 0,
+        };
+        if reaches_edge {
             self.position = Position::Inside;
         }
-        self.leaf = (index < end).then_some((leaf, index..end));
+        self.leaf = (!indexes.is_empty()).then_some((leaf, indexes));
         self.next_leaf_prefetched = false;
         Ok(self.leaf.is_some())
     }

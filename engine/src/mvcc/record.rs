@@ -99,7 +99,22 @@ fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
     }
 }
 
-pub(crate) type KeyedEvent<'v> = (&'v [u8], &'v [u8]);
+/// An encoded event, and the key and the value in it.
+#[derive(Clone, Copy)]
+pub(crate) struct Event<'v> {
+    pub(crate) bytes: &'v [u8],
+    pub(crate) key: &'v [u8],
+    pub(crate) value: &'v [u8],
+}
+
+impl<'v> Event<'v> {
+    /// `None` unless the bytes are exactly one event with the main revision `modified`.
+    #[inline]
+    pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
+        let KeyValue { key, value, .. } = KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
+        Some(Event { bytes, key, value })
+    }
+}
 
 /// A stored record, split into flags, links and event.
 #[derive(Clone, Copy, Debug)]
@@ -133,23 +148,15 @@ impl<'v> Record<'v> {
         self.flags & CREATES != 0
     }
 
-    /// The event and the key of a record with the main revision `modified`; `None` unless the bytes are exactly one
-    /// such record.
+    /// The event of a record with the main revision `modified`; `None` unless the bytes are exactly one such record.
     #[inline]
-    pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<KeyedEvent<'v>> {
+    pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
         let (&flags, mut event) = bytes.split_first()?;
         let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
         for _ in 0..2 * count {
             varint::take(&mut event)?;
         }
-        let mut rest = event;
-        let key = take_bytes(&mut rest, KEY)?;
-        take_number(&mut rest, CREATE)?;
-        let found = take_number(&mut rest, MOD)?;
-        take_number(&mut rest, VERSION)?;
-        take_bytes(&mut rest, VALUE)?;
-        take_number(&mut rest, LEASE)?;
-        (found == modified && rest.is_empty()).then_some((event, key))
+        Event::parse(event, modified)
     }
 
     /// The `KeyValue` of the watch event: the stored one for a put, key and mod revision for a tombstone.
@@ -214,6 +221,7 @@ pub(crate) struct KeyValue<'v> {
 
 impl<'v> KeyValue<'v> {
     /// `None` unless the bytes are an event that [`encode_put`] could have written.
+    #[inline]
     pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {
         let rest = &mut bytes;
         let key = take_bytes(rest, KEY)?;
@@ -231,6 +239,7 @@ pub(crate) fn key_of(mut event: &[u8]) -> Option<&[u8]> {
     take_bytes(&mut event, KEY)
 }
 
+#[inline]
 fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
     let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(&[]) };
     *rest = after;
@@ -240,6 +249,7 @@ fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
     Some(bytes)
 }
 
+#[inline]
 fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
     let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(0) };
     *rest = after;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::contents::{Contents, Item, RevisionError};
 use super::state::State;
-use super::{Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, Range, SystemBucket};
+use super::{Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, KeyValueRef, Range, SystemBucket};
 use crate::btree::{ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 
@@ -74,6 +74,11 @@ impl View {
     /// See [`Contents::get`].
     pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, '_>>, Error> {
         self.contents().get(key, at)
+    }
+
+    /// See [`Contents::get_key_value`].
+    pub fn get_key_value(&self, key: &[u8], at: i64) -> Result<Option<KeyValueRef<'_>>, Error> {
+        self.contents().get_key_value(key, at)
     }
 
     /// See [`Contents::range`].

@@ -24,8 +24,12 @@ fn read_all(store: &Store) -> usize {
 fn child() {
     let Ok(what) = std::env::var(CHILD) else { return };
     let (cut, path) = what.split_once(' ').unwrap();
-    let store = store(Path::new(path));
-    if cut == "cut" {
+    let mut file = OsFile::open(Path::new(path)).unwrap();
+    if cut == "cut-without-handler" {
+        file = file.without_signal_handler();
+    }
+    let store = Store::open(Arc::new(file), Options::default()).unwrap();
+    if cut != "whole" {
         // Keep the meta pages and one more page.
         std::fs::File::options().write(true).open(path).unwrap().set_len(3 * 4096).unwrap();
     }
@@ -54,6 +58,10 @@ fn sigbus_reports_the_missing_page() {
     drop(store);
     let intact = run(&path, "whole");
     assert!(intact.status.success(), "{intact:?}");
+    let copy = dir.path().join("copy");
+    std::fs::copy(&path, &copy).unwrap();
+    let silent = run(&copy, "cut-without-handler");
+    assert_eq!((silent.status.signal(), &silent.stderr[..]), (Some(SIGBUS), &b""[..]), "{silent:?}");
     let cut = run(&path, "cut");
     assert_eq!(cut.status.signal(), Some(SIGBUS), "{cut:?}");
     let printed = String::from_utf8_lossy(&cut.stderr);

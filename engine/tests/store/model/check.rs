@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use engine::{ChangeKind, Contents, End, Head, KeyRange, View};
+use engine::{ChangeKind, Contents, End, Head, KeyRange, KeyValues, Range, View};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -49,7 +49,15 @@ fn expected(record: &Record) -> Seen<'_> {
 }
 
 pub(crate) fn seen<'v>(contents: &Contents<'v>, range: &KeyRange, at: i64) -> Result<Vec<Seen<'v>>, String> {
-    let mut keys = contents.range(range, at);
+    items(contents.range(range, at))
+}
+
+fn key_values(found: KeyValues<'_>) -> Result<Vec<(&[u8], Head, &[u8])>, String> {
+    let found = found.map(|found| found.map(|found| (found.key, found.head, found.value)));
+    found.collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
+
+fn items(mut keys: Range<'_>) -> Result<Vec<Seen<'_>>, String> {
     let mut all = Vec::new();
     while let Some(item) = keys.try_next().map_err(|error| error.to_string())? {
         let record = item.record().map_err(|error| error.to_string())?;
@@ -68,8 +76,20 @@ pub(crate) fn check_reads(
 ) -> Check {
     let effective = contents.check(at).map_err(|error| format!("{at} is readable: {error}"))?;
     let range = random_range(keys, rng);
-    let expected: Vec<_> = model.range(&range, effective).into_iter().map(expected).collect();
+    let records = model.range(&range, effective);
+    let mut values: Vec<_> =
+        records.iter().map(|record| (&record.key[..], expected(record).1, &record.value[..])).collect();
+    let expected: Vec<_> = records.into_iter().map(expected).collect();
     agree!(seen(contents, &range, at)?, &expected[..], "range {range:?} at {at}");
+    agree!(key_values(contents.range(&range, at).key_values())?, &values[..], "values of {range:?} at {at}");
+    let mut descending = items(contents.range(&range, at).descending())?;
+    descending.reverse();
+    agree!(descending, &expected[..], "descending {range:?} at {at}");
+    let limit = effective as usize % (values.len() + 2);
+    values.reverse();
+    values.truncate(limit);
+    let last = contents.range(&range, at).descending().key_values().at_most(limit);
+    agree!(key_values(last)?, values, "last {limit} of {range:?} at {at}");
     let count = contents.count(&range, at).map_err(|error| error.to_string())?;
     agree!(count, expected.len() as u64, "count of {range:?} at {at}");
     if let Some((last, _, _)) = expected.first() {
@@ -86,6 +106,13 @@ pub(crate) fn check_reads(
         Some(item) => Some((item.head, item.value().map_err(|error| error.to_string())?)),
         None => None,
     };
+    let borrowed = contents.get_key_value(key, at).map_err(|error| error.to_string())?;
+    agree!(
+        borrowed.map(|found| (found.key, (found.head, found.value))),
+        found.map(|found| (&key[..], found)),
+        "key and value of {} at {at}",
+        key.escape_ascii()
+    );
     let record = model.get(key, effective);
     agree!(
         found,
