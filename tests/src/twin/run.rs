@@ -327,6 +327,7 @@ impl Run {
                 stream.request_progress().await?;
                 while stream.receive(PROGRESS_RETRY_INTERVAL).await? {
                     let Some(response) = stream.control.pop_front() else { continue };
+                    stream.pending_progress = stream.pending_progress.saturating_sub(1);
                     let reported = response.header.as_ref().map_or(0, |header| header.revision);
                     ensure!(
                         response.watch_id == -1

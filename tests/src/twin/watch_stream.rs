@@ -22,6 +22,8 @@ pub(super) struct WatchStream {
     responses: Streaming<WatchResponse>,
     /// The created, canceled and progress responses, in order of arrival.
     pub(super) control: VecDeque<WatchResponse>,
+    /// Progress requests without a response so far. A server may ignore one, or respond after it was repeated.
+    pub(super) pending_progress: usize,
     pub(super) delivered: BTreeMap<i64, Delivered>,
     /// For the log stream: the last revision that was taken from it.
     pub(super) revision_taken: i64,
@@ -52,6 +54,7 @@ impl WatchStream {
             requests,
             responses: responses.into_inner(),
             control: VecDeque::new(),
+            pending_progress: 0,
             delivered: BTreeMap::new(),
             revision_taken: 1,
         })
@@ -65,7 +68,8 @@ impl WatchStream {
         self.send(watch_request::RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id })).await
     }
 
-    pub(super) async fn request_progress(&self) -> anyhow::Result<()> {
+    pub(super) async fn request_progress(&mut self) -> anyhow::Result<()> {
+        self.pending_progress += 1;
         self.send(watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {})).await
     }
 
@@ -77,6 +81,11 @@ impl WatchStream {
     pub(super) async fn next_control(&mut self) -> anyhow::Result<WatchResponse> {
         loop {
             if let Some(response) = self.control.pop_front() {
+                let is_progress = response.watch_id == -1 && !response.created && !response.canceled;
+                if is_progress && self.pending_progress > 0 {
+                    self.pending_progress -= 1;
+                    continue;
+                }
                 return Ok(response);
             }
             ensure!(self.receive(TIMEOUT).await?, "no response on the watch stream after {TIMEOUT:?}");
