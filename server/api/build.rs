@@ -63,9 +63,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut config = prost_build::Config::new();
     config.bytes(["."]);
-    if std::env::var_os("CARGO_FEATURE_CLIENT").is_some() {
-        config.service_generator(tonic_prost_build::configure().build_server(false).service_generator());
-    }
+    #[cfg(feature = "client")]
+    config.service_generator(tonic_prost_build::configure().build_server(false).service_generator());
     config.compile_fds(set)?;
     Ok(())
 }

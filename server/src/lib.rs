@@ -22,7 +22,6 @@ pub mod kv;
 pub mod lease;
 pub mod maintenance;
 pub mod member;
-mod memory;
 pub mod metrics;
 pub mod services;
 pub mod tasks;
@@ -47,6 +46,7 @@ mod wal_method;
 mod wire;
 
 use listen::os_error;
+use state::memory;
 
 pub use arch::unsupported_arch;
 pub use config::flag_table;

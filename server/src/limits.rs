@@ -2,31 +2,7 @@
 
 use std::time::Duration;
 
-/// The largest effective `--max-request-bytes`: the engine must be able to store the value.
-pub(crate) const MAX_REQUEST_BYTES: usize = 63 * 1024 * 1024;
-
-/// The default of `--wal-segment-bytes`, unless `--max-request-bytes` needs more.
-pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-
-/// The maximum of `--wal-segment-bytes`.
-pub(crate) const MAX_SEGMENT_BYTES: u64 = 1 << 30;
-
-/// The minimum of `--wal-segment-bytes`.
-const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
-
-/// The maximum overhead that the log and replication add to an entry.
-const ENTRY_OVERHEAD_BYTES: u64 = 64 * 1024;
-
-/// The minimum segment size for requests of this size: an entry must fit into half a segment.
-pub(crate) const fn min_segment_bytes(max_request_bytes: usize) -> u64 {
-    let bytes = (2 * (max_request_bytes as u64 + ENTRY_OVERHEAD_BYTES)).next_multiple_of(4096);
-    if bytes < MIN_SEGMENT_BYTES { MIN_SEGMENT_BYTES } else { bytes }
-}
-
-/// The maximum size of a batch: it must fit into half a segment, and a larger one would only delay requests.
-pub(crate) fn batch_bytes(segment_bytes: u64) -> usize {
-    (segment_bytes / 2 - ENTRY_OVERHEAD_BYTES).min(1 << 20) as usize
-}
+pub(crate) use state::limits::*;
 
 /// gRPC messages may exceed `--max-request-bytes` by this much, as in etcd.
 pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -75,7 +51,6 @@ pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
 pub(crate) const MAX_LOOPS: usize = 256;
 
-const _: () = assert!(min_segment_bytes(MAX_REQUEST_BYTES) <= MAX_SEGMENT_BYTES);
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES < u32::MAX as usize);
 // The engine can store any request.
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES <= engine::MAX_PUT_BYTES);

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-/// The version of etcd whose API this server implements.
-pub const ETCD_VERSION: &str = "3.7.1";
+pub use state::cluster::ETCD_VERSION;
 
 /// Whether the program was started through a link named `etcd`.
 pub(crate) fn is_invoked_as_etcd() -> bool {

@@ -5,11 +5,12 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Instant;
 
 use prometheus::GaugeVec;
+use state::wal_method::{automatic, cache_text, cached, explicit};
 use tracing::{info, warn};
 use wal::{Method, Probe};
 
@@ -24,16 +25,10 @@ pub(crate) fn choose(
     medians: &GaugeVec,
     clock: fn() -> Instant,
 ) -> Method {
-    if let Some(method) = method(word) {
+    if let Some(method) = explicit(word) {
         return method;
     }
-    let device_and_kernel = device_and_kernel(wal_dir);
-    let cached = fs::read_to_string(cache_file).ok();
-    let cached = cached
-        .as_deref()
-        .zip(device_and_kernel.as_deref())
-        .and_then(|(text, device_and_kernel)| parse_cache(text, device_and_kernel));
-    if let Some(picked) = cached {
+    if let Some(picked) = cached(cache_file, wal_dir) {
         info!(
             method = picked.name(),
             path = %cache_file.display(),
@@ -60,9 +55,8 @@ pub(crate) fn choose(
         }
     }
     info!(method = picked.name(), "chose the durable-write method of the log");
-    if let Some(device_and_kernel) = device_and_kernel.filter(|_| picked != Method::Auto)
-        && let Err(error) =
-            write_cache(cache_file, &format!("{device_and_kernel}{METHOD}{}\n", picked.name()))
+    if let Some(text) = cache_text(picked, wal_dir).filter(|_| picked != Method::Auto)
+        && let Err(error) = write_cache(cache_file, &text)
     {
         warn!(%error, path = %cache_file.display(), "can't remember the durable-write method of the log");
     }
@@ -74,29 +68,6 @@ fn write_cache(cache_file: &Path, text: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(cache_file)?;
     file.write_all(text.as_bytes())
-}
-
-fn automatic(picked: Method) -> Method {
-    if picked == Method::DirectDsync { Method::Auto } else { picked }
-}
-
-const METHOD: &str = "method ";
-
-/// The key for which a measurement is valid.
-fn device_and_kernel(wal_dir: &Path) -> Option<String> {
-    let device = fs::metadata(wal_dir).ok()?.dev();
-    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
-    Some(format!("device {device:x}\nkernel {}\n", kernel.trim()))
-}
-
-/// The cached method; `None` if the text is for another device or kernel, or incomplete.
-fn parse_cache(text: &str, device_and_kernel: &str) -> Option<Method> {
-    method(text.strip_prefix(device_and_kernel)?.strip_prefix(METHOD)?.strip_suffix('\n')?)
-}
-
-/// Parses any method but `auto`.
-fn method(word: &str) -> Option<Method> {
-    Method::from_name(word).filter(|&method| method != Method::Auto)
 }
 
 #[cfg(test)]
@@ -134,11 +105,7 @@ mod tests {
             "every file system supports fdatasync"
         );
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "it leaves nothing behind but the memory");
-        assert_eq!(
-            parse_cache(&fs::read_to_string(&cache_file).unwrap(), &device_and_kernel(dir.path()).unwrap())
-                .map(automatic),
-            Some(picked)
-        );
+        assert_eq!(cached(&cache_file, dir.path()).map(automatic), Some(picked));
     }
 
     #[test]
@@ -148,14 +115,15 @@ mod tests {
         let medians = GaugeVec::new(prometheus::Opts::new("m", "h"), &["method"]).unwrap();
         let measured = || medians.with_label_values(&["fdatasync"]).get() > 0.0;
         let io = wal::OsIo::new();
-        let here = device_and_kernel(dir.path()).unwrap();
+        let here = cache_text(Method::Auto, dir.path()).unwrap().replace("method auto\n", "");
         for (word, method) in Method::NAMES.into_iter().filter(|(_, method)| *method != Method::Auto) {
             fs::write(&cache_file, format!("{here}method {word}\n")).unwrap();
             assert_eq!(choose("auto", dir.path(), &cache_file, &io, &medians, clock), automatic(method));
         }
         assert!(!measured());
         for text in ["", "\0\0", &here, &format!("{here}method ring"), &format!("{here}method auto\n")] {
-            assert_eq!(parse_cache(text, &here), None, "{text:?}");
+            fs::write(&cache_file, text).unwrap();
+            assert_eq!(cached(&cache_file, dir.path()), None, "{text:?}");
         }
         fs::write(&cache_file, "device 0\nkernel 1\nmethod ring\n").unwrap();
         choose("auto", dir.path(), &cache_file, &io, &medians, clock);

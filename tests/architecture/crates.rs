@@ -7,30 +7,34 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine http2 measure resolver tls wal"),
+    ("bench", "api engine http2 measure resolver state tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
     (
         "server",
-        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans text tls usage wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans state text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
     ("server/console", "admin-api engine front"),
-    ("server/diagnosis", "admin-api text"),
+    ("server/diagnosis", "admin-api api text"),
     ("server/formats/bolt", ""),
     ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
-    ("server/front", "http2 spans text tls"),
+    ("server/front", "grpc http2 spans text tls"),
     ("server/front/http2", ""),
+    // The server only with the feature `server`.
+    ("server/library", "api engine files server snapshot state"),
     ("server/peers", "dial front replication tls"),
     ("server/proxy", "api dial discovery front listen pflag text tls"),
+    ("server/state", "api engine files grpc mutants replication snapshot text wal"),
     ("server/support/dial", ""),
-    ("server/support/discovery", "api dial tls"),
+    ("server/support/discovery", "api dial text tls"),
+    ("server/support/grpc", ""),
     ("server/support/listen", "files tls"),
     ("server/support/pflag", "text"),
     ("server/support/resolver", ""),
@@ -81,6 +85,7 @@ fn lower_crates_do_not_use_the_libraries_of_upper_ones() {
         ("engine", storage),
         ("wal", storage),
         ("replication", "tokio prometheus tonic"),
+        ("server/state", "tokio prometheus tonic h2 rustls ring"),
         ("server/api", "tokio raft h2 tracing"),
         ("server/front", "raft prometheus h2"),
         ("server/front/http2", "tokio prost h2 tracing"),
@@ -108,7 +113,7 @@ fn versions_are_in_the_root_manifest_with_a_reason() {
     let mut has_reason = false;
     for line in section.take_while(|line| !line.starts_with('[')) {
         has_reason |= line.starts_with('#') && !line.starts_with("# ---");
-        let is_external = !line.is_empty() && !line.starts_with('#') && !line.starts_with("graven-");
+        let is_external = !line.is_empty() && !line.starts_with('#') && !line.starts_with("graven");
         assert!(has_reason || !is_external, "no reason above: {line}");
     }
     for member in members() {
@@ -135,4 +140,16 @@ fn building_the_tools_does_not_compile_the_server_again() {
     for (name, features) in features(&["--package=graven-server"]) {
         assert_eq!(tools.get(&name), Some(&features), "{name}");
     }
+}
+
+#[test]
+fn the_library_has_no_async_runtime_tls_or_http_by_default() {
+    let found = |package: &str| {
+        let crates = features(&[package]);
+        let mut unwanted = vec!["tokio", "mio", "rustls", "ring", "http", "h2", "graven-front", "prometheus"];
+        unwanted.retain(|name| crates.keys().any(|used| used.split(' ').next() == Some(name)));
+        unwanted
+    };
+    assert_eq!(found("--package=graven"), [""; 0]);
+    assert_eq!(found("--package=graven-server").len(), 8, "the check does not find them in the server");
 }

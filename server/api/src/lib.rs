@@ -65,3 +65,6 @@ package!(
 package!(
     /// Graven's own messages: raft transport and stored records.
     graven, "graven");
+
+/// For each minor version of etcd, the first release that applies entries as Graven does.
+pub const FIRST_MATCHING_ETCD: [(u32, u32, u32); 3] = [(3, 5, 36), (3, 6, 14), (3, 7, 1)];

@@ -3,11 +3,9 @@
 
 use admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
 use admin_api::gravenpb::{MemberFacts, MemberReport};
+pub use api::FIRST_MATCHING_ETCD;
 
 use crate::cluster::{Cluster, Findings, Problem};
-
-/// For each minor version of etcd, the first release that applies entries as Graven does.
-pub const FIRST_MATCHING_ETCD: [(u32, u32, u32); 3] = [(3, 5, 36), (3, 6, 14), (3, 7, 1)];
 
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const MAX_REQUEST_BYTES: u64 = 63 << 20;

@@ -1,9 +1,9 @@
 //! Old names of public items, kept so that released programs compile.
 
-use std::{any::Any, io, net::SocketAddr, sync::Arc, time::{Duration, Instant}};
+use std::{any::Any, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use crate::call::{CallId, HttpRequest, LoopId, Metadata, Method, InboxItem, Status, StreamOut};
-use crate::{IncomingConnection, LogRateLimiter, NetStream, loops::LoopInbox, tls::PeerCertificate};
+use crate::{IncomingConnection, NetStream, loops::LoopInbox, tls::PeerCertificate};
 
 pub(crate) mod root {
     use crate::{IncomingConnection, LogRateLimiter, NetStream};
@@ -71,7 +71,6 @@ impl Method { #[doc(hidden)] #[deprecated(note = "use `is_long_lived`")] pub fn 
 impl StreamOut<'_> { #[doc(hidden)] #[deprecated(note = "use `unsent_bytes`")] pub fn waiting(&self) -> usize { self.unsent_bytes() } }
 impl HttpRequest { #[doc(hidden)] #[deprecated(note = "use `is_websocket_upgrade`")] pub fn is_for_websocket(&self) -> bool { self.is_websocket_upgrade() } }
 impl IncomingConnection { #[doc(hidden)] #[deprecated(note = "use `handshake`")] pub async fn admit(self, timeout: Duration) -> Option<NetStream> { self.handshake(timeout).await } }
-impl LogRateLimiter { #[doc(hidden)] #[deprecated(note = "use `allow_line`")] pub fn line(&self, now: Instant) -> Option<u32> { self.allow_line(now) } }
 impl NetStream { #[doc(hidden)] #[deprecated(note = "use `peer_addr`")] pub fn caller(&self) -> Option<SocketAddr> { self.peer_addr() } }
 impl NetStream { #[doc(hidden)] #[deprecated(note = "use `set_user_timeout`")] pub fn give_up_after(&self, limit: Duration) -> io::Result<()> { self.set_user_timeout(limit) } }
 impl PeerCertificate { #[doc(hidden)] #[deprecated(note = "use `from_stream`")] pub fn on(stream: &NetStream) -> Option<Self> { Self::from_stream(stream) } }

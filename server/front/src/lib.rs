@@ -18,7 +18,6 @@ pub mod http;
 mod http1;
 mod http2;
 mod listener;
-mod log_limit;
 pub mod loops;
 mod net;
 #[cfg(feature = "testing")]
@@ -30,5 +29,5 @@ pub mod tls;
 pub use call::Counters;
 pub use deprecated::root::*;
 pub use listener::IncomingConnection;
-pub use log_limit::LogRateLimiter;
 pub use net::NetStream;
+pub use text::LogRateLimiter;

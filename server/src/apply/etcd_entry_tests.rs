@@ -12,9 +12,9 @@ use front::grpc::{self, Status};
 use prost::Message;
 use replication::{Apply, Inspect, MembershipChange, MembershipKind};
 
+use super::Ticket;
 use super::rig::Rig;
 use super::tests::{put, read};
-use super::{Ticket, divergence};
 use crate::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};
 use crate::kv::{Operation, Proposal, delimited, nest};
 use crate::lease::Grant;
@@ -116,7 +116,11 @@ fn the_stored_ttl_of_gravens_grant_does_not_depend_on_the_minimum() {
     let mut rig = Rig::new();
     rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &Grant { id: 1, ttl: 1, is_final: true });
     assert_eq!((stored_ttl(&rig, 1), rig.lessor.remaining(1).unwrap().ttl), (1, 2));
-    assert_eq!(super::lease::stored(rig.machine.store(), &rig.lessor).unwrap()[0].ttl, 2, "after a restart");
+    assert_eq!(
+        state::apply::stored_leases(rig.machine.store(), &rig.lessor).unwrap()[0].ttl,
+        2,
+        "after a restart"
+    );
 }
 
 fn member(id: u64) -> MemberRecord {
@@ -195,7 +199,7 @@ fn rejections_that_an_etcd_member_may_not_share_are_recognized() {
         let reported = (0..rejections.len()).filter(|at| {
             let (body, why) = rejections[*at].clone();
             let proposal = Proposal { operation: Operation::Txn, body };
-            divergence::may_have_diverged(&rig.members, &rig.alarms.get(), &proposal, &why)
+            state::apply::may_have_diverged(&rig.members, &rig.alarms.get(), &proposal, &why)
         });
         assert_eq!(reported.collect::<Vec<_>>(), expected, "{release}");
     }

@@ -1,53 +1,34 @@
-//! The state machine: dispatches each committed proposal, and publishes the results of a batch.
+//! The state machine as raft sees it in a server. It responds to the local callers of each batch.
 
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseRevokeRequest,
-    LeaseRevokeResponse, PutRequest, ResponseHeader,
-};
-use bytes::{Bytes, BytesMut};
-use engine::{Applied, Change, CompactError, Contents, Store, View};
-use front::grpc::{self, Code, Frame, Status};
+use bytes::Bytes;
+use engine::{Applied, Contents, Store, View};
+use front::grpc::{self, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
-use mutants::fault;
 use replication::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
+use state::apply::{ApplyResult, Caller, ProposalInspector, StateMachine, corruption_status, rejection};
 
-use super::alarm::AlarmApplier;
-use super::auth::{AuthApplier, Entry, is_auth_operation};
-use super::errors::{ApplyError, InstallError, decode, rejection, undecodable};
+use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
-use super::membership::MembershipApplier;
-use super::response_writer::{ApplyResult, ResponseWriter, corruption_status};
 use super::stopwatch::Stopwatch;
-use super::{
-    EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter, delete, divergence, lease, put, txn,
-};
-use crate::alarm::{ActiveAlarms, Alarms};
-use crate::auth::{Access, AuthPolicy, Authorizer};
-use crate::cluster::{self, Members, Membership};
+use super::{EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter};
+use crate::alarm::Alarms;
+use crate::auth::Authorizer;
+use crate::cluster::{self, Members};
 use crate::compaction::AutoCompactionResult;
-use crate::kv::{CompactionHashes, Failure, Operation, Proposal, Quota, StoreSizes, Txn};
-use crate::lease::{Clock, ExpiredLease, Grant, Lessor};
-use crate::logging::events::snapshot::Installation;
-use crate::maintenance::Maintainer;
-use crate::metrics::{Executed, Metrics, Operations};
+use crate::kv::{CompactionHashes, Failure, Quota, StoreSizes};
+use crate::lease::{Clock, Lessor};
+use crate::maintenance::{DefragmentCalls, Maintainer};
+use crate::metrics::Metrics;
 
-/// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
-/// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
-/// chunk alive.
-const ARENA_CHUNK: usize = 4 << 10;
-
-/// The list of changes shrinks to this capacity after a batch.
-const MAX_KEPT_CHANGES: usize = 4096;
-
-/// Called once, with the cause, when storage is corrupt. In a server it does not return.
+/// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
 /// The components of an [`Applier`], apart from its store.
@@ -90,81 +71,59 @@ pub struct Parts {
 
 /// A member's replicated state machine.
 pub struct Applier {
-    store: Store,
-    header: ResponseHeader,
+    machine: StateMachine,
     events: Box<dyn EventSink>,
     lessor: Arc<Lessor>,
-    membership: MembershipApplier,
+    members: Members,
     notices: Arc<TaskNotifier>,
     /// Results for tasks, held back until the batch is published.
     results: Vec<(u64, Result<(), Status>)>,
-    /// A policy that may revoke a permission was already published during this batch.
-    permissions_revoked: bool,
-    alarms: AlarmApplier,
-    auth: AuthApplier,
-    hashes: Arc<CompactionHashes>,
     compactions: Arc<AutoCompactionResult>,
-    sizes: Arc<StoreSizes>,
     quota: Arc<Quota>,
     metrics: Arc<Metrics>,
-    executed: Executed,
     inspector: Inspector,
     /// Raft has a copy of the inspector, and reports the leadership to it sooner.
     is_detached: Cell<bool>,
     /// A proposal was applied since the last batch was published.
     is_in_batch: bool,
     stopwatch: Stopwatch,
-    maintainer: Maintainer,
+    defragment_calls: DefragmentCalls,
     completions: Completions,
     responses: CompletionBatch,
-    buffer: BytesMut,
-    changes: Vec<Change>,
     /// Callers that wait for the physical compaction to finish.
     compacting: Vec<Ticket>,
-    leadership: Leadership,
-    /// False while the member replays its log at startup, before it has known a leader.
-    had_leader: bool,
-    /// The lessor becomes primary when the first entry of this term is applied.
-    promotion: Option<u64>,
     fail_stop: FailStop,
-    failed: bool,
+    failed: Cell<bool>,
 }
 
 impl Applier {
     /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
-        parts.lessor.replace(lease::stored(&store, &parts.lessor)?);
         let log_writes = Arc::new(LogWrites::new(Arc::clone(&parts.clock)));
         let inspector = Inspector {
-            members: parts.members.clone(),
+            proposals: ProposalInspector(parts.members.clone()),
             log_writes: Arc::clone(&log_writes),
             notices: Arc::clone(&parts.notices),
         };
-        let membership = MembershipApplier::new(&store, parts.members)?;
-        parts.sizes.set(&store);
-        let alarms = AlarmApplier::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
-        let auth = AuthApplier::new(&store, parts.rights)?;
-        let header = ResponseHeader {
+        let shared = state::apply::Parts {
             cluster_id: parts.cluster_id,
             member_id: parts.member_id,
-            revision: 0,
-            raft_term: store.applied().term,
+            lessor: Arc::clone(&parts.lessor),
+            members: parts.members.clone(),
+            alarms: parts.alarms,
+            hashes: Some(parts.hashes),
+            sizes: parts.sizes,
+            maintainer: parts.upkeep.work,
+            host: Arc::new(ServerHost { authorizer: parts.rights, metrics: Arc::clone(&parts.metrics) }),
         };
         Ok(Applier {
-            maintainer: parts.upkeep,
-            store,
-            header,
+            machine: StateMachine::new(store, shared)?,
             events: parts.events,
             lessor: parts.lessor,
-            membership,
+            members: parts.members,
             notices: parts.notices,
             results: Vec::new(),
-            permissions_revoked: false,
-            alarms,
-            auth,
-            hashes: parts.hashes,
             compactions: parts.compactions,
-            sizes: parts.sizes,
             quota: parts.quota,
             stopwatch: Stopwatch::new(
                 parts.clock,
@@ -176,172 +135,28 @@ impl Applier {
             is_detached: Cell::new(false),
             is_in_batch: false,
             metrics: parts.metrics,
-            executed: Executed::default(),
+            defragment_calls: parts.upkeep.defragment_calls,
             responses: parts.completions.batch(),
             completions: parts.completions,
-            buffer: BytesMut::with_capacity(ARENA_CHUNK),
-            changes: Vec::new(),
             compacting: Vec::new(),
-            leadership: Leadership::default(),
-            had_leader: false,
-            promotion: None,
             fail_stop: parts.fail_stop,
-            failed: false,
+            failed: Cell::new(false),
         })
     }
 
     /// Reads and keeps in `file` the values of `--max-learners` with which etcd's entries were applied.
     pub(crate) fn open_learner_limits(&mut self, file: PathBuf) -> std::io::Result<()> {
-        self.membership.learner_limits.open(file)
+        self.machine.open_learner_limits(file)
     }
 
     /// The store, for tests and for shutdown.
     pub fn store(&self) -> &Store {
-        &self.store
+        self.machine.store()
     }
 
     /// Writes a last checkpoint. Call it after the driver has stopped without an error.
     pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), crate::maintenance::Error> {
-        if self.failed { Ok(()) } else { self.maintainer.checkpoint_before_stop(&mut self.store) }
-    }
-
-    /// `raw_entry` is the entry with its header, if authentication is enabled.
-    fn execute(
-        &mut self,
-        at: Position,
-        raw_entry: Option<&[u8]>,
-        proposal: Proposal,
-        ticket: Option<Ticket>,
-    ) -> Result<ApplyResult, Failure> {
-        self.alarms.admit(&proposal)?;
-        let has_caller = ticket.is_some_and(|ticket| ticket.caller().is_some());
-        let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
-        let body = proposal.body;
-        match proposal.operation {
-            Operation::Put => {
-                let request = decode::<PutRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::Put(&request), self.store.contents())?;
-                let mut counted = Operations::default();
-                let checked = put::check(self.store.contents(), &request, &mut counted);
-                if checked.is_err() {
-                    self.executed.add(counted);
-                }
-                checked?;
-                let mut write = self.store.begin();
-                let header = writer.header;
-                let response =
-                    writer.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish_into(&mut self.changes)?;
-                self.executed.add(counted);
-                Ok(response)
-            }
-            Operation::DeleteRange => {
-                let request = decode::<DeleteRangeRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::DeleteRange(&request), self.store.contents())?;
-                let mut write = self.store.begin();
-                let header = writer.header;
-                let mut counted = Operations::default();
-                let response =
-                    writer.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish_into(&mut self.changes)?;
-                self.executed.add(counted);
-                Ok(response)
-            }
-            Operation::Txn => {
-                let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
-                self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
-                let write = self.store.begin();
-                let budget = self.metrics.budget();
-                txn::execute(write, &request, &mut writer, budget, &mut self.executed, &mut self.changes)
-            }
-            Operation::Compaction => {
-                // As for alarms and lease grants, permissions are not rechecked: etcd does not recheck them, and all
-                // members must agree.
-                self.compact(&decode(body)?, has_caller)
-            }
-            Operation::LeaseGrant => {
-                let request = decode::<Grant>(body)?;
-                lease::grant(&mut self.store, &self.lessor, &self.metrics, &request, &mut writer)
-            }
-            Operation::LeaseRevoke => {
-                let request = decode::<LeaseRevokeRequest>(body)?;
-                self.auth.authorize(raw_entry, Access::Attached(request.id), self.store.contents())?;
-                self.revoke(request.id)?;
-                if ticket == Some(Ticket::Errand(InternalProposal::ExpireLease)) {
-                    self.metrics.debugging_server_lease_expired_total.inc();
-                }
-                let header = Some(ResponseHeader { revision: self.store.revision(), ..self.header });
-                let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
-                Ok(writer.message(&LeaseRevokeResponse { header }))
-            }
-            Operation::LeaseExpire => {
-                let expired = decode::<ExpiredLease>(body)?;
-                // Ignore an expiry that the leader of an earlier term detected: its successor may have renewed the
-                // lease.
-                if expired.term == at.term {
-                    self.revoke(expired.id)?;
-                }
-                Ok(ApplyResult::Done(None))
-            }
-            Operation::Alarm => {
-                self.alarms.execute(&mut self.store, &decode::<AlarmRequest>(body)?, &mut writer)
-            }
-            operation if is_auth_operation(operation) => {
-                let is_new = self.had_leader;
-                let entry = Entry { index: at.index, raw_entry, operation, body, ticket, is_new };
-                self.auth.execute(&mut self.store, entry, &mut writer)
-            }
-            Operation::LeaseCheckpoint => {
-                lease::checkpoint(&mut self.store, &self.lessor, &decode(body)?)?;
-                Ok(ApplyResult::Done(None))
-            }
-            Operation::Range | Operation::DowngradeVersionTest => Ok(ApplyResult::Done(None)),
-            operation => {
-                self.membership.execute(&mut self.store, operation, body).map(|()| ApplyResult::Done(None))
-            }
-        }
-    }
-
-    /// Publishes the policy before the store, so that a reader who sees a write also sees its policy. Returns true if a
-    /// permission may have been revoked.
-    fn publish(&mut self) -> bool {
-        let permissions_revoked = self.auth.publish();
-        self.store.publish();
-        permissions_revoked
-    }
-
-    fn revoke(&mut self, id: i64) -> Result<(), Failure> {
-        let mut counted = Operations::default();
-        lease::revoke(&mut self.store, &self.lessor, id, &mut counted, &mut self.changes)?;
-        self.executed.add(counted);
-        self.metrics.debugging_lease_revoked_total.inc();
-        Ok(())
-    }
-
-    fn compact(&mut self, request: &CompactionRequest, has_caller: bool) -> Result<ApplyResult, Failure> {
-        let revision = request.revision;
-        let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
-        if allowed {
-            // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
-            // to publish those before their responses are sent.
-            self.permissions_revoked |= self.publish();
-            self.maintainer.hash(self.store.reader(), revision, self.hashes.clone());
-        }
-        self.store.compact(revision).map_err(|error| match error {
-            CompactError::Compacted => grpc::COMPACTED,
-            CompactError::Future => grpc::FUTURE_REV,
-        })?;
-        // etcd reads an arbitrary key to learn the revision.
-        self.executed.add(Operations { ranges: 1, ..Operations::default() });
-        if request.physical && has_caller {
-            return Ok(ApplyResult::AfterCompaction);
-        }
-        Ok(ApplyResult::Done(has_caller.then(|| self.compaction_response())))
-    }
-
-    fn compaction_response(&mut self) -> Frame {
-        let header = ResponseHeader { revision: self.store.revision(), ..self.header };
-        Frame::encode(&CompactionResponse { header: Some(header) }, &mut self.buffer)
+        if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
@@ -364,61 +179,16 @@ impl Applier {
     }
 
     /// Storage is corrupt, or an entry cannot be applied: stop applying and responding.
-    fn fail(&mut self, error: &(dyn std::error::Error + 'static)) {
-        if !self.failed {
-            self.failed = true;
+    fn fail(&self, error: &(dyn std::error::Error + 'static)) {
+        if !self.failed.replace(true) {
             tracing::error!(%error, "the state can't be trusted any more, stopping");
             (self.fail_stop)(error);
         }
     }
 
+    /// Without the membership the member can neither continue nor send a snapshot.
     fn conf_state_in(&self, contents: Contents<'_>) -> Vec<u8> {
-        match cluster::conf_state(contents) {
-            Ok(state) => state,
-            Err(error) => {
-                // Without the membership the member can neither continue nor send a snapshot.
-                (self.fail_stop)(&error);
-                Vec::new()
-            }
-        }
-    }
-
-    /// Loads leases, members, alarms and the policy from the snapshot before it publishes any of the new state.
-    fn replace_state(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
-        let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
-        let place = |store: &Store| (store.applied().index, store.revision());
-        let (own, received) = (place(&self.store), place(&store));
-        if received.0 > at.index || at.index <= own.0 || received.1 < own.1 {
-            return Err(InstallError::Stale { at: at.index, own, received });
-        }
-        store.set_applied(Applied { index: at.index, term: at.term });
-        cluster::store_conf_state(&mut store, &conf_state)?;
-        let (leases, membership) =
-            (lease::stored(&store, &self.lessor)?, Membership::load(store.contents())?);
-        let (active, policy) = (ActiveAlarms::load(store.contents())?, AuthPolicy::load(store.contents())?);
-        keep().map_err(InstallError::NotPersisted)?;
-        store.publish();
-        fault!(Mutant::AuthStaleAfterSnapshot, let policy = AuthPolicy::clone(&self.auth.policy));
-        self.auth.replace(policy);
-        self.auth.publish();
-        self.store.install(store);
-        self.lessor.replace(leases);
-        self.membership.replace(membership);
-        self.alarms.replace(active);
-        self.hashes.forget();
-        self.sizes.set(&self.store);
-        self.header.raft_term = self.header.raft_term.max(at.term);
-        self.events.installed(self.store.revision());
-        self.events.rights_changed();
-        Ok(())
-    }
-
-    fn advance(&mut self, at: Position) {
-        self.store.set_applied(Applied { index: at.index, term: at.term });
-        if self.promotion == Some(at.term) {
-            self.promotion = None;
-            self.lessor.promote(at.term);
-        }
+        cluster::conf_state(contents).inspect_err(|error| self.fail(error)).unwrap_or_default()
     }
 }
 
@@ -426,54 +196,32 @@ impl Apply for Applier {
     type Ticket = Waiter;
 
     fn last_applied(&self) -> Position {
-        let Applied { index, term } = self.store.applied();
-        Position { index, term }
+        self.machine.last_applied()
     }
 
     fn stored_conf_state(&self) -> Vec<u8> {
-        self.conf_state_in(self.store.contents())
+        self.conf_state_in(self.store().contents())
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
-        if self.failed {
+        if self.failed.get() {
             return;
         }
-        let has_peers = || self.inspector.members.get().members.len() > 1;
+        let has_peers = || self.members.get().members.len() > 1;
         let started = self.stopwatch.begin(at.index, has_peers);
-        if !std::mem::replace(&mut self.is_in_batch, true) && self.leadership.is_leader && has_peers() {
+        if !std::mem::replace(&mut self.is_in_batch, true)
+            && self.machine.leadership().is_leader
+            && has_peers()
+        {
             self.lessor.batch_started(started);
         }
-        let applied = at;
-        fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
-        self.advance(applied);
-        fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let ticket = waiter.map(|waiter| waiter.ticket);
-        let raw_entry = self.auth.is_on().then(|| proposal.clone());
-        let result = match Proposal::decode(proposal) {
-            Ok(proposal) => {
-                let request = proposal.clone();
-                let mut result = self.execute(at, raw_entry.as_deref(), proposal, ticket);
-                if matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable())
-                    && let Some(readable) = request.with_known_fields()
-                {
-                    result = self.execute(at, raw_entry.as_deref(), readable, ticket);
-                }
-                if let Err(Failure::Rejected(why)) = &result {
-                    divergence::report(
-                        self.membership.members(),
-                        self.alarms.active(),
-                        at.index,
-                        &request,
-                        why,
-                    );
-                }
-                self.stopwatch.applied(started, request, &result, waiter);
-                result
-            }
-            // Other members may understand the entry. Skipping it would make this member diverge.
-            Err(why) => return self.fail(&ApplyError { index: at.index, why }),
-        };
-        fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
+        let (request, result) =
+            match self.machine.apply(at, proposal, ticket.map_or(Caller::None, Ticket::for_apply)) {
+                Ok(applied) => applied,
+                Err(error) => return self.fail(&error),
+            };
+        self.stopwatch.applied(started, request, &result, waiter);
         match (result, ticket) {
             (Err(Failure::Storage(error)), ticket) => {
                 if let Some(id) = ticket.and_then(Ticket::caller) {
@@ -481,20 +229,21 @@ impl Apply for Applier {
                 }
                 self.fail(&error);
             }
-            (Err(Failure::Rejected(status)), ticket) => {
-                if status.code == Code::Internal {
-                    tracing::error!(index = at.index, term = at.term, error = %status.message, "entry was not understood");
-                }
-                if let Some(ticket) = ticket {
-                    self.response(ticket, Err(status));
-                }
+            (Err(Failure::Rejected(status)) | Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
+                self.response(ticket, Err(status));
             }
             (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.push(ticket),
-            (Ok(ApplyResult::Done(Some(frame))), Some(ticket)) => self.response(ticket, Ok(frame)),
-            (Ok(ApplyResult::TooLarge(status)), Some(ticket)) => self.response(ticket, Err(status)),
-            (Ok(_), Some(Ticket::Errand(internal))) => self.finish_internal(internal, Ok(())),
+            (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
+                self.response(ticket, Ok(Frame::with_prefix(response)));
+            }
+            (Ok(_), Some(Ticket::Errand(internal))) => {
+                if internal == InternalProposal::ExpireLease {
+                    self.metrics.debugging_server_lease_expired_total.inc();
+                }
+                self.finish_internal(internal, Ok(()));
+            }
             (Ok(_), Some(Ticket::OverQuota(id))) => self.responses.push(id, Err(grpc::NO_SPACE)),
-            (Ok(_), _) => {}
+            _ => {}
         }
     }
 
@@ -505,11 +254,10 @@ impl Apply for Applier {
         conf_state: Vec<u8>,
         waiter: Option<Waiter>,
     ) {
-        if self.failed {
+        if self.failed.get() {
             return;
         }
-        self.advance(at);
-        let outcome = match self.membership.change(&mut self.store, &change, &conf_state) {
+        let outcome = match self.machine.apply_conf_change(at, &change, &conf_state) {
             Ok(()) => Ok(()),
             Err(Failure::Rejected(status)) => Err(status),
             Err(Failure::Storage(error)) => return self.fail(&error),
@@ -520,7 +268,9 @@ impl Apply for Applier {
     }
 
     fn apply_empty(&mut self, at: Position) {
-        self.advance(at);
+        if !self.failed.get() {
+            self.machine.advance(at);
+        }
     }
 
     fn reject(&mut self, waiter: Waiter, why: RejectReason) {
@@ -548,43 +298,30 @@ impl Apply for Applier {
     }
 
     fn leadership_changed(&mut self, leadership: Leadership) {
-        self.header.raft_term = leadership.term;
-        if !leadership.is_leader || leadership != self.leadership {
-            // Also between two of its own terms: another leader may have renewed leases in between.
-            self.lessor.demote();
-            self.promotion = leadership.is_leader.then_some(leadership.term);
-        }
-        self.leadership = leadership;
-        self.had_leader |= leadership.leader != 0;
+        self.machine.leadership_changed(leadership);
         if !self.is_detached.get() {
             self.notices.set_leadership(leadership);
         }
     }
 
     fn publish_batch(&mut self, _progress: Progress) {
-        if self.failed {
+        if self.failed.get() {
             return;
         }
         if std::mem::take(&mut self.is_in_batch) {
             self.lessor.batch_ended();
         }
-        let permissions_revoked = self.publish() | std::mem::take(&mut self.permissions_revoked);
-        self.store.batch_ended();
-        if let Err(error) = self.membership.publish(&self.store) {
-            return self.fail(&error);
-        }
-        if !self.changes.is_empty() {
-            self.events.publish(&mut self.changes);
-            self.changes.clear();
-            self.changes.shrink_to(MAX_KEPT_CHANGES);
-        }
-        if permissions_revoked {
+        let published = match self.machine.publish_batch(|changes| self.events.publish(changes)) {
+            Ok(published) => published,
+            Err(error) => return self.fail(&error),
+        };
+        if published.permissions_revoked {
             self.events.rights_changed();
         }
-        if self.executed.has_puts() {
+        if published.executed.has_puts() {
             self.quota.note_added();
         }
-        self.executed.report(&self.metrics);
+        self.metrics.report_executed(published.executed);
         self.responses.flush();
         self.results.drain(..).for_each(|(id, result)| self.notices.complete(id, result));
         self.stopwatch.responded();
@@ -605,13 +342,7 @@ impl Inspect for Applier {
     }
 
     fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
-        match self.membership.admits(&self.store, change) {
-            Ok(admitted) => admitted,
-            Err(error) => {
-                (self.fail_stop)(&error);
-                false
-            }
-        }
+        self.machine.is_valid_conf_change(change).inspect_err(|error| self.fail(error)).unwrap_or(false)
     }
 }
 
@@ -620,41 +351,41 @@ impl Snapshots for Applier {
     type Received = Received;
 
     fn take_snapshot(&self) -> Snapshot<View> {
-        let view = self.store.reader().view();
+        let view = self.machine.view();
         let Applied { index, term } = view.applied();
         let conf_state = self.conf_state_in(view.contents());
         Snapshot { at: Position { index, term }, conf_state, state: view }
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
-        if self.failed {
+        if self.failed.get() {
             return;
         }
-        assert!(self.changes.is_empty(), "a state is installed between two batches");
-        let installation = Installation::begin(&self.store, snapshot.at);
-        match self.replace_state(snapshot) {
-            Ok(()) => installation.end(self.store.revision()),
-            Err(error) => self.fail(&error),
+        if let Err(error) = self.machine.install_snapshot(snapshot) {
+            return self.fail(&error);
         }
+        self.events.installed(self.store().revision());
+        self.events.rights_changed();
     }
 }
 
 impl Maintain for Applier {
     fn run_maintenance(&mut self) -> Maintenance {
-        if self.failed {
+        if self.failed.get() {
             return Maintenance::default();
         }
-        self.sizes.set(&self.store);
-        let maintenance = match self.maintainer.turn(&mut self.store, &self.quota) {
-            Ok(maintenance) => maintenance,
-            Err(error) => {
-                self.fail(&error);
-                return Maintenance::default();
-            }
+        self.defragment_calls.poll(self.machine.maintainer_mut());
+        let maintenance =
+            self.machine.run_maintenance(|store| self.quota.wants_checkpoint(store.checkpoint_backlog()));
+        let Ok(maintenance) = maintenance.inspect_err(|error| self.fail(error)) else {
+            return Maintenance::default();
         };
-        if !self.compacting.is_empty() && !self.store.compaction_pending() && !self.maintainer.is_hashing() {
+        if let Some(run) = self.machine.maintainer_mut().take_defragmented() {
+            self.defragment_calls.ended(run);
+        }
+        if !self.compacting.is_empty() && !self.machine.is_compacting() {
             for ticket in std::mem::take(&mut self.compacting) {
-                let frame = self.compaction_response();
+                let frame = Frame::with_prefix(self.machine.compaction_response());
                 self.response(ticket, Ok(frame));
             }
             self.responses.flush();
@@ -663,27 +394,27 @@ impl Maintain for Applier {
     }
 
     fn is_memory_full(&self) -> bool {
-        self.maintainer.is_full(&self.store)
+        self.machine.maintainer().is_full(self.store())
     }
 
     fn is_memory_exhausted(&self) -> bool {
-        self.maintainer.is_exhausted(&self.store)
+        self.machine.maintainer().is_exhausted(self.store())
     }
 
     fn memory_left_on_full_disk(&self) -> Option<u64> {
-        self.maintainer.memory_left_on_full_disk(&self.store)
+        self.machine.maintainer().memory_left_on_full_disk(self.store())
     }
 
     fn log_durable(&mut self, index: u64) {
-        self.maintainer.log_durable(index);
+        self.machine.maintainer_mut().log_durable(index);
     }
 
     fn log_restarted(&mut self) {
-        self.maintainer.log_restarted();
+        self.machine.maintainer_mut().log_restarted();
     }
 
     fn storage_failed(&mut self, error: &replication::Error) {
-        self.failed = true;
+        self.failed.set(true);
         tracing::error!(%error, "the log failed, stopping");
     }
 }

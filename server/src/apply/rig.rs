@@ -62,6 +62,7 @@ impl Rig {
     }
 
     pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
+        state::kv::allowance::MESSAGE_LIMIT.set(Some(1 << 20));
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         Rig::over(Arc::new(file), dir, checkpoints)
     }

@@ -10,13 +10,13 @@ use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
 
 use super::log_writes::LogWrites;
-use super::response_writer::ApplyResult;
 use super::{Ticket, Waiter};
 use crate::kv::request_log::{self, Phases, RequestStats};
 use crate::kv::{Failure, Proposal, describe};
 use crate::lease::Clock;
 use crate::metrics::{Metrics, Request};
 use spans::Span;
+use state::apply::ApplyResult;
 
 /// The name of etcd's trace event at the end of a proposal.
 const RESULT: &str = "Receive raft result";
@@ -126,7 +126,12 @@ impl Stopwatch {
         self.metrics.applying().apply(proposal.operation.kind(), success, took);
         if self.metrics.note_apply(took) {
             let request = describe(proposal.operation, proposal.body.clone());
-            request_log::warn_slow_apply(&request, response_of(result), took, self.metrics.slow_apply());
+            request_log::warn_slow_apply(
+                &request,
+                response_of(result).as_ref().map(Option::as_ref).map_err(|status| *status),
+                took,
+                self.metrics.slow_apply(),
+            );
         }
         if !success && let Err(status) = response_of(result) {
             request_log::warn_failed_apply(proposal.operation, &proposal.body, status, took, now);
@@ -139,7 +144,7 @@ impl Stopwatch {
         let group = || WaiterGroup { caller: ticket.caller(), kind, since, count: 1 };
         if slow && self.slowest.as_ref().is_none_or(|slowest| since < slowest.group.since) {
             let response = response_of(result).ok().flatten();
-            let stats = RequestStats::of_proposal(proposal.operation, proposal.body, response);
+            let stats = RequestStats::of_proposal(proposal.operation, proposal.body, response.as_ref());
             self.slowest = Some(SlowRequest { group: group(), ended: now, stats });
         }
         match self.waiting.last_mut() {
@@ -243,9 +248,9 @@ fn phases_of(since: Instant, log: LogTimes, ended: Instant, responded: Instant) 
 }
 
 /// The response, if a local caller waits for one, or the error.
-fn response_of(result: &Result<ApplyResult, Failure>) -> Result<Option<&Frame>, &Status> {
+fn response_of(result: &Result<ApplyResult, Failure>) -> Result<Option<Frame>, &Status> {
     match result {
-        Ok(ApplyResult::Done(frame)) => Ok(frame.as_ref()),
+        Ok(ApplyResult::Done(frame)) => Ok(frame.clone().map(Frame::with_prefix)),
         Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => Err(status),
         Ok(ApplyResult::AfterCompaction) | Err(Failure::Storage(_)) => Ok(None),
     }

@@ -80,7 +80,7 @@ fn put_responses_and_events() {
 #[test]
 fn an_oversized_response_does_not_stop_the_txn() {
     let mut rig = Rig::new();
-    let large = "v".repeat(crate::kv::MAX_MESSAGE_BYTES / 2 + 100);
+    let large = "v".repeat(crate::kv::max_message_bytes() / 2 + 100);
     let _: PutResponse = rig.done(Operation::Put, &put("large", &large));
     let inner = TxnRequest { success: vec![range_op("large"), put_op("c", "3")], ..TxnRequest::default() };
     let success = vec![

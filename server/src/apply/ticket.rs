@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use front::grpc::CallId;
+use state::apply::Caller;
 
 use crate::metrics::Request;
 
@@ -30,6 +31,15 @@ impl Ticket {
         match self {
             Ticket::Call(call) | Ticket::Login { call, .. } => Some(call),
             Ticket::OverQuota(_) | Ticket::Errand(_) => None,
+        }
+    }
+
+    /// The caller as the state machine knows it.
+    pub(super) fn for_apply(self) -> Caller {
+        match self {
+            Ticket::Call(_) => Caller::Request,
+            Ticket::Login { password, .. } => Caller::Login { password },
+            Ticket::OverQuota(_) | Ticket::Errand(_) => Caller::None,
         }
     }
 

@@ -8,20 +8,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use engine::{Contents, KeyRange, Reader};
+use engine::{KeyRange, Reader};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
 use ring::rand::SystemRandom;
 
-use super::access::Access;
 use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
-use super::policy::{AuthPolicy, Principal, ROOT};
 use super::tokens::{TokenHandle, Tokens};
 use crate::config::{Auth, AuthTokens};
 use crate::kv::{Failure, Header};
 use crate::lease::Clock;
+use state::auth::Access;
+use state::auth::{AuthPolicy, Principal, ROOT};
 
 /// The random letters before a token's index: 136 bits.
 const PREFIX_LETTERS: usize = 24;
@@ -313,17 +313,6 @@ fn random_letters() -> String {
         letters.extend(fair.take(missing).map(|byte| char::from(LETTERS[byte % LETTERS.len()])));
     }
     letters
-}
-
-/// Authorizes an entry during apply, against the unpublished store.
-pub(crate) fn authorize(
-    policy: &AuthPolicy,
-    header: Header<'_>,
-    access: Access<'_>,
-    contents: Contents<'_>,
-) -> Result<(), Failure> {
-    let principal = Principal { name: header.username, revision: header.auth_revision };
-    policy.authorize(principal, access, &|| contents)
 }
 
 impl fmt::Debug for Authorizer {

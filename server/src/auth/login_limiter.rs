@@ -14,26 +14,18 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use front::grpc::CallId;
+pub(super) use state::auth::LoginAttempt;
 
 /// A call that waits for a password to be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoginWaiter {
     pub(crate) call: CallId,
     pub(crate) since: Instant,
-}
-
-/// A login's user, source address and password.
-#[derive(Clone, Debug)]
-pub(super) struct LoginAttempt {
-    pub(super) user: Arc<str>,
-    pub(super) from: Option<IpAddr>,
-    /// A keyed hash of the user and the password.
-    pub(super) fingerprint: [u8; 32],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,20 +207,6 @@ impl LoginLimiter {
         users_at_addresses.forget(now);
         addresses.forget(now);
         wrong_passwords.retain(|_, last_tried| *last_tried + WRONG_PASSWORD_TTL > now);
-    }
-}
-
-impl LoginAttempt {
-    fn user_at_address(&self) -> (Arc<str>, Option<IpAddr>) {
-        (Arc::clone(&self.user), self.source())
-    }
-
-    /// An IPv6 host controls its whole /64 network.
-    pub(super) fn source(&self) -> Option<IpAddr> {
-        self.from.map(|from| match from {
-            IpAddr::V4(_) => from,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        })
     }
 }
 

@@ -12,26 +12,17 @@
 //!
 //! Nothing is checked while authentication is disabled.
 
-mod access;
 mod authorizer;
-mod changes;
 mod jwt;
-mod key_ranges;
 mod login_limiter;
-mod password_cache;
 mod passwords;
-mod policy;
-#[cfg(test)]
-mod policy_tests;
 mod thread_pool;
 mod tokens;
 
 pub use crate::deprecated::auth::*;
-pub use access::Access;
-pub(crate) use authorizer::authorize;
 pub use authorizer::{Authorizer, Caller, Credentials};
-pub(crate) use changes::{Change, check_name, check_role_add};
 pub use jwt::KeyError;
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
 pub(crate) use passwords::{LoginRequest, check_password};
-pub use policy::AuthPolicy;
+pub use state::auth::{Access, AuthPolicy};
+pub(crate) use state::auth::{check_name, check_role_add};

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bcrypt::{BcryptError, Version};
 use front::LogRateLimiter;
@@ -14,10 +14,10 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
-use super::password_cache::PasswordCache;
-use super::policy::{AuthPolicy, User};
 use super::thread_pool::ThreadPool;
 use crate::lease::Clock;
+use state::auth::NO_PASSWORD_USER;
+use state::auth::{AuthPolicy, User};
 
 /// bcrypt ignores bytes beyond this length, so longer passwords are rejected, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
@@ -29,36 +29,8 @@ pub(crate) fn check_password(password: &str) -> Result<(), Status> {
 
 const TOO_LONG: Status = Status::fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
 
-/// The error for logging in as a user without a password, and for setting a hash that is not base64.
-pub(super) const NO_PASSWORD_USER: Status =
-    Status::fixed(Code::Unknown, "auth: authentication failed, password was given for no password user");
-
 /// The name of an unknown user is truncated to this length for logging.
 const MAX_UNKNOWN_NAME_CHARS: usize = 64;
-
-#[derive(Debug)]
-pub(super) struct PasswordState {
-    /// Unique within the process.
-    number: u64,
-    cache: Mutex<PasswordCache>,
-}
-
-impl Default for PasswordState {
-    fn default() -> PasswordState {
-        static NUMBERS: AtomicU64 = AtomicU64::new(1);
-        PasswordState { number: NUMBERS.fetch_add(1, Ordering::Relaxed), cache: Mutex::default() }
-    }
-}
-
-impl User {
-    pub(crate) fn password_id(&self) -> u64 {
-        self.password_state.number
-    }
-
-    fn cache(&self) -> MutexGuard<'_, PasswordCache> {
-        self.password_state.cache.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 pub(crate) struct LoginRequest {
     user: Option<Arc<User>>,
@@ -245,6 +217,8 @@ impl Passwords {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use std::time::Instant;
 
     use api::authpb;

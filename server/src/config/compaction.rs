@@ -2,41 +2,30 @@
 
 use std::time::Duration;
 
+pub use state::compaction::AutoCompaction;
+
 use super::command_line::Flags;
 use super::{ConfigError, reject};
 
-/// How much history auto-compaction keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// All history: there is no auto-compaction.
-    Off,
-    /// The history of this period.
-    Periodic(Duration),
-    /// This many revisions.
-    Revisions(i64),
-}
-
-impl AutoCompaction {
-    pub(super) fn from_flags(flags: &Flags) -> Result<AutoCompaction, ConfigError> {
-        let mode = flags.text("auto-compaction-mode");
-        let is_periodic = match mode {
-            "periodic" => true,
-            "revision" => false,
-            "" => return reject("undefined auto-compaction-mode"),
-            _ => return reject(format!("unknown auto-compaction-mode {mode:?}")),
-        };
-        let given = flags.text("auto-compaction-retention");
-        let kept = retention(if given.is_empty() { "0" } else { given }, is_periodic)?;
-        Ok(match kept {
-            0 => AutoCompaction::Off,
-            // With a negative value etcd compacts continuously.
-            ..0 => {
-                return reject(format!("--auto-compaction-retention must not be negative (set to {given})"));
-            }
-            _ if is_periodic => AutoCompaction::Periodic(Duration::from_nanos(kept.unsigned_abs())),
-            _ => AutoCompaction::Revisions(kept),
-        })
-    }
+pub(super) fn from_flags(flags: &Flags) -> Result<AutoCompaction, ConfigError> {
+    let mode = flags.text("auto-compaction-mode");
+    let is_periodic = match mode {
+        "periodic" => true,
+        "revision" => false,
+        "" => return reject("undefined auto-compaction-mode"),
+        _ => return reject(format!("unknown auto-compaction-mode {mode:?}")),
+    };
+    let given = flags.text("auto-compaction-retention");
+    let kept = retention(if given.is_empty() { "0" } else { given }, is_periodic)?;
+    Ok(match kept {
+        0 => AutoCompaction::Off,
+        // With a negative value etcd compacts continuously.
+        ..0 => {
+            return reject(format!("--auto-compaction-retention must not be negative (set to {given})"));
+        }
+        _ if is_periodic => AutoCompaction::Periodic(Duration::from_nanos(kept.unsigned_abs())),
+        _ => AutoCompaction::Revisions(kept),
+    })
 }
 
 /// A plain number means hours or revisions. Anything else is a duration; in revision mode etcd uses its nanoseconds as
@@ -63,7 +52,7 @@ mod tests {
         let words =
             [format!("--auto-compaction-mode={mode}"), format!("--auto-compaction-retention={retention}")];
         let Parsed::Run(flags) = Flags::parse(words, []).unwrap() else { panic!("unexpected --help") };
-        AutoCompaction::from_flags(&flags).map_err(|error| error.to_string())
+        from_flags(&flags).map_err(|error| error.to_string())
     }
 
     /// As etcd 3.7.1 parses them.

@@ -134,7 +134,7 @@ impl Config {
         let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
         let cluster = Cluster::from_flags(flags, &gates)?;
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut notices)?;
-        let auto_compaction = AutoCompaction::from_flags(flags)?;
+        let auto_compaction = compaction::from_flags(flags)?;
         reject_meaningless_values(flags)?;
         let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients.all_listeners())?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;

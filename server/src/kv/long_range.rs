@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use engine::Contents;
 use tokio::task::yield_now;
 
+use super::Failure;
 use super::allowance::check_message_size;
-use super::failure::Failure;
 use super::piece_sender::PieceSender;
 use super::range::{HEADER, KVS, RangeSummary, effective_revision};
 use super::record::Projection;

@@ -5,14 +5,14 @@ use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
 
+use super::Failure;
 use super::allowance::{Allowance, check_message_size};
-use super::failure::Failure;
-use super::flat_txn::{Op, Txn};
 use super::long_range::{LongRange, Output};
 use super::piece_sender::PieceSender;
 use super::range::append_within;
 use super::request_log::{Measure, Outline};
 use super::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
+use super::{Op, Txn};
 use crate::metrics::Operations;
 use crate::wire;
 

@@ -17,10 +17,10 @@ use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
 use tracing::warn;
 use usage::RequestKey;
 
-use super::describe::{Describe, describe};
-use super::flat_txn::{Op, Txn};
-use super::proposal::Operation;
+use super::Operation;
 use super::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
+use super::{Describe, describe};
+use super::{Op, Txn};
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};
 

@@ -1,6 +1,6 @@
 //! Tracks Defragment calls from request to response.
 //!
-//! The engine (`engine::Keeper`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
+//! The engine (`engine::Maintainer`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
 //! during a run waits for that run.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,13 +8,13 @@ use std::time::Instant;
 
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
-use engine::{DefragmentFinished, DefragmentStarted, Maintainer};
+use engine::DefragmentFinished;
 use front::grpc::{CallId, Frame, STOPPED, Status};
 use front::loops::Completions;
 
-use super::events::{Event, Events};
+use state::maintenance::{Event, Events, Maintainer};
+
 use crate::kv::request_log::warn_if_slow_maintenance;
-use crate::logging::events;
 use crate::metrics::Metrics;
 
 /// The queue of Defragment calls from the event loops to the driver.
@@ -71,7 +71,7 @@ impl DefragmentRequests {
 }
 
 /// The calls that the driver has taken from the queue.
-pub(super) struct DefragmentCalls {
+pub(crate) struct DefragmentCalls {
     queued: Arc<DefragmentRequests>,
     waiting: Vec<(CallId, Instant)>,
     metrics: Arc<Metrics>,
@@ -79,17 +79,17 @@ pub(super) struct DefragmentCalls {
 }
 
 impl DefragmentCalls {
-    pub(super) fn new(queued: Arc<DefragmentRequests>, metrics: Arc<Metrics>, events: Events) -> Self {
+    pub(crate) fn new(queued: Arc<DefragmentRequests>, metrics: Arc<Metrics>, events: Events) -> Self {
         DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
     }
 
-    pub(super) fn poll(&mut self, keeper: &mut Maintainer, now: Instant) {
+    pub(crate) fn poll(&mut self, keeper: &mut Maintainer) {
         let (calls, closed) = {
             let mut queued = self.queued.queued();
             (std::mem::take(&mut queued.calls), queued.closed)
         };
         if closed {
-            if let Some(took) = keeper.stop_defragmenting(now) {
+            if let Some(took) = keeper.stop_defragmenting() {
                 tracing::info!(?took, "defragmentation stopped");
                 self.metrics.disk_defrag_inflight.set(0);
             }
@@ -104,13 +104,8 @@ impl DefragmentCalls {
         self.metrics.disk_defrag_inflight.set(i64::from(!self.waiting.is_empty()));
     }
 
-    pub(super) fn begun(run: DefragmentStarted) {
-        events::storage::defragmenting(run);
-    }
-
-    /// Logs the end of a run, and responds to the waiting calls.
-    pub(super) fn ended(&mut self, run: DefragmentFinished) {
-        events::storage::defragmented(&run);
+    /// Counts the end of a run, and responds to the waiting calls.
+    pub(crate) fn ended(&mut self, run: DefragmentFinished) {
         let calls = std::mem::take(&mut self.waiting);
         if calls.is_empty() {
             self.metrics.auto_defragments_total.inc();

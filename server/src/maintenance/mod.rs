@@ -1,44 +1,16 @@
-//! Background maintenance of a member's storage: checkpoints, compaction, defragmentation and scrubbing.
-//!
-//! ```text
-//!  apply stage, between batches          graven-writer             graven-background
-//!  Maintainer: slices of about 1 ms      paced checkpoint writes   hashes at compactions
-//!    swap, compact, defragment      -->  begin ... done            prefetches pages for slices
-//!    begins and ends checkpoints    <--                            scrubbing
-//! ```
-//!
-//! All decisions depend only on numbers and times, and are tested that way. The engine (`engine::Keeper`) decides what
-//! an iteration does, and when a checkpoint or defragmentation is due. This module adds metrics and logging
-//! (`maintainer`), responds to callers (`defragment`), paces scrubbing (`scrub_rate`), and detects disk stalls
-//! (`disk_watchdog`) and long-lived views (`long_views`).
-//!
-//! A compaction or defragmentation slice touches only pages that the background thread has already read
-//! (`engine::ReadAhead`), because a read from the device would delay the next request.
-//!
-//! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
-//! and a slice is either part of the next checkpoint or lost entirely.
+//! The server's side of maintenance (`state::maintenance`): its metrics, Defragment calls, and the detection of disk
+//! stalls.
 
-mod background;
 mod defragment;
 mod disk_watchdog;
-mod error;
-mod events;
-#[cfg(test)]
-mod inline;
-mod long_views;
 mod maintainer;
-mod memory_pressure;
-pub(crate) mod priority;
-mod scrub;
-mod scrub_rate;
+mod observer;
 
+pub(crate) use defragment::DefragmentCalls;
 pub use defragment::DefragmentRequests;
 pub use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
-pub use engine::CheckpointPolicy;
-pub(crate) use error::Error;
-pub use events::{Event, Events};
-pub use long_views::LONG_VIEW_THRESHOLD;
 pub use maintainer::{Maintainer, Parts as MaintainerParts};
-pub(crate) use memory_pressure::MemoryEffect;
-pub use memory_pressure::MemoryPressure;
-pub use scrub::ScrubParts;
+pub use state::maintenance::{
+    CheckpointPolicy, Event, Events, LONG_VIEW_THRESHOLD, MemoryPressure, ScrubParts,
+};
+pub(crate) use state::maintenance::{Error, MemoryEffect, priority};

@@ -110,7 +110,7 @@ impl Member {
         if allowance.is_exceeded() {
             return None;
         }
-        counted.report(&self.metrics);
+        self.metrics.report_operations(counted);
         let response = response.map_err(|failure| self.status_of(failure));
         Some(response.and_then(|frame| self.rights.confirm(&read.caller).map(|()| frame)))
     }
@@ -187,7 +187,7 @@ impl Member {
             let mut counted = Operations::default();
             let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
             if rows.is_none() {
-                counted.report(&self.metrics);
+                self.metrics.report_operations(counted);
             }
             let mut response = LongResponse::new(view.contents(), layout?).await?;
             if response.sort_bytes() > 0 {

@@ -24,7 +24,7 @@ mod wal_sync;
 pub use definitions::Families;
 use definitions::PrivateFamilies;
 pub(crate) use initial_series::{init_for_member, init_for_peer};
-pub(crate) use operations::{Executed, Operations};
+pub(crate) use operations::Operations;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
 pub(crate) use wal_sync::render as render_wal_sync;

@@ -5,34 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+pub use state::metrics::Request;
+
 use super::latencies::{self, Latencies};
-
-macro_rules! requests {
-    ($($name:ident)*) => {
-        /// Kinds of requests, by their names in etcd's metrics.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Request {
-            $(#[doc = concat!("`", stringify!($name), "`")] $name,)*
-        }
-
-        impl Request {
-            const ALL: &[Request] = &[$(Request::$name,)*];
-
-            fn name(self) -> &'static str {
-                match self { $(Request::$name => stringify!($name),)* }
-            }
-        }
-    };
-}
-
-// The kinds up to `Alarm` have their series from the start.
-requests! {
-    Range ReadonlyTxn Put DeleteRange Txn Compaction LeaseGrant LeaseRevoke Alarm
-    LeaseCheckpoint Authenticate AuthEnable AuthDisable AuthStatus AuthUserAdd AuthUserDelete
-    AuthUserChangePassword AuthUserGrantRole AuthUserGet AuthUserRevokeRole AuthRoleAdd AuthRoleGrantPermission
-    AuthRoleGet AuthRoleRevokePermission AuthRoleDelete AuthUserList AuthRoleList
-    ClusterVersionSet ClusterMemberAttrSet DowngradeInfoSet DowngradeVersionTest LeaseExpire ConfChange
-}
 
 const KINDS: usize = Request::ALL.len();
 

@@ -13,9 +13,13 @@ use crate::auth::{Access, Caller, Credentials};
 use crate::kv::{QuotaCost, Txn};
 use crate::member::Member;
 
-pub(super) trait Decode: Sized {
+/// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
+pub(super) trait Decode<Kind = Generated>: Sized {
     fn decode(bytes: Bytes) -> Result<Self, Status>;
 }
+
+pub(super) enum Generated {}
+pub(super) enum Flat {}
 
 impl<M: Message + Default> Decode for M {
     fn decode(bytes: Bytes) -> Result<M, Status> {
@@ -23,7 +27,7 @@ impl<M: Message + Default> Decode for M {
     }
 }
 
-impl Decode for Txn {
+impl Decode<Flat> for Txn {
     fn decode(bytes: Bytes) -> Result<Txn, Status> {
         Txn::decode_request(bytes).map_err(Status::from)
     }
@@ -60,7 +64,7 @@ pub(super) enum Attempt {
 impl Admission<'_> {
     /// Admits the request and calls `handler`. `check` is etcd's stateless validation, and `access` names the
     /// permission that the request needs.
-    pub(super) fn admit_unary<M: Decode>(
+    pub(super) fn admit_unary<M: Decode<Kind>, Kind>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
         access: impl FnOnce(&M) -> Access<'_>,
@@ -73,7 +77,7 @@ impl Admission<'_> {
     }
 
     /// Like [`Admission::admit_unary`], for a request that may add data. The quota is checked first, as in etcd.
-    pub(super) fn admit_with_quota<M: Decode + QuotaCost>(
+    pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost, Kind>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
         access: impl FnOnce(&M) -> Access<'_>,

@@ -213,7 +213,7 @@ impl Member {
     }
 
     fn check_read(&self, id: CallId) -> Result<(), String> {
-        Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
+        self.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
         let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };
         let read = || match self.reader.view().get(b"health", 0) {
             Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),

@@ -17,7 +17,7 @@ use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
 use super::task_checks::{TaskRequest, proposer_of};
 use crate::apply::{Applier, Received, Waiter};
-use crate::auth::{self, Access, Authorizer};
+use crate::auth::{Access, Authorizer};
 use crate::cluster;
 
 /// A member with a flipped bit is hashed at only one in this many entries. A hash reads everything, so it would always
@@ -112,7 +112,7 @@ impl Observed {
     fn readable(&self, view: &View) -> Vec<Key> {
         let may_read = |key: &Key| {
             let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };
-            auth::authorize(
+            state::auth::authorize(
                 &self.authorizer.policy(),
                 header(0, GUEST),
                 Access::Range(&range),

@@ -251,8 +251,8 @@ impl Shared {
             long_view: Duration::from_secs(10),
             events: Arc::new(|_| {}),
         })?;
-        maintainer.inline.turn_on(settings.checkpoint_turns);
-        maintainer.full_bytes = settings.memory_bytes.unwrap_or(maintainer.full_bytes);
+        maintainer.work.inline.turn_on(settings.checkpoint_turns);
+        maintainer.work.full_bytes = settings.memory_bytes.unwrap_or(maintainer.work.full_bytes);
         Ok(maintainer)
     }
 

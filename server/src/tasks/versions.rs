@@ -9,7 +9,7 @@ use front::grpc::Status;
 use peers::Request;
 
 use super::StartupCheckError;
-use crate::cluster::{EtcdRelease, GRAVEN_HEADER, Version};
+use crate::cluster::{GRAVEN_HEADER, Version};
 use crate::kv::Operation;
 use crate::logging::events;
 use crate::member::Member;
@@ -130,7 +130,7 @@ impl Member {
                 events::cluster::higher_version_found(&options.version, id, reported);
             }
             peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
-            self.members.set_release(id, EtcdRelease::of_peer(&response));
+            self.members.set_release(id, crate::cluster::etcd_release_of(&response));
             Some(version)
         });
         of_peers.chain([Version::parse(&options.version)]).collect()

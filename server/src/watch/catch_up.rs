@@ -11,10 +11,10 @@ use mutants::fault;
 
 use super::events::StoredEvent;
 use super::hub::{Hub, StreamState};
-use super::index::Index;
 use super::response;
 use super::stream::send_events;
 use super::watcher::Watcher;
+use state::watch_index::Index;
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;

@@ -12,9 +12,9 @@ use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
 use super::events::EventBatch;
-use super::index::Index;
 use super::stream::WatchStream;
 use super::watcher::Watcher;
+use state::watch_index::Index;
 
 /// The hub's settings.
 #[derive(Clone, Copy, Debug)]

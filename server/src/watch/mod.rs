@@ -49,7 +49,6 @@ mod events;
 #[cfg(test)]
 mod harness;
 mod hub;
-mod index;
 #[cfg(test)]
 mod random_tests;
 mod response;

@@ -22,10 +22,9 @@ use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::frame::Frame;
 use super::options::Options;
 use super::service::CallId;
-use super::status::{Code, Status};
+use grpc::LARGE_RESPONSE_BYTES;
+use grpc::{Code, Status};
 
-/// A response of this size needs a reservation.
-pub const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 /// With overdrafts, the memory in use may be this many times the limit.
 pub const OVERDRAFT_FACTOR: usize = 4;
 

@@ -11,7 +11,7 @@ use super::budget::MemoryBudget;
 use super::inbox::LoopId;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::status::{Code, Status};
+use grpc::{Code, Status};
 
 mod durations;
 

@@ -4,17 +4,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use grpc::framing::{self, PREFIX_BYTES};
 use prost::Message;
 
 use super::budget::Reservation;
 use super::pieces::{PieceSource, Pieces};
-use super::status::Status;
-
-/// An arena that has grown beyond this size is replaced.
-const MAX_ARENA_BYTES: usize = 64 << 10;
-
-/// The size of the compression flag and the length.
-pub(crate) const PREFIX_BYTES: usize = 5;
+use grpc::Status;
 
 /// A framed message, ready to be sent. Cloning shares the bytes.
 ///
@@ -33,13 +28,13 @@ pub struct Frame {
 impl Frame {
     /// Clears `buffer`, encodes `message` in it and splits the frame off. Allocates only if `buffer` lacks capacity.
     pub fn encode(message: &impl Message, buffer: &mut BytesMut) -> Frame {
-        let length = message.encoded_len();
-        // An abandoned `FrameBuilder` may have left bytes behind.
-        buffer.clear();
-        buffer.reserve(PREFIX_BYTES + length);
-        put_prefix(buffer, length);
-        message.encode_raw(buffer);
-        Frame { head: take(buffer), tail: Bytes::new(), pieces: None, reservation: None }
+        Frame::with_prefix(framing::encode(message, buffer))
+    }
+
+    /// A message that already begins with its prefix.
+    #[inline]
+    pub fn with_prefix(head: Bytes) -> Frame {
+        Frame { head, tail: Bytes::new(), pieces: None, reservation: None }
     }
 
     /// A response to a unary call whose message of `length` bytes comes from `source` while it is sent. Clones share
@@ -92,8 +87,7 @@ impl Frame {
     /// Starts a frame whose message is appended in parts.
     #[inline]
     pub fn build(buffer: &mut BytesMut) -> FrameBuilder<'_> {
-        buffer.clear();
-        buffer.put_bytes(0, PREFIX_BYTES);
+        framing::begin(buffer);
         FrameBuilder { buffer }
     }
 
@@ -161,23 +155,8 @@ impl FrameBuilder<'_> {
     /// Completes the frame with `tail`, which is shared and not copied.
     #[inline]
     pub fn finish_with(self, tail: Bytes) -> Frame {
-        let length = self.len() + tail.len();
-        let mut prefix = &mut self.buffer[..PREFIX_BYTES];
-        prefix.put_u8(0);
-        prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
-        Frame { head: take(self.buffer), tail, pieces: None, reservation: None }
+        Frame { head: framing::finish(self.buffer, tail.len()), tail, pieces: None, reservation: None }
     }
-}
-
-/// Splits the frame off. After a large message the arena is replaced, because its remainder would keep the whole
-/// allocation alive.
-#[inline]
-fn take(buffer: &mut BytesMut) -> Bytes {
-    let built = buffer.split().freeze();
-    if built.len() + buffer.capacity() > MAX_ARENA_BYTES {
-        *buffer = BytesMut::new();
-    }
-    built
 }
 
 #[inline]

@@ -14,9 +14,10 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::{Sleep, sleep, sleep_until};
 
+use super::PREFIX_BYTES;
 use super::counters::ClientCounter;
 use super::errors::STOPPED;
-use super::frame::{Frame, PREFIX_BYTES};
+use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc, NEEDS_WHOLE_MESSAGES};
 use super::http_context::HttpContext;
 use super::http_message::{HttpRequest, HttpResponse};
@@ -28,9 +29,9 @@ use super::lifecycle::{
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
 use super::service::{CallId, StreamState};
-use super::status::{Code, Status};
 use super::timer::CallTimer;
 use super::unsent::{REPORT_STEP, UnsentBytes};
+use grpc::{Code, Status};
 
 pub(crate) enum ResponsePart {
     Whole(HttpResponse),

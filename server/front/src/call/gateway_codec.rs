@@ -6,7 +6,7 @@ use super::frame::Frame;
 use super::http_message::HttpResponse;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::status::{Code, Status};
+use grpc::{Code, Status};
 
 pub(super) const NEEDS_WHOLE_MESSAGES: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: response is too large for the gateway");

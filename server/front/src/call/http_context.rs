@@ -11,8 +11,8 @@ use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
 use super::http_message::{HttpOutcome, HttpRequest, HttpResponse};
 use super::service::CallId;
-use super::status::Status;
 use crate::net::Origin;
+use grpc::Status;
 
 /// A mailbox and the client's origin, for one plain HTTP request at a time.
 pub(crate) struct HttpContext {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::frame::Frame;
 use super::service::{CallId, Timeout};
-use super::status::Status;
+use grpc::Status;
 
 /// A plain HTTP request.
 #[derive(Clone, Debug, Default)]

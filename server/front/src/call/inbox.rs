@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use super::client_addresses::ClientAddresses;
 use super::frame::Frame;
 use super::service::CallId;
-use super::status::Status;
 use crate::listener::IncomingConnection;
+use grpc::Status;
 
 /// The number of a loop, starting at zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -4,9 +4,10 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
 
-use super::frame::{Frame, PREFIX_BYTES};
+use super::PREFIX_BYTES;
+use super::frame::Frame;
 use super::pieces::Pieces;
-use super::status::Status;
+use grpc::Status;
 
 /// The bytes that are converted in one turn of the loop, if the message was built as a whole.
 pub(super) const PIECE_BYTES: usize = 256 << 10;

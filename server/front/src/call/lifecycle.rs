@@ -18,16 +18,17 @@ use bytes::Bytes;
 use http::HeaderMap;
 use spans::{Failure, Span, Tracer, Value};
 
+use super::PREFIX_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
-use super::frame::{Frame, PREFIX_BYTES};
+use super::frame::Frame;
 use super::inbox::WakeTarget;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker};
-use super::status::{Code, Status};
 use super::timer::CallTimer;
 use crate::net::{LocalAddress, Origin};
+use grpc::{Code, Status};
 
 /// The status of a call whose client disconnected or reset it.
 pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");

@@ -7,8 +7,8 @@ use spans::Span;
 
 use super::errors::INVALID_CLIENT_API_VERSION;
 use super::http_message::HttpRequest;
-use super::status::{Code, Status};
 use super::timeout;
+use grpc::{Code, Status};
 
 /// The request headers that etcd interprets. Cheap to clone.
 #[derive(Clone, Debug, Default)]

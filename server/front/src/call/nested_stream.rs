@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::frame::Frame;
 use super::service::{Stream, StreamOut, StreamState};
-use super::status::Status;
+use grpc::Status;
 
 /// A stream used by an outer stream. It shares the outer stream's waker and backpressure.
 pub struct NestedStream {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::method::Method;
 use super::service::CallId;
-use super::status::Code;
+use grpc::Code;
 
 /// A connection that makes its first call.
 #[non_exhaustive]

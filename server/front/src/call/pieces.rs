@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
-use super::status::{Code, Status};
+use grpc::{Code, Status};
 
 const WRONG_LENGTH: Status = Status::fixed(Code::Internal, "etcdserver: response has the wrong length");
 

@@ -15,8 +15,8 @@ use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection};
-use super::status::Status;
 use super::timer::CallTimer;
+use grpc::Status;
 
 /// The handlers behind the front end. All methods run on a loop's thread and must not block, because that would stall
 /// all connections of the loop.

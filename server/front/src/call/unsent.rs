@@ -8,11 +8,12 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use super::budget::{LARGE_RESPONSE_BYTES, MemoryBudget};
+use super::LARGE_RESPONSE_BYTES;
+use super::budget::MemoryBudget;
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::EventLoop;
 use super::frame::Frame;
-use super::status::Status;
+use grpc::Status;
 
 /// A connection updates the total when its count has changed by this much. A response of this size counts as large.
 pub(crate) const REPORT_STEP: usize = LARGE_RESPONSE_BYTES;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use rustls::Error;
 
 use super::Endpoint;
-use crate::log_limit::LogRateLimiter;
+use text::LogRateLimiter;
 
 #[derive(Debug)]
 pub(super) struct Rejections {

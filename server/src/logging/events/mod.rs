@@ -1,58 +1,10 @@
-//! The events that etcd logs too, with its levels, messages and fields: scripts, alerts and runbooks depend on them.
-//! `tests/system/cluster/log_lines.rs` compares the lines with etcd's. Fields that etcd lacks come last.
-//!
-//! Raft's lines are in the crate `replication`, the transport's in `peers`, and those about one request or one change of
-//! users in `kv/request_log.rs` and `apply/auth_log.rs`.
+//! The events that etcd logs too. Those of storage, snapshots and membership are in `state::events`.
 
-pub(crate) mod cluster;
 pub(crate) mod health;
-pub(crate) mod snapshot;
-pub(crate) mod storage;
 
-use std::path::Path;
-use std::sync::OnceLock;
 use std::time::SystemTime;
 
-use replication::Identity;
-
-/// The fields that many lines share. Like the logger, they are the same for the whole process.
-static MEMBER: OnceLock<MemberFields> = OnceLock::new();
-
-struct MemberFields {
-    cluster_id: String,
-    member_id: String,
-    database: String,
-}
-
-/// Names the member in all later lines.
-pub(crate) fn set_member(identity: Identity, database: &Path) {
-    MEMBER.get_or_init(|| MemberFields {
-        cluster_id: hex(identity.cluster_id),
-        member_id: hex(identity.member_id),
-        database: database.display().to_string(),
-    });
-}
-
-fn cluster_id() -> &'static str {
-    MEMBER.get().map_or("", |member| &member.cluster_id)
-}
-
-fn local_member_id() -> &'static str {
-    MEMBER.get().map_or("", |member| &member.member_id)
-}
-
-fn database_path() -> &'static str {
-    MEMBER.get().map_or("", |member| &member.database)
-}
-
-fn hex(id: u64) -> String {
-    format!("{id:x}")
-}
-
-/// As the value of a field, these bytes are logged as a JSON array.
-pub(crate) fn list(items: &[String]) -> Box<[u8]> {
-    serde_json::Value::from(items).to_string().into_bytes().into()
-}
+pub(crate) use state::events::*;
 
 /// A point in time as the value of a field.
 pub(crate) fn time(at: SystemTime) -> String {

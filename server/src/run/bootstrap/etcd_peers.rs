@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::peer_queries;
-use crate::cluster::EtcdRelease;
 use crate::config::StartOptions;
 
 /// Fails if an outdated etcd responds at one of the `urls`, unless `--allow-outdated-etcd` is set.
@@ -18,8 +17,9 @@ pub(in crate::run) fn reject_outdated(
     if options.allow_outdated_etcd {
         return Ok(());
     }
-    let replies =
-        peer_queries::all(client, urls, "/version", limit, |response| Some(EtcdRelease::of_peer(response)));
+    let replies = peer_queries::all(client, urls, "/version", limit, |response| {
+        Some(crate::cluster::etcd_release_of(response))
+    });
     let outdated = replies.into_iter().filter_map(|reply| {
         let release = reply.response.ok()??;
         Some(format!("{} runs etcd {release} and needs {}", reply.url, release.required_upgrade()?))

@@ -5,22 +5,25 @@ use std::error::Error;
 use std::io;
 
 use rustix::io::Errno;
+use state::storage::StorageError;
 
 use crate::maintenance;
 
-/// The database lacks data that is not in the log either.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(in crate::run) struct DataLost(pub(in crate::run) String);
-
 pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(failure), |error| (*error).source()).any(|error| {
-        error.is::<DataLost>()
+        error.downcast_ref().is_some_and(of_storage)
             || error.downcast_ref().is_some_and(of_engine)
             || error.downcast_ref().is_some_and(of_log)
             || error.downcast_ref().is_some_and(of_replication)
             || error.downcast_ref().is_some_and(of_maintenance)
     })
+}
+
+fn of_storage(error: &StorageError) -> bool {
+    match error {
+        StorageError::Log(error) => of_replication(error),
+        other => matches!(other, StorageError::DataLost { .. }),
+    }
 }
 
 /// An inconsistency between intact pages may be a bug that every member hits at the same entry, so it triggers no

@@ -41,7 +41,6 @@ use crate::metrics::Metrics;
 use crate::systemd::{ServiceManager, WatchdogPings};
 
 pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
-pub(super) use corruption::DataLost;
 use history::History;
 use quarantine::Quarantine;
 use reclaim::Reclaimer;

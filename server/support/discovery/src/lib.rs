@@ -26,4 +26,5 @@ pub use registry::register;
 pub use reverse::reverse_lookup;
 pub use service::{Credentials, Service};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
-pub use url::{Location, Url, redact_passwords};
+pub use text::redact_passwords;
+pub use url::{Location, Url};

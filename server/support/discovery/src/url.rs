@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use text::redact_passwords;
 
 /// A URL that a member listens on or advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,20 +86,6 @@ impl Url {
     pub fn is_dialable(&self) -> bool {
         !matches!(&self.location, Location::Host { name, .. } if name.is_empty())
     }
-}
-
-/// Replaces the passwords of all URLs in `text` with `xxxxx`, for logging.
-pub fn redact_passwords(text: &str) -> String {
-    let mut parts = text.split("://");
-    let mut redacted = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        redacted += "://";
-        match part.rsplit_once('@').and_then(|(user, rest)| Some((user.split_once(':')?.0, rest))) {
-            Some((user, rest)) => redacted.extend([user, ":xxxxx@", rest]),
-            None => redacted += part,
-        }
-    }
-    redacted
 }
 
 /// Whether the text before the first colon is not a valid scheme, as in `127.0.0.1:2379`.

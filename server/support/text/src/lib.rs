@@ -1,13 +1,17 @@
 //! Text formats: file encodings, and Go's syntax for strings, numbers and durations, which etcd's flags and output use.
 
 #[rustfmt::skip]
+mod log_limit;
 mod deprecated;
 mod duration;
 mod encoding;
 mod number;
 mod quote;
+mod redact;
 
 pub use duration::{format_duration, parse_duration};
 pub use encoding::Encoding;
+pub use log_limit::LogRateLimiter;
 pub use number::{byte_size, parse_bool, parse_int, parse_uint};
 pub use quote::{quote, unquote};
+pub use redact::redact_passwords;

@@ -1,0 +1,75 @@
+//! Power cuts while a member creates or migrates its directory.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use files::{Disk, FORMAT};
+
+use super::{DataDir, power_cuts};
+
+fn marker_text(format: u32) -> String {
+    format!("graven data directory\nformat {format}\n")
+}
+
+#[test]
+fn an_atomic_write_survives_a_power_cut_at_any_point() {
+    let (old, new) = ("old".repeat(300), "new".repeat(200));
+    for before in [&[][..], &[("file", old.as_str())], &[("file", old.as_str()), ("file.new", old.as_str())]]
+    {
+        let before = power_cuts::tree(before);
+        let write = |disk: Arc<dyn Disk>, root: &Path| {
+            Ok(files::write_atomic_on(&*disk, &root.join("file"), 0o600, new.as_bytes())?)
+        };
+        power_cuts::at_every_operation(&before, write, |disk, root, is_complete| {
+            let found = power_cuts::read(root).remove("file");
+            let is_old = found.as_ref() == before.get("file");
+            assert!(found.as_ref() == Some(&new) || (is_old && !is_complete), "{found:?}");
+            write(disk, root).unwrap();
+            assert_eq!(power_cuts::read(root), power_cuts::tree(&[("file", &new)]));
+        });
+    }
+}
+
+/// A member's calls before it writes to its log.
+fn start(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>) -> anyhow::Result<()> {
+    let dir = DataDir::open_on(disk, path, wal_dir)?;
+    dir.sync_entries()?;
+    Ok(dir.raise_format()?)
+}
+
+#[test]
+fn a_new_directory_survives_a_power_cut_at_any_point() {
+    let whole = marker_text(FORMAT);
+    for wal_dir in [None, Some("logs/one")] {
+        let create = |disk, root: &Path| {
+            start(disk, &root.join("data/one"), wal_dir.map(|dir| root.join(dir)).as_deref())
+        };
+        power_cuts::at_every_operation(&power_cuts::tree(&[]), create, |disk, root, is_complete| {
+            let marker = || power_cuts::read(root).remove("data/one/member/GRAVEN");
+            let has_wal_dir = || root.join(wal_dir.unwrap_or("data/one/member/wal")).is_dir();
+            assert!(marker().is_none_or(|text| text == whole));
+            assert!(!is_complete || (marker().is_some() && has_wal_dir()));
+            create(disk, root).unwrap();
+            assert!(marker().is_some_and(|text| text == whole) && has_wal_dir());
+        });
+    }
+}
+
+#[test]
+fn a_migration_survives_a_power_cut_at_any_point() {
+    let (earlier, whole) = (marker_text(1), marker_text(FORMAT));
+    let state = [("member/db", "data"), ("member/wal/0000000000000001.wal", "entries")];
+    let old = power_cuts::tree(&[state[0], state[1], ("GRAVEN", &earlier)]);
+    let new = power_cuts::tree(&[state[0], state[1], ("GRAVEN", &whole), ("member/GRAVEN", &whole)]);
+    let migrate = |disk, root: &Path| start(disk, root, None);
+    power_cuts::at_every_operation(&old, migrate, |disk, root, is_complete| {
+        let found = power_cuts::read(root);
+        assert!(!is_complete || found == new, "{found:?}");
+        // An earlier release reads only its own marker.
+        assert!(
+            found["GRAVEN"] == whole || (found["GRAVEN"] == earlier && !found.contains_key("member/GRAVEN"))
+        );
+        migrate(disk, root).unwrap();
+        assert_eq!(power_cuts::read(root), new);
+    });
+}

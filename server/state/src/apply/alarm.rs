@@ -1,0 +1,112 @@
+//! Applies alarm requests, and rejects the operations that an active alarm forbids.
+//!
+//! The decision depends only on replicated state, so all members agree. The size of the local store plays no part.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use engine::Store;
+use grpc::Status;
+
+use super::Host;
+use super::response_writer::{ApplyResult, ResponseWriter};
+use crate::alarm::{ActiveAlarms, Alarms, remove_alarm, store_alarm};
+use crate::kv::{Failure, Operation, Proposal, QuotaCost, Txn};
+
+/// Applies alarm changes, and publishes them to other threads and to the host.
+pub(super) struct AlarmApplier {
+    active: Arc<ActiveAlarms>,
+    shared: Alarms,
+    host: Arc<dyn Host>,
+}
+
+impl AlarmApplier {
+    pub(super) fn new(store: &Store, shared: Alarms, host: Arc<dyn Host>) -> Result<Self, engine::Error> {
+        let mut applier = AlarmApplier { active: Arc::default(), shared, host };
+        applier.replace(ActiveAlarms::load(store.contents())?);
+        Ok(applier)
+    }
+
+    pub(super) fn replace(&mut self, active: ActiveAlarms) {
+        let active = Arc::new(active);
+        let before = std::mem::replace(&mut self.active, Arc::clone(&active));
+        before
+            .all()
+            .iter()
+            .filter(|alarm| !active.has(alarm))
+            .for_each(|alarm| self.host.alarm_changed(alarm, false));
+        active.all().iter().for_each(|alarm| self.host.alarm_changed(alarm, true));
+        self.shared.set(active);
+    }
+
+    pub(super) fn active(&self) -> &ActiveAlarms {
+        &self.active
+    }
+
+    pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
+        if self.active.all().is_empty() {
+            return Ok(());
+        }
+        let operation = proposal.operation;
+        if self.active.any(AlarmType::Corrupt) && touches_data(operation) {
+            return Err(grpc::CORRUPT);
+        }
+        let adds = match operation {
+            Operation::Put | Operation::LeaseGrant => true,
+            Operation::Txn => Txn::decode_committed(proposal.body.clone()).is_ok_and(|txn| txn.cost() > 0),
+            _ => false,
+        };
+        match adds && self.active.any(AlarmType::Nospace) {
+            true => Err(grpc::NO_SPACE),
+            false => Ok(()),
+        }
+    }
+
+    /// Applies an `AlarmRequest` and responds with the affected alarms.
+    pub(super) fn execute(
+        &mut self,
+        store: &mut Store,
+        request: &AlarmRequest,
+        writer: &mut ResponseWriter<'_>,
+    ) -> Result<ApplyResult, Failure> {
+        let alarm_member = AlarmMember { member_id: request.member_id, alarm: request.alarm };
+        let is_active = self.active.has(&alarm_member);
+        let is_none = alarm_member.alarm == AlarmType::None as i32;
+        let alarms = match AlarmAction::try_from(request.action) {
+            Ok(AlarmAction::Get) => {
+                let has_caller = |alarm: &&AlarmMember| is_none || alarm.alarm == alarm_member.alarm;
+                self.active.all().iter().filter(has_caller).copied().collect()
+            }
+            Ok(AlarmAction::Activate) if !is_none => {
+                if !is_active {
+                    store_alarm(store, &alarm_member)?;
+                    self.replace(ActiveAlarms::load(store.contents())?);
+                }
+                vec![alarm_member]
+            }
+            Ok(AlarmAction::Deactivate) if is_active => {
+                remove_alarm(store, &alarm_member)?;
+                self.replace(ActiveAlarms::load(store.contents())?);
+                vec![alarm_member]
+            }
+            // An unknown action does nothing on any member.
+            _ => Vec::new(),
+        };
+        let header = Some(writer.header(store.revision()));
+        Ok(writer.message(&AlarmResponse { header, alarms }))
+    }
+}
+
+/// The operations that the CORRUPT alarm forbids.
+fn touches_data(operation: Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Put
+            | Operation::DeleteRange
+            | Operation::Txn
+            | Operation::Compaction
+            | Operation::LeaseGrant
+            | Operation::LeaseRevoke
+    )
+}

@@ -1,0 +1,220 @@
+//! Applies changes of users, roles and permissions, and authorizes entries.
+//!
+//! The header of an entry names its user, who was authorized under a policy that may have changed since. So every entry
+//! that touches keys or users is authorized again, under the policy that the preceding entries left.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::*;
+use bytes::Bytes;
+use engine::{Contents, Store};
+use grpc::Status;
+use mutants::fault;
+
+use super::Host;
+use super::auth_log::AuthLog;
+use super::errors::{decode, undecodable};
+use super::response_writer::{ApplyResult, ResponseWriter};
+use crate::auth::{self, Access, AuthPolicy, Change};
+use crate::kv::{Failure, Operation, Proposal};
+
+/// Owns the policy during apply, and publishes it to the host.
+pub struct AuthApplier {
+    pub(super) policy: Arc<AuthPolicy>,
+    changed: bool,
+    host: Arc<dyn Host>,
+}
+
+pub(super) struct Entry<'e> {
+    pub(super) index: u64,
+    /// The entry with its header, if authentication is enabled.
+    pub(super) raw_entry: Option<&'e [u8]>,
+    pub(super) operation: Operation,
+    pub(super) body: Bytes,
+    /// The id of the password that was verified for a local login.
+    pub(super) password: Option<u64>,
+    /// False for entries replayed at startup: tokens do not survive a restart.
+    pub(super) is_new: bool,
+}
+
+impl AuthApplier {
+    /// Loads and publishes the policy.
+    pub fn new(store: &Store, host: Arc<dyn Host>) -> Result<AuthApplier, engine::Error> {
+        let mut auth = AuthApplier { policy: Arc::default(), changed: false, host };
+        let policy = AuthPolicy::load(store.contents())?;
+        fault!(Mutant::AuthNotLoaded, let policy = AuthPolicy::default());
+        auth.replace(policy);
+        auth.publish();
+        Ok(auth)
+    }
+
+    /// Replaces the policy. Other threads see it after the next `publish`.
+    pub fn replace(&mut self, policy: AuthPolicy) {
+        // Tokens survive a snapshot, unless the entries that it replaces would have invalidated them.
+        for name in self.policy.user_names() {
+            let password = |policy: &AuthPolicy| policy.user(&name).map(|user| user.record.password.clone());
+            if !policy.enabled || password(&policy) != password(&self.policy) {
+                self.host.invalidate_tokens(Some(&name));
+            }
+        }
+        self.policy = Arc::new(policy.after(&self.policy));
+        self.changed = true;
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.policy.enabled
+    }
+
+    /// Publishes the policy. Call it before publishing the writes made under it. Returns true if open streams must be
+    /// authorized again.
+    pub(super) fn publish(&mut self) -> bool {
+        std::mem::take(&mut self.changed) && self.host.publish_policy(Arc::clone(&self.policy))
+    }
+
+    /// Authorizes the user who proposed an entry. `raw_entry` is the entry with its header, or `None` if authentication is
+    /// disabled.
+    pub(super) fn authorize(
+        &self,
+        raw_entry: Option<&[u8]>,
+        access: Access<'_>,
+        contents: Contents<'_>,
+    ) -> Result<(), Failure> {
+        let Some(raw_entry) = raw_entry else { return Ok(()) };
+        let header = Proposal::header(raw_entry).map_err(|_| undecodable())?;
+        auth::authorize(&self.policy, header, access, contents)
+    }
+
+    pub(super) fn execute(
+        &mut self,
+        store: &mut Store,
+        entry: Entry<'_>,
+        writer: &mut ResponseWriter<'_>,
+    ) -> Result<ApplyResult, Failure> {
+        let Entry { index, raw_entry, operation, body, password, is_new } = entry;
+        let header = Some(writer.header(store.revision()));
+        // These requests change no users or roles, and do not need the root role.
+        match operation {
+            Operation::Authenticate => {
+                let token = self.authenticate(index, &decode(body)?, password, is_new)?;
+                return Ok(writer.message(&AuthenticateResponse { header, token }));
+            }
+            Operation::AuthStatus => {
+                let (enabled, auth_revision) = (self.policy.enabled, self.policy.revision);
+                return Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }));
+            }
+            Operation::AuthUserGet => {
+                let AuthUserGetRequest { name } = decode(body)?;
+                self.authorize(raw_entry, Access::User(&name), store.contents())?;
+                let user = self.policy.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
+                return Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }));
+            }
+            Operation::AuthRoleGet => {
+                let AuthRoleGetRequest { role } = decode(body)?;
+                self.authorize(raw_entry, Access::Role(&role), store.contents())?;
+                let perm = self.policy.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
+                return Ok(writer.message(&AuthRoleGetResponse { header, perm }));
+            }
+            _ => self.authorize(raw_entry, Access::Admin, store.contents())?,
+        }
+        match operation {
+            Operation::AuthUserList => {
+                return Ok(writer.message(&AuthUserListResponse { header, users: self.policy.user_names() }));
+            }
+            Operation::AuthRoleList => {
+                return Ok(writer.message(&AuthRoleListResponse { header, roles: self.policy.role_names() }));
+            }
+            _ => {}
+        }
+        self.changed = true;
+        let log = is_new.then(|| AuthLog::before(&self.policy, operation, body.clone(), raw_entry));
+        let mut change = Change { policy: Arc::make_mut(&mut self.policy), store };
+        let result = match operation {
+            Operation::AuthEnable => {
+                change.enable()?;
+                writer.message(&AuthEnableResponse { header })
+            }
+            Operation::AuthDisable => {
+                if change.disable()? {
+                    self.host.invalidate_tokens(None);
+                }
+                writer.message(&AuthDisableResponse { header })
+            }
+            Operation::AuthUserAdd => {
+                change.add_user(decode(body)?)?;
+                writer.message(&AuthUserAddResponse { header })
+            }
+            Operation::AuthUserDelete => {
+                let AuthUserDeleteRequest { name } = decode(body)?;
+                change.delete_user(&name)?;
+                self.host.invalidate_tokens(Some(&name));
+                writer.message(&AuthUserDeleteResponse { header })
+            }
+            Operation::AuthUserChangePassword => {
+                let request = decode::<AuthUserChangePasswordRequest>(body)?;
+                change.change_password(&request)?;
+                self.host.invalidate_tokens(Some(&request.name));
+                writer.message(&AuthUserChangePasswordResponse { header })
+            }
+            Operation::AuthUserGrantRole => {
+                let AuthUserGrantRoleRequest { user, role } = decode(body)?;
+                change.grant_role(&user, &role)?;
+                writer.message(&AuthUserGrantRoleResponse { header })
+            }
+            Operation::AuthUserRevokeRole => {
+                let AuthUserRevokeRoleRequest { name, role } = decode(body)?;
+                change.revoke_role(&name, &role)?;
+                writer.message(&AuthUserRevokeRoleResponse { header })
+            }
+            Operation::AuthRoleAdd => {
+                let AuthRoleAddRequest { name } = decode(body)?;
+                change.add_role(&name)?;
+                writer.message(&AuthRoleAddResponse { header })
+            }
+            Operation::AuthRoleDelete => {
+                let AuthRoleDeleteRequest { role } = decode(body)?;
+                change.delete_role(&role)?;
+                writer.message(&AuthRoleDeleteResponse { header })
+            }
+            Operation::AuthRoleGrantPermission => {
+                change.grant_permission(decode(body)?)?;
+                writer.message(&AuthRoleGrantPermissionResponse { header })
+            }
+            Operation::AuthRoleRevokePermission => {
+                let request = decode::<AuthRoleRevokePermissionRequest>(body)?;
+                change.revoke_permission(&request)?;
+                writer.message(&AuthRoleRevokePermissionResponse { header })
+            }
+            _ => return Err(undecodable().into()),
+        };
+        log.inspect(|log| log.applied(&self.policy));
+        Ok(result)
+    }
+
+    /// Assigns a token on every member. The password was verified before the login was proposed.
+    fn authenticate(
+        &self,
+        index: u64,
+        request: &InternalAuthenticateRequest,
+        password: Option<u64>,
+        is_new: bool,
+    ) -> Result<String, Status> {
+        if !self.policy.enabled {
+            return Err(grpc::AUTH_NOT_ENABLED);
+        }
+        let user = self.policy.user(&request.name).filter(|user| !user.has_no_password());
+        let user = user.ok_or(grpc::AUTH_FAILED)?;
+        if password.is_some_and(|password| password != user.password_id()) {
+            // The password has changed since it was verified.
+            return Err(grpc::AUTH_OLD_REVISION);
+        }
+        Ok(match is_new {
+            // etcd numbers a token with the index applied before its entry, and all members must assign the same token.
+            true => self.host.assign_token(&request.simple_token, index - 1, &request.name),
+            false => String::new(),
+        })
+    }
+}
+
+pub(super) fn is_auth_operation(operation: Operation) -> bool {
+    (Operation::AuthEnable as u32..Operation::ClusterVersionSet as u32).contains(&(operation as u32))
+}

@@ -1,0 +1,57 @@
+//! Reports entries that this member rejects and an etcd member may have applied. `cluster/etcd_release.rs` lists the
+//! releases. The result of the entry does not depend on anything here.
+
+use grpc::Status;
+
+use crate::alarm::ActiveAlarms;
+use crate::cluster::Members;
+use crate::kv::{Op, Operation, Proposal, Txn};
+
+/// Logs an error if an etcd member may have applied the entry at `index`.
+pub(super) fn report(
+    members: &Members,
+    alarms: &ActiveAlarms,
+    index: u64,
+    proposal: &Proposal,
+    why: &Status,
+) {
+    if may_have_diverged(members, alarms, proposal, why) {
+        tracing::error!(
+            index,
+            error = %why.message,
+            "an older etcd member may have applied a request that this member rejected; compare the members with `endpoint hashkv`, and replace those that differ"
+        );
+    }
+}
+
+/// Whether an etcd member may have applied a proposal that this member rejected.
+pub fn may_have_diverged(
+    members: &Members,
+    alarms: &ActiveAlarms,
+    proposal: &Proposal,
+    why: &Status,
+) -> bool {
+    let is_denied = [grpc::PERMISSION_DENIED, grpc::USER_EMPTY, grpc::AUTH_OLD_REVISION].contains(why);
+    let is_unreadable = [grpc::COMPACTED, grpc::FUTURE_REV].contains(why);
+    if !is_denied && !is_unreadable && *why != grpc::NO_SPACE {
+        return false;
+    }
+    let is_outdated = members.may_have_outdated_etcd();
+    if is_outdated && is_denied && !alarms.all().is_empty() {
+        return true;
+    }
+    let skips_ranges = members.has_etcd(|release| release.skips_ranges());
+    if proposal.operation != Operation::Txn || !is_outdated && !skips_ranges {
+        return false;
+    }
+    let Ok(txn) = Txn::decode_committed(proposal.body.clone()) else { return false };
+    if *why == grpc::NO_SPACE {
+        return is_outdated && txn.has_only_nested_puts();
+    }
+    txn.outermost().operations().any(|op| match op {
+        Op::Range(_) => skips_ranges,
+        Op::Put(put) => is_outdated && is_denied && (put.prev_kv || put.lease != 0),
+        Op::Txn(_) => is_outdated && is_denied,
+        Op::DeleteRange(_) | Op::Unknown => false,
+    })
+}

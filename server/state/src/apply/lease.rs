@@ -1,0 +1,87 @@
+//! Applies lease grants, checkpoints and revocations.
+
+use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
+use api::leasepb;
+use engine::{Change, Store, SystemBucket};
+use prost::Message;
+
+use super::Host;
+use super::put::lease_exists;
+use super::response_writer::{ApplyResult, ResponseWriter};
+use crate::kv::Failure;
+use crate::lease::{Grant, Lessor, MAX_TTL_SECONDS};
+use crate::metrics::Operations;
+
+/// Stores a lease and starts its TTL, which is at least this member's minimum.
+pub(super) fn grant(
+    store: &mut Store,
+    lessor: &Lessor,
+    host: &dyn Host,
+    request: &Grant,
+    writer: &mut ResponseWriter<'_>,
+) -> Result<ApplyResult, Failure> {
+    let (id, ttl) = (request.id, request.ttl.max(lessor.min_ttl()));
+    if id == 0 {
+        return Err(grpc::LEASE_NOT_FOUND.into());
+    }
+    if ttl > MAX_TTL_SECONDS {
+        return Err(grpc::LEASE_TTL_TOO_LARGE.into());
+    }
+    if lease_exists(store.contents(), id)? {
+        return Err(grpc::LEASE_EXIST.into());
+    }
+    let record =
+        leasepb::Lease { id, ttl: if request.is_final { request.ttl } else { ttl }, remaining_ttl: 0 };
+    store.system_put(SystemBucket::Lease, &id.to_be_bytes(), &record.encode_to_vec())?;
+    lessor.granted(id, ttl);
+    host.lease_granted(ttl);
+    let header = Some(writer.header(store.revision()));
+    Ok(writer.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
+}
+
+/// Removes a lease and deletes its keys in one revision, in key order.
+pub(super) fn revoke(
+    store: &mut Store,
+    lessor: &Lessor,
+    id: i64,
+    counted: &mut Operations,
+    changes: &mut Vec<Change>,
+) -> Result<(), Failure> {
+    if !lease_exists(store.contents(), id)? {
+        return Err(grpc::LEASE_NOT_FOUND.into());
+    }
+    let keys = store.contents().lease_keys(id)?;
+    let mut write = store.begin();
+    for key in keys {
+        counted.deletes += 1;
+        write.delete(&key)?;
+    }
+    write.finish_into(changes)?;
+    store.system_delete(SystemBucket::Lease, &id.to_be_bytes())?;
+    lessor.revoked(id);
+    Ok(())
+}
+
+/// Stores the remaining TTLs of leases. Skips leases that no longer exist.
+pub(super) fn checkpoint(
+    store: &mut Store,
+    lessor: &Lessor,
+    request: &LeaseCheckpointRequest,
+) -> Result<(), engine::Error> {
+    for checkpoint in &request.checkpoints {
+        let key = checkpoint.id.to_be_bytes();
+        let stored = store.system_get(SystemBucket::Lease, &key)?;
+        let Some(lease) = stored.and_then(|record| leasepb::Lease::decode(record).ok()) else { continue };
+        let record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
+        store.system_put(SystemBucket::Lease, &key, &record.encode_to_vec())?;
+        lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
+    }
+    Ok(())
+}
+
+/// The leases for `lessor`. A TTL that was stored with another minimum is raised, as in etcd.
+pub fn stored(store: &Store, lessor: &Lessor) -> Result<Vec<leasepb::Lease>, engine::Error> {
+    let records = store.contents().system_range(SystemBucket::Lease)?.into_iter();
+    let leases = records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok());
+    Ok(leases.map(|lease| leasepb::Lease { ttl: lease.ttl.max(lessor.min_ttl()), ..lease }).collect())
+}

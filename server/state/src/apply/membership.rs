@@ -1,0 +1,102 @@
+//! Applies changes of the members, the cluster version and the downgrade.
+
+use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
+use bytes::Bytes;
+use engine::Store;
+use replication::MembershipChange;
+
+use super::errors::{decode, undecodable};
+use crate::cluster::{self, LearnerLimits, Members, Membership};
+use crate::events;
+use crate::kv::{Failure, Operation};
+
+/// Changes the membership in the store, and publishes it at the end of a batch.
+pub(super) struct MembershipApplier {
+    shared: Members,
+    pub(super) learner_limits: LearnerLimits,
+    changed: bool,
+}
+
+impl MembershipApplier {
+    pub(super) fn new(store: &Store, shared: Members) -> Result<MembershipApplier, engine::Error> {
+        shared.set(Membership::load(store.contents())?);
+        let learner_limits = LearnerLimits::new(shared.options().max_learners);
+        Ok(MembershipApplier { shared, learner_limits, changed: false })
+    }
+
+    pub(super) fn members(&self) -> &Members {
+        &self.shared
+    }
+
+    /// Applies a version, attribute or downgrade request.
+    pub(super) fn execute(
+        &mut self,
+        store: &mut Store,
+        operation: Operation,
+        body: Bytes,
+    ) -> Result<(), Failure> {
+        self.changed = true;
+        match operation {
+            Operation::ClusterVersionSet => {
+                cluster::store_version(store, &decode::<ClusterVersionSetRequest>(body)?.ver)?;
+            }
+            Operation::ClusterMemberAttrSet => {
+                let request = decode::<ClusterMemberAttrSetRequest>(body)?;
+                let attributes = request.member_attributes.unwrap_or_default();
+                cluster::store_attributes(store, request.member_id, attributes.name, attributes.client_urls)?;
+            }
+            Operation::DowngradeInfoSet => {
+                let request = decode::<DowngradeInfoSetRequest>(body)?;
+                cluster::store_downgrade(store, request.enabled.then_some(request.ver))?;
+            }
+            _ => return Err(undecodable().into()),
+        }
+        Ok(())
+    }
+
+    pub(super) fn admits(&self, store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
+        let membership = Membership::load(store.contents())?;
+        Ok(cluster::validate(&membership, change, self.learner_limits.of(change)).is_ok())
+    }
+
+    /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.
+    pub(super) fn change(
+        &mut self,
+        store: &mut Store,
+        change: &MembershipChange,
+        conf_state: &[u8],
+    ) -> Result<(), Failure> {
+        cluster::store_conf_state(store, conf_state)?;
+        // A full disk must not stop apply, which frees space.
+        if let Err(error) = self.learner_limits.record(change) {
+            tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
+        }
+        let membership = Membership::load(store.contents())?;
+        let effect = cluster::validate(&membership, change, self.learner_limits.of(change))?;
+        self.changed = true;
+        Ok(cluster::store_change(store, &effect)?)
+    }
+
+    pub(super) fn publish(&mut self, store: &Store) -> Result<(), engine::Error> {
+        if std::mem::take(&mut self.changed) {
+            self.replace(Membership::load(store.contents())?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn replace(&self, membership: Membership) {
+        assert!(!self.changed, "a membership is replaced between two batches");
+        log_differences(&self.shared.get(), &membership, &self.shared.options().version);
+        self.shared.set(membership);
+    }
+}
+
+fn log_differences(before: &Membership, after: &Membership, server_version: &str) {
+    for member in &after.members {
+        events::cluster::member_changed(before.member(member.id), member);
+    }
+    for member in before.members.iter().filter(|member| after.member(member.id).is_none()) {
+        events::cluster::member_removed(member);
+    }
+    events::cluster::version_changed(before.version(), after.version(), server_version);
+}

@@ -1,0 +1,33 @@
+//! Users, roles and permissions: the replicated part of authentication. Tokens and password hashes are the server's.
+
+mod access;
+mod changes;
+mod key_ranges;
+mod login_attempt;
+mod password_cache;
+mod password_state;
+mod policy;
+#[cfg(test)]
+mod policy_tests;
+
+use engine::Contents;
+
+pub use access::Access;
+pub(crate) use changes::Change;
+pub use changes::{NO_PASSWORD_USER, check_name, check_role_add};
+pub use login_attempt::LoginAttempt;
+pub use password_cache::PasswordCache;
+pub use policy::{AuthPolicy, Principal, ROOT, User};
+
+use crate::kv::{Failure, Header};
+
+/// Authorizes an entry during apply, against the unpublished store.
+pub fn authorize(
+    policy: &AuthPolicy,
+    header: Header<'_>,
+    access: Access<'_>,
+    contents: Contents<'_>,
+) -> Result<(), Failure> {
+    let principal = Principal { name: header.username, revision: header.auth_revision };
+    policy.authorize(principal, access, &|| contents)
+}

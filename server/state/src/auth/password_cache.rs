@@ -1,0 +1,81 @@
+//! Recognizes a verified password without the slow hash, but without letting an attacker guess faster.
+//!
+//! A wrong password disables the cache briefly, so the right one is then rate-limited like any guess
+//! (`login_limiter.rs`). It is disabled separately for each address that the user has logged in from, and for all other
+//! addresses together. So an attacker elsewhere cannot lock the user out.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use subtle::ConstantTimeEq;
+
+use super::login_attempt::LoginAttempt;
+
+const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
+
+/// With more addresses than this, the list is cleared.
+const MAX_ADDRESSES: usize = 4096;
+
+#[derive(Debug, Default)]
+pub struct PasswordCache {
+    fingerprint: Option<[u8; 32]>,
+    /// For each address that has logged in: when the cache is enabled again.
+    known_addresses: HashMap<Option<IpAddr>, Option<Instant>>,
+    other_addresses: Option<Instant>,
+}
+
+impl PasswordCache {
+    pub fn learn(&mut self, attempt: &LoginAttempt) {
+        self.fingerprint = Some(attempt.fingerprint);
+        if self.known_addresses.len() > MAX_ADDRESSES {
+            self.known_addresses.clear();
+        }
+        self.known_addresses.entry(attempt.source()).or_default();
+    }
+
+    /// Whether the password is right and the cache is enabled for its address.
+    pub fn accepts(&mut self, attempt: &LoginAttempt, now: Instant) -> bool {
+        let Some(fingerprint) = self.fingerprint else { return false };
+        let opens = self.known_addresses.get_mut(&attempt.source()).unwrap_or(&mut self.other_addresses);
+        if !bool::from(fingerprint.ct_eq(&attempt.fingerprint)) {
+            *opens = Some(now + BYPASS_AFTER_FAILURE);
+        }
+        let is_open = opens.is_none_or(|opens| now >= opens);
+        if is_open {
+            self.learn(attempt);
+        }
+        is_open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn attempt(from: u8, password: u8) -> LoginAttempt {
+        LoginAttempt {
+            user: "alice".into(),
+            from: Some([127, 0, 0, from].into()),
+            fingerprint: [password; 32],
+        }
+    }
+
+    #[test]
+    fn s18_unknown_addresses_learn_nothing_and_lock_no_user_out() {
+        let (mut cache, now) = (PasswordCache::default(), Instant::now());
+        cache.learn(&attempt(1, 7));
+        assert!(!cache.accepts(&attempt(2, 0), now));
+        assert!(!cache.accepts(&attempt(2, 7), now) && !cache.accepts(&attempt(3, 7), now));
+        assert!(cache.accepts(&attempt(1, 7), now));
+        assert!(cache.accepts(&attempt(3, 7), now + BYPASS_AFTER_FAILURE));
+    }
+
+    #[test]
+    fn s18_a_wrong_password_disables_the_cache_for_its_address() {
+        let (mut cache, now) = (PasswordCache::default(), Instant::now());
+        cache.learn(&attempt(1, 7));
+        assert!(!cache.accepts(&attempt(1, 0), now) && !cache.accepts(&attempt(1, 7), now));
+        assert!(cache.accepts(&attempt(2, 7), now));
+    }
+}

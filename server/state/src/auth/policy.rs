@@ -1,0 +1,372 @@
+//! The auth policy: users and roles, and the authorization rules.
+//!
+//! Apply changes its own copy of the policy and publishes it at the end of a batch, so other threads see immutable
+//! snapshots. A user's permissions are merged from all roles on first use, and cached until the user or one of the
+//! roles changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, OnceLock};
+
+use api::authpb::{self, permission};
+use bytes::Bytes;
+use engine::{Contents, KeyRange, SystemBucket};
+use grpc::Status;
+use mutants::fault;
+use prost::Message;
+
+use super::access::Access;
+use super::key_ranges::KeyRanges;
+use super::password_cache::PasswordCache;
+use super::password_state::PasswordState;
+use crate::kv::{Failure, Op, Txn};
+
+/// The name of the user and of the role that have all permissions.
+pub const ROOT: &str = "root";
+
+// etcd's keys in the bucket `auth`.
+pub(super) const ENABLED: &[u8] = b"authEnabled";
+pub(super) const REVISION: &[u8] = b"authRevision";
+
+const FIRST_REVISION: u64 = 1;
+
+/// Opens the store only for requests that involve a lease: a view costs more than the rest of the check.
+type LazyContents<'a, 'v> = &'a dyn Fn() -> Contents<'v>;
+
+/// A snapshot of the users and roles.
+#[derive(Clone, Debug)]
+pub struct AuthPolicy {
+    pub enabled: bool,
+    /// Increases with every change of a user or role.
+    pub revision: u64,
+    /// Increases when a permission may have been revoked.
+    pub revocations: u64,
+    pub users: BTreeMap<Arc<str>, Arc<User>>,
+    pub roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
+}
+
+#[derive(Debug)]
+pub struct User {
+    pub record: authpb::User,
+    pub(super) password_state: Arc<PasswordState>,
+    merged_permissions: OnceLock<MergedPermissions>,
+}
+
+/// The readable and writable keys of a user without the root role.
+#[derive(Debug, Default)]
+struct MergedPermissions {
+    read: KeyRanges,
+    write: KeyRanges,
+}
+
+/// The user in a log entry's header. An anonymous caller has an empty name and revision 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Principal<'a> {
+    pub name: &'a str,
+    /// The auth revision at which the request was admitted.
+    pub revision: u64,
+}
+
+impl Default for AuthPolicy {
+    fn default() -> AuthPolicy {
+        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        AuthPolicy { enabled: false, revision: FIRST_REVISION, revocations: 0, users, roles }
+    }
+}
+
+impl User {
+    /// Changes with the password, and is unique within the process.
+    pub fn password_id(&self) -> u64 {
+        self.password_state.number
+    }
+
+    /// The cache of the verified password.
+    pub fn cache(&self) -> MutexGuard<'_, PasswordCache> {
+        self.password_state.cache()
+    }
+
+    pub fn new(record: authpb::User) -> User {
+        User { record, password_state: Arc::default(), merged_permissions: OnceLock::new() }
+    }
+
+    pub fn with_roles(&self, roles: Vec<String>) -> User {
+        let record = authpb::User { roles, ..self.record.clone() };
+        User { record, password_state: Arc::clone(&self.password_state), merged_permissions: OnceLock::new() }
+    }
+
+    pub fn has_role(&self, role: &str) -> bool {
+        self.record.roles.iter().any(|held| held == role)
+    }
+
+    pub fn has_no_password(&self) -> bool {
+        self.record.options.is_some_and(|options| options.no_password)
+    }
+}
+
+impl AuthPolicy {
+    pub fn load(contents: Contents<'_>) -> Result<AuthPolicy, engine::Error> {
+        let mut policy = AuthPolicy::default();
+        if let Some([flag, ..]) = contents.system_get(SystemBucket::Auth, ENABLED)? {
+            policy.enabled = *flag == 1;
+        }
+        if let Some(revision) = contents.system_get(SystemBucket::Auth, REVISION)?
+            && let Ok(bytes) = revision.try_into()
+        {
+            policy.revision = u64::from_be_bytes(bytes);
+        }
+        fault!(Mutant::AuthRevisionDrifts, policy.revision = FIRST_REVISION);
+        // The pages passed their checksums, so the records decode and the names are UTF-8.
+        let name = |name: &[u8]| Arc::from(String::from_utf8_lossy(name));
+        for (_, record) in contents.system_range(SystemBucket::AuthUsers)? {
+            let record = authpb::User::decode(record).unwrap_or_default();
+            policy.users.insert(name(&record.name), Arc::new(User::new(record)));
+        }
+        for (_, record) in contents.system_range(SystemBucket::AuthRoles)? {
+            let record = authpb::Role::decode(record).unwrap_or_default();
+            policy.roles.insert(name(&record.name), Arc::new(record));
+        }
+        Ok(policy)
+    }
+
+    /// Marks this policy as the successor of `before`, which may have granted more.
+    pub fn after(self, before: &AuthPolicy) -> AuthPolicy {
+        AuthPolicy { revocations: before.revocations + 1, ..self }
+    }
+
+    pub fn user_names(&self) -> Vec<String> {
+        self.users.keys().map(|name| name.to_string()).collect()
+    }
+
+    pub fn role_names(&self) -> Vec<String> {
+        self.roles.keys().map(|name| name.to_string()).collect()
+    }
+
+    /// The permissions of a role. Those of root are implicit.
+    pub fn permissions(&self, role: &str) -> Option<Vec<authpb::Permission>> {
+        let found = self.roles.get(role)?;
+        if role != ROOT {
+            return Some(found.key_permission.clone());
+        }
+        let perm_type = permission::Type::Readwrite as i32;
+        Some(vec![authpb::Permission { perm_type, key: Bytes::new(), range_end: Bytes::from_static(b"\0") }])
+    }
+
+    pub fn user(&self, name: &str) -> Option<&Arc<User>> {
+        self.users.get(name)
+    }
+
+    /// The user's name, as a shared string if the user exists.
+    pub fn name(&self, name: &str) -> Arc<str> {
+        self.users.get_key_value(name).map_or_else(|| Arc::from(name), |(name, _)| Arc::clone(name))
+    }
+
+    /// Authorizes one access, with etcd's order of checks and its errors. `contents` provides the keys of leases.
+    pub fn authorize(
+        &self,
+        principal: Principal<'_>,
+        access: Access<'_>,
+        contents: LazyContents<'_, '_>,
+    ) -> Result<(), Failure> {
+        if !self.enabled {
+            return Ok(());
+        }
+        match access {
+            Access::Open | Access::Guest => Ok(()),
+            Access::Identity => Ok(require_user(principal)?),
+            Access::Admin => Ok(self.admin(principal)?),
+            // An anonymous caller may request the empty user name, and gets "user not found".
+            Access::User(name) if name == principal.name => Ok(()),
+            Access::User(_) => Ok(self.admin(principal)?),
+            Access::Role(role) => match self.user(principal.name) {
+                Some(user) if user.has_role(role) => Ok(()),
+                _ => Ok(self.admin(principal)?),
+            },
+            Access::Range(range) => Ok(self.caller(principal)?.read(&range.key, &range.range_end)?),
+            Access::Watch(watch) => {
+                // An empty key means the lowest key, as it does for the watcher.
+                let key = if watch.key.is_empty() { b"\0" } else { &watch.key[..] };
+                Ok(self.caller(principal)?.read(key, &watch.range_end)?)
+            }
+            Access::Put(put) => self.caller(principal)?.put(put, contents),
+            Access::DeleteRange(delete) => Ok(self.caller(principal)?.delete(delete)?),
+            Access::Txn(txn) => self.txn(principal, txn, contents),
+            Access::Attached(lease) => self.lease(principal, lease, PermissionKind::Write, contents),
+            Access::Lease(lease) => {
+                require_user(principal)?;
+                self.lease(principal, lease, PermissionKind::Write, contents)
+            }
+            Access::LeaseKeys(lease) => {
+                require_user(principal)?;
+                self.lease(principal, lease, PermissionKind::Read, contents)
+            }
+            Access::AllLeases => {
+                require_user(principal)?;
+                for (id, _) in contents().system_range(SystemBucket::Lease)? {
+                    let Ok(id) = id[..].try_into() else { continue };
+                    self.lease(principal, i64::from_be_bytes(id), PermissionKind::Read, contents)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// The keys that the caller may read. `None` for root, and while authentication is disabled.
+    pub fn readable(&self, principal: Principal<'_>) -> Result<Option<Vec<KeyRange>>, Status> {
+        if !self.enabled {
+            return Ok(None);
+        }
+        Ok(self.caller(principal)?.merged_permissions.map(|merged| merged.read.to_vec()))
+    }
+
+    /// Every compare and every operation of both branches, at any depth.
+    fn txn(
+        &self,
+        principal: Principal<'_>,
+        txn: &Txn,
+        contents: LazyContents<'_, '_>,
+    ) -> Result<(), Failure> {
+        // An empty transaction needs no authentication.
+        let mut cached = None;
+        for part in txn.parts() {
+            for compare in &part.compare {
+                self.cached(&mut cached, principal)?.read(&compare.key, &compare.range_end)?;
+            }
+            for op in part.operations() {
+                match op {
+                    Op::Range(range) => {
+                        self.cached(&mut cached, principal)?.read(&range.key, &range.range_end)?
+                    }
+                    Op::Put(put) => self.cached(&mut cached, principal)?.put(put, contents)?,
+                    Op::DeleteRange(delete) => self.cached(&mut cached, principal)?.delete(delete)?,
+                    Op::Txn(_) | Op::Unknown => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn cached<'r>(
+        &'r self,
+        cached: &mut Option<UserAccess<'r>>,
+        principal: Principal<'_>,
+    ) -> Result<UserAccess<'r>, Status> {
+        match cached {
+            Some(caller) => Ok(*caller),
+            None => Ok(*cached.insert(self.caller(principal)?)),
+        }
+    }
+
+    /// Checks every key attached to a lease. For root, or a lease without keys, the auth revision does not matter.
+    fn lease(
+        &self,
+        principal: Principal<'_>,
+        lease: i64,
+        right: PermissionKind,
+        contents: LazyContents<'_, '_>,
+    ) -> Result<(), Failure> {
+        if self.admin(principal).is_ok() {
+            return Ok(());
+        }
+        for key in contents().lease_keys(lease)? {
+            self.caller(principal)?.may(right, &key, b"")?;
+        }
+        Ok(())
+    }
+
+    /// Checks the root role against the current policy, at any auth revision.
+    fn admin(&self, principal: Principal<'_>) -> Result<(), Status> {
+        if principal.name.is_empty() {
+            return Err(grpc::USER_EMPTY);
+        }
+        match self.user(principal.name) {
+            None => Err(grpc::USER_NOT_FOUND),
+            Some(user) if user.has_role(ROOT) => Ok(()),
+            Some(_) => Err(grpc::PERMISSION_DENIED),
+        }
+    }
+
+    /// The caller's key permissions, if the auth revision is current.
+    fn caller(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Status> {
+        if principal.revision == 0 {
+            return Err(grpc::USER_EMPTY);
+        }
+        if principal.revision < self.revision {
+            return Err(grpc::AUTH_OLD_REVISION);
+        }
+        let user = self.user(principal.name).ok_or(grpc::PERMISSION_DENIED)?;
+        if user.has_role(ROOT) {
+            return Ok(UserAccess { merged_permissions: None });
+        }
+        Ok(UserAccess {
+            merged_permissions: Some(
+                user.merged_permissions.get_or_init(|| self.merged_permissions(&user.record)),
+            ),
+        })
+    }
+
+    fn merged_permissions(&self, user: &authpb::User) -> MergedPermissions {
+        let held = || {
+            let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_str()));
+            roles.flat_map(|role| &role.key_permission)
+        };
+        let merged = |other: permission::Type| {
+            let counts = [permission::Type::Readwrite as i32, other as i32];
+            let granted = held().filter(|granted| counts.contains(&granted.perm_type));
+            KeyRanges::merge(granted.map(|granted| (granted.key.clone(), granted.range_end.clone())))
+        };
+        MergedPermissions { read: merged(permission::Type::Read), write: merged(permission::Type::Write) }
+    }
+}
+
+fn require_user(principal: Principal<'_>) -> Result<(), Status> {
+    if principal == Principal::default() { Err(grpc::USER_EMPTY) } else { Ok(()) }
+}
+
+#[derive(Clone, Copy)]
+enum PermissionKind {
+    Read,
+    Write,
+}
+
+#[derive(Clone, Copy)]
+struct UserAccess<'r> {
+    /// `None` for root.
+    merged_permissions: Option<&'r MergedPermissions>,
+}
+
+impl UserAccess<'_> {
+    fn may(self, right: PermissionKind, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        let Some(merged_permissions) = self.merged_permissions else { return Ok(()) };
+        let ranges = match right {
+            PermissionKind::Read => &merged_permissions.read,
+            PermissionKind::Write => &merged_permissions.write,
+        };
+        if ranges.cover(key, range_end) { Ok(()) } else { Err(grpc::PERMISSION_DENIED) }
+    }
+
+    fn read(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        self.may(PermissionKind::Read, key, range_end)
+    }
+
+    fn write(self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        self.may(PermissionKind::Write, key, range_end)
+    }
+
+    /// Attaching a key to a lease needs the same permission as revoking the lease.
+    fn put(self, put: &api::etcdserverpb::PutRequest, contents: LazyContents<'_, '_>) -> Result<(), Failure> {
+        self.write(&put.key, b"")?;
+        if put.prev_kv {
+            self.read(&put.key, b"")?;
+        }
+        if put.lease != 0 && self.merged_permissions.is_some() {
+            for key in contents().lease_keys(put.lease)? {
+                self.write(&key, b"")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn delete(self, delete: &api::etcdserverpb::DeleteRangeRequest) -> Result<(), Status> {
+        self.write(&delete.key, &delete.range_end)?;
+        if delete.prev_kv { self.read(&delete.key, &delete.range_end) } else { Ok(()) }
+    }
+}

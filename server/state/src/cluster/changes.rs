@@ -1,0 +1,134 @@
+//! Validates and stores membership changes. Every member validates a committed change itself, so the checks are etcd's,
+//! in etcd's order.
+
+use api::graven::MemberRecord;
+use bytes::Bytes;
+use engine::{Store, SystemBucket};
+use grpc::Status;
+use mutants::fault;
+use replication::{MembershipChange, MembershipKind};
+use snapshot::decode_member;
+
+use super::members::{Membership, store_member};
+
+#[derive(Debug, PartialEq)]
+pub enum Effect {
+    Upsert(MemberRecord),
+    /// Remove the member. Its id is never used again.
+    Remove(u64),
+}
+
+pub fn promotion_context(id: u64) -> Bytes {
+    format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
+}
+
+fn is_promotion(context: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(context).is_ok_and(|context| context["isPromote"] == true)
+}
+
+/// Returns the effect of a change, or the reason why it is invalid.
+pub fn validate(
+    membership: &Membership,
+    change: &MembershipChange,
+    max_learners: usize,
+) -> Result<Effect, Status> {
+    let id = change.member_id;
+    if id == 0 || membership.removed.contains(&id) {
+        return Err(grpc::MEMBER_NOT_FOUND);
+    }
+    let existing = membership.member(id).cloned().ok_or(grpc::MEMBER_NOT_FOUND);
+    let given = || {
+        let given = decode_member(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
+        let mut taken = membership.others(id).flat_map(|other| &other.peer_urls);
+        if taken.any(|url| given.peer_urls.contains(url)) { Err(grpc::PEER_URL_EXIST) } else { Ok(given) }
+    };
+    match change.kind {
+        MembershipKind::AddVoter if is_promotion(&change.context) => match existing? {
+            member if member.is_learner => {
+                fault!(Mutant::PromotionNotStored, return Ok(Effect::Upsert(member)));
+                Ok(Effect::Upsert(MemberRecord { is_learner: false, ..member }))
+            }
+            _ => Err(grpc::MEMBER_NOT_LEARNER),
+        },
+        MembershipKind::AddVoter | MembershipKind::AddLearner => {
+            if existing.is_ok() {
+                return Err(grpc::MEMBER_EXIST);
+            }
+            let (given, is_learner) = (given()?, change.kind == MembershipKind::AddLearner);
+            if is_learner && membership.members.len() - membership.voters().count() >= max_learners {
+                return Err(grpc::TOO_MANY_LEARNERS);
+            }
+            Ok(Effect::Upsert(MemberRecord { id, is_learner, ..given }))
+        }
+        // etcd's members panic when the last voter is removed.
+        MembershipKind::Remove => match existing?.is_learner || membership.voters().count() > 1 {
+            true => Ok(Effect::Remove(id)),
+            false => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
+        },
+        MembershipKind::Update => {
+            let member = existing?;
+            fault!(Mutant::UpdatePromotes, let member = MemberRecord { is_learner: false, ..member });
+            Ok(Effect::Upsert(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
+        }
+    }
+}
+
+pub fn store_change(store: &mut Store, effect: &Effect) -> Result<(), engine::Error> {
+    match effect {
+        Effect::Upsert(member) => store_member(store, member),
+        Effect::Remove(id) => {
+            store.system_delete(SystemBucket::Members, &id.to_be_bytes())?;
+            store.system_put(SystemBucket::MembersRemoved, &id.to_be_bytes(), b"removed")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use MembershipKind::{AddLearner, AddVoter, Remove, Update};
+
+    use super::*;
+
+    fn at(url: &str) -> Bytes {
+        snapshot::encode_member(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
+    }
+
+    fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {
+        let membership = Membership { removed: vec![9], ..Membership::from_letters("VL") };
+        validate(&membership, &MembershipChange { id: 0, kind, member_id, context }, 1)
+    }
+
+    #[test]
+    fn errors_match_etcd() {
+        for (kind, id, context, rejection) in [
+            (AddVoter, 9, at("new"), grpc::MEMBER_NOT_FOUND),
+            (AddVoter, 1, at("new"), grpc::MEMBER_EXIST),
+            (AddVoter, 2, at("new"), grpc::MEMBER_EXIST),
+            (AddVoter, 3, "{".into(), grpc::MEMBER_BAD_URLS),
+            (AddLearner, 3, at("peer-2"), grpc::PEER_URL_EXIST),
+            (AddLearner, 3, at("new"), grpc::TOO_MANY_LEARNERS),
+            (AddVoter, 1, promotion_context(1), grpc::MEMBER_NOT_LEARNER),
+            (AddVoter, 3, promotion_context(3), grpc::MEMBER_NOT_FOUND),
+            (Remove, 3, Bytes::new(), grpc::MEMBER_NOT_FOUND),
+            (Remove, 0, Bytes::new(), grpc::MEMBER_NOT_FOUND),
+            (Update, 0, at("new"), grpc::MEMBER_NOT_FOUND),
+            (AddVoter, 0, at("new"), grpc::MEMBER_NOT_FOUND),
+            (Remove, 1, Bytes::new(), grpc::MEMBER_NOT_ENOUGH_STARTED),
+            (Update, 3, at("peer-1"), grpc::MEMBER_NOT_FOUND),
+            (Update, 2, at("peer-1"), grpc::PEER_URL_EXIST),
+        ] {
+            assert_eq!(result(kind, id, context), Err(rejection), "{kind:?} {id}");
+        }
+    }
+
+    #[test]
+    fn a_change_keeps_the_other_fields_of_a_member() {
+        let learner = Membership::from_letters("VL").members.remove(1);
+        let voter = MemberRecord { is_learner: false, ..learner.clone() };
+        assert_eq!(result(AddVoter, 2, promotion_context(2)), Ok(Effect::Upsert(voter)));
+        assert_eq!(result(Update, 2, at("peer-2")), Ok(Effect::Upsert(learner.clone())));
+        let moved = MemberRecord { peer_urls: vec!["new".into()], ..learner };
+        assert_eq!(result(Update, 2, at("new")), Ok(Effect::Upsert(moved)));
+        assert_eq!(result(Remove, 2, Bytes::new()), Ok(Effect::Remove(2)));
+    }
+}

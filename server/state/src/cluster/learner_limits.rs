@@ -1,0 +1,93 @@
+//! The value of `--max-learners` that decides whether a committed entry adds a learner.
+//!
+//! Graven writes the proposer's value into the entry, so all members use that one, also when they replay it. etcd's
+//! entries have no value, and each etcd member uses its own flag. So does Graven, and it records the value in a file
+//! before the result is visible. A replay after a change of the flag then has the same result.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use api::graven::MemberRecord;
+use bytes::Bytes;
+use replication::{MembershipChange, MembershipKind};
+use serde::Deserialize;
+
+/// The context of an entry that adds `learner`. etcd ignores the additional field.
+pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {
+    let member = snapshot::encode_member(learner);
+    let fields = member.strip_suffix(b"}").expect("a member is a JSON object");
+    [fields, format!(r#","maxLearners":{max_learners}}}"#).as_bytes()].concat().into()
+}
+
+fn limit_in(change: &MembershipChange) -> Option<usize> {
+    #[derive(Deserialize)]
+    struct Context {
+        #[serde(rename = "maxLearners")]
+        max_learners: usize,
+    }
+    serde_json::from_slice::<Context>(&change.context).ok().map(|context| context.max_learners)
+}
+
+/// The limits that this member has used for entries without one.
+pub struct LearnerLimits {
+    flag: usize,
+    /// By request id and member id.
+    used: BTreeMap<(u64, u64), usize>,
+    /// One line for each entry: the two ids in hexadecimal, and the limit.
+    file: Option<PathBuf>,
+}
+
+impl LearnerLimits {
+    /// Without a file, nothing survives a restart.
+    pub fn new(flag: usize) -> LearnerLimits {
+        LearnerLimits { flag, used: BTreeMap::new(), file: None }
+    }
+
+    /// Reads `file` if it exists, and records further limits there.
+    pub fn open(&mut self, file: PathBuf) -> io::Result<()> {
+        let text = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text?,
+        };
+        for (number, line) in (1..).zip(text.lines()) {
+            let invalid = || io::Error::new(io::ErrorKind::InvalidData, format!("line {number} is corrupt"));
+            let (ids, limit) = parse_line(line).ok_or_else(invalid)?;
+            self.used.insert(ids, limit);
+        }
+        self.file = Some(file);
+        Ok(())
+    }
+
+    /// The limit for a committed change.
+    pub fn of(&self, change: &MembershipChange) -> usize {
+        limit_in(change)
+            .or_else(|| self.used.get(&(change.id, change.member_id)).copied())
+            .unwrap_or(self.flag)
+    }
+
+    /// Durably records the limit for a change that needs one and has none.
+    pub fn record(&mut self, change: &MembershipChange) -> io::Result<()> {
+        let ids = (change.id, change.member_id);
+        if change.kind != MembershipKind::AddLearner
+            || limit_in(change).is_some()
+            || self.used.contains_key(&ids)
+        {
+            return Ok(());
+        }
+        self.used.insert(ids, self.flag);
+        let Some(file) = &self.file else { return Ok(()) };
+        let mut text = String::new();
+        for ((request, member), limit) in &self.used {
+            writeln!(text, "{request:x} {member:x} {limit}").expect("a string grows");
+        }
+        files::write_atomic(file, 0o600, text.as_bytes())
+    }
+}
+
+fn parse_line(line: &str) -> Option<((u64, u64), usize)> {
+    let [request, member, limit] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let id = |text| u64::from_str_radix(text, 16).ok();
+    Some(((id(request)?, id(member)?), limit.parse().ok()?))
+}

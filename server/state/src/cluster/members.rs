@@ -1,0 +1,246 @@
+//! The members and the cluster version: their stored form, and the copy that all threads read.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use api::etcdserverpb;
+use api::graven::MemberRecord;
+use arc_swap::ArcSwap;
+use engine::{Contents, Store, SystemBucket};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
+
+use super::ClusterOptions;
+use super::EtcdRelease;
+
+/// The members and the version of the cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Membership {
+    /// Sorted by id.
+    pub members: Vec<MemberRecord>,
+    /// As `major.minor.patch`; `None` until it is decided.
+    pub cluster_version: Option<String>,
+    /// The ids of removed members, sorted.
+    pub removed: Vec<u64>,
+    /// The target of the downgrade in progress, as `major.minor.patch`.
+    pub downgrade: Option<String>,
+}
+
+/// etcd's stored form.
+#[derive(Serialize, Deserialize)]
+struct Downgrade {
+    #[serde(rename = "target-version")]
+    target: String,
+    enabled: bool,
+}
+
+impl Membership {
+    pub fn load(contents: Contents<'_>) -> Result<Membership, engine::Error> {
+        let mut members = Vec::new();
+        for (_, record) in contents.system_range(SystemBucket::Members)? {
+            // The page passed its checksum, so the record decodes.
+            members.extend(MemberRecord::decode(record).ok());
+        }
+        members.sort_by_key(|member| member.id);
+        let version = contents.system_get(SystemBucket::Cluster, VERSION_KEY)?;
+        let cluster_version = version.map(|version| String::from_utf8_lossy(version).into_owned());
+        let removed = contents.system_range(SystemBucket::MembersRemoved)?.into_iter();
+        let removed =
+            removed.filter_map(|(id, _)| id.first_chunk().copied().map(u64::from_be_bytes)).collect();
+        let downgrade = contents.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)?;
+        let downgrade = downgrade.and_then(|json| serde_json::from_slice::<Downgrade>(json).ok());
+        let downgrade = downgrade.and_then(|downgrade| downgrade.enabled.then_some(downgrade.target));
+        Ok(Membership { members, cluster_version, removed, downgrade })
+    }
+
+    /// The member with this id.
+    pub fn member(&self, id: u64) -> Option<&MemberRecord> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub fn voters(&self) -> impl Iterator<Item = &MemberRecord> {
+        self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    pub fn others(&self, id: u64) -> impl Iterator<Item = &MemberRecord> {
+        self.members.iter().filter(move |member| member.id != id)
+    }
+
+    /// The members in the form of `MemberList`.
+    pub fn listed(&self) -> Vec<etcdserverpb::Member> {
+        self.members.iter().map(listed).collect()
+    }
+
+    /// Members 1, 2, ..., one letter each: `V` is a voter, `L` a learner. Lower case means never started.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn from_letters(letters: &str) -> Membership {
+        let members = (1..).zip(letters.chars()).map(|(id, letter)| MemberRecord {
+            id,
+            name: if letter.is_uppercase() { format!("m{id}") } else { String::new() },
+            peer_urls: vec![format!("peer-{id}")],
+            client_urls: Vec::new(),
+            is_learner: letter.eq_ignore_ascii_case(&'l'),
+        });
+        Membership { members: members.collect(), ..Membership::default() }
+    }
+}
+
+/// A member in the form of the client API.
+pub fn listed(member: &MemberRecord) -> etcdserverpb::Member {
+    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
+    etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
+}
+
+/// Encodes the body of the peer endpoint `/members`.
+pub fn members_to_json(members: &[MemberRecord]) -> String {
+    let each: Vec<_> = members.iter().map(encode_member).collect();
+    format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
+}
+
+pub fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
+    let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
+    each.iter().map(|member| decode_member(&serde_json::to_vec(member).ok()?)).collect()
+}
+
+type Observer = Box<dyn Fn(&Membership) + Send + Sync>;
+
+/// A shared handle to the current membership and its options.
+#[derive(Clone, Default)]
+pub struct Members(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    newest: ArcSwap<Membership>,
+    options: ClusterOptions,
+    allows_outdated_etcd: AtomicBool,
+    observers: Mutex<Vec<Observer>>,
+    /// Each peer's release of etcd in its last response; `None` for Graven.
+    etcd_peers: Mutex<BTreeMap<u64, Option<EtcdRelease>>>,
+}
+
+impl Members {
+    /// Empty until a store is loaded.
+    pub fn new(options: ClusterOptions) -> Members {
+        Members(Arc::new(Shared { options, ..Shared::default() }))
+    }
+
+    /// The current membership.
+    pub fn get(&self) -> Arc<Membership> {
+        self.0.newest.load_full()
+    }
+
+    /// The options for membership changes.
+    pub fn options(&self) -> &ClusterOptions {
+        &self.0.options
+    }
+
+    /// Calls `observer` now, and in the apply stage after each change. It must not block.
+    pub fn on_change(&self, observer: impl Fn(&Membership) + Send + Sync + 'static) {
+        let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        observer(&self.get());
+        observers.push(Box::new(observer));
+    }
+
+    /// Records what a peer runs; `None` is Graven. Logs an error when an outdated etcd appears.
+    pub fn set_release(&self, id: u64, release: Option<EtcdRelease>) {
+        let mut peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = peers.insert(id, release) != Some(release);
+        drop(peers);
+        let Some(release) = release else { return };
+        if is_new && let Some(upgrade) = release.required_upgrade() {
+            tracing::error!(
+                "remote-member-id" = format!("{id:x}"),
+                "remote-member-version" = %release,
+                "an outdated etcd member applies some requests that this member rejects; upgrade it to {upgrade} or replace it"
+            );
+        }
+    }
+
+    /// Whether a current member is known to be an etcd of such a release.
+    pub fn has_etcd(&self, is_match: impl Fn(EtcdRelease) -> bool) -> bool {
+        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.iter().any(|(id, release)| release.is_some_and(&is_match) && self.get().member(*id).is_some())
+    }
+
+    /// Whether a member other than `own_id` is not known to be Graven.
+    pub fn may_have_etcd(&self, own_id: u64) -> bool {
+        let peers = self.0.etcd_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        self.get().members.iter().any(|member| member.id != own_id && peers.get(&member.id) != Some(&None))
+    }
+
+    pub fn allow_outdated_etcd(&self) {
+        self.0.allows_outdated_etcd.store(true, Ordering::Relaxed);
+    }
+
+    /// With `--allow-outdated-etcd` this is true even before the peers have responded.
+    pub fn may_have_outdated_etcd(&self) -> bool {
+        self.0.allows_outdated_etcd.load(Ordering::Relaxed)
+            || self.has_etcd(|release| release.required_upgrade().is_some())
+    }
+
+    pub fn set(&self, membership: Membership) {
+        let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.newest.store(Arc::new(membership));
+        observers.iter().for_each(|observer| observer(&self.get()));
+    }
+}
+
+pub fn conf_state(contents: Contents<'_>) -> Result<Vec<u8>, engine::Error> {
+    Ok(contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?.unwrap_or_default().to_vec())
+}
+
+pub fn store_conf_state(store: &mut Store, conf_state: &[u8]) -> Result<(), engine::Error> {
+    if store.system_get(SystemBucket::Cluster, CONF_STATE_KEY)? == Some(conf_state) {
+        return Ok(());
+    }
+    store.system_put(SystemBucket::Cluster, CONF_STATE_KEY, conf_state)
+}
+
+pub(super) fn store_member(store: &mut Store, member: &MemberRecord) -> Result<(), engine::Error> {
+    store.system_put(SystemBucket::Members, &member.id.to_be_bytes(), &member.encode_to_vec())
+}
+
+/// Stores the name and client URLs that a member publishes after it starts.
+pub fn store_attributes(
+    store: &mut Store,
+    id: u64,
+    name: String,
+    client_urls: Vec<String>,
+) -> Result<(), engine::Error> {
+    let key = id.to_be_bytes();
+    let Some(bytes) = store.system_get(SystemBucket::Members, &key)? else { return Ok(()) };
+    let Ok(member) = MemberRecord::decode(bytes) else { return Ok(()) };
+    store_member(store, &MemberRecord { name, client_urls, ..member })
+}
+
+pub fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
+    store.system_put(SystemBucket::Cluster, VERSION_KEY, version.as_bytes())
+}
+
+/// Stores the target of a downgrade; `None` cancels it.
+pub fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
+    let downgrade = Downgrade { enabled: target.is_some(), target: target.unwrap_or_default() };
+    let json = serde_json::to_vec(&downgrade).expect("text has a JSON form");
+    store.system_put(SystemBucket::Cluster, DOWNGRADE_KEY, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_may_have_etcd_until_all_other_members_are_known_to_be_graven() {
+        let members = Members::default();
+        members.set(Membership::from_letters("VVL"));
+        members.set_release(2, None);
+        assert!(members.may_have_etcd(1), "the learner has not responded");
+        members.set_release(3, None);
+        assert!(!members.may_have_etcd(1));
+        members.set_release(3, EtcdRelease::parse("3.7.1"));
+        assert!(members.may_have_etcd(1));
+        members.set(Membership::from_letters("VV"));
+        assert!(!members.may_have_etcd(1), "the etcd member was removed");
+    }
+}

@@ -1,0 +1,25 @@
+//! The cluster's membership and version, the rules for changing them, and the rules for detecting corrupt members. This
+//! module sends no requests. The crate `snapshot` computes member and cluster ids.
+
+mod changes;
+mod corruption;
+mod etcd_release;
+mod learner_limits;
+mod members;
+mod options;
+mod strict_reconfig;
+mod versions;
+
+pub use changes::{Effect, promotion_context, store_change, validate};
+pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
+pub use etcd_release::{EtcdRelease, GRAVEN_HEADER};
+pub use learner_limits::{LearnerLimits, learner_context};
+pub use members::{Members, Membership};
+pub use members::{
+    conf_state, listed, members_from_json, members_to_json, store_attributes, store_conf_state,
+    store_downgrade, store_version,
+};
+pub use options::{ClusterOptions, ETCD_VERSION};
+pub use snapshot::{cluster_id, encode_member, member_id};
+pub use strict_reconfig::{Connections, is_caught_up};
+pub use versions::Version;

@@ -1,0 +1,183 @@
+//! Auto-compaction: decides when to compact, and at which revision. The intervals are etcd's.
+//!
+//! ```text
+//!  periodic 1h    samples the revision every 6 min, keeps 11 samples, and compacts at the oldest
+//!                 minute 60: compacts at the revision of minute 0
+//!                 minute 66: skipped, because less than an hour has passed
+//!                 minute 120: compacts at the revision of minute 54, and so on
+//!  periodic 24h   the same with 241 samples: nothing for a day, then once an hour
+//!  revision 500   every 5 min, at the current revision minus 500
+//! ```
+//!
+//! This module has only the rules. `tasks/auto_compaction.rs` supplies the time and the revision, and proposes.
+
+mod periodic;
+mod revision;
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use grpc::Status;
+use text::format_duration;
+
+use periodic::Periodic;
+use revision::ByRevision;
+
+/// How much history auto-compaction keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// All history: there is no auto-compaction.
+    Off,
+    /// The history of this period.
+    Periodic(Duration),
+    /// This many revisions.
+    Revisions(i64),
+}
+
+/// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
+#[derive(Debug, Default)]
+pub struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
+
+impl AutoCompactionResult {
+    pub fn set(&self, outcome: Result<(), Status>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+    }
+
+    pub fn take(&self) -> Option<Result<(), Status>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+#[derive(Debug)]
+enum Rule {
+    Periodic(Periodic),
+    ByRevision(ByRevision),
+}
+
+/// Checks periodically whether history should be compacted.
+#[derive(Debug)]
+pub struct Compactor {
+    rule: Rule,
+    next_check: Instant,
+    /// The revision and start time of the compaction in flight.
+    in_flight: Option<(i64, Instant)>,
+    last: i64,
+}
+
+impl Compactor {
+    /// `None` if auto-compaction is off.
+    pub fn new(retention: AutoCompaction, now: Instant, revision: i64) -> Option<Compactor> {
+        let rule = match retention {
+            AutoCompaction::Off => return None,
+            AutoCompaction::Periodic(period) => Rule::Periodic(Periodic::new(period, now, revision)),
+            AutoCompaction::Revisions(retention) => Rule::ByRevision(ByRevision { retention }),
+        };
+        let next_check = now + rule.check_interval();
+        Some(Compactor { rule, next_check, in_flight: None, last: 0 })
+    }
+
+    /// `None` while a compaction is in flight.
+    pub fn time_to_next_check(&self, now: Instant) -> Option<Duration> {
+        self.in_flight.is_none().then(|| self.next_check.saturating_duration_since(now))
+    }
+
+    /// The revision to compact at, if a compaction is due. Only the leader compacts; followers record revisions.
+    pub fn check(&mut self, now: Instant, revision: i64, is_leader: bool) -> Option<i64> {
+        if self.in_flight.is_some() || now < self.next_check {
+            return None;
+        }
+        let found = match &mut self.rule {
+            _ if !is_leader => None,
+            Rule::Periodic(periodic) => periodic.check(now, self.last),
+            Rule::ByRevision(newest) => newest.check(revision, self.last),
+        };
+        match found {
+            Some(at) => {
+                self.in_flight = Some((at, now));
+                self.log_start(at);
+            }
+            None => self.schedule_next_check(now, revision),
+        }
+        found
+    }
+
+    /// Records the result of the compaction in flight. "Already compacted" counts as success.
+    pub fn ended(&mut self, now: Instant, revision: i64, outcome: &Result<(), Status>) {
+        let Some((at, since)) = self.in_flight.take() else { return };
+        match outcome {
+            Err(status) if *status != grpc::COMPACTED => self.log_failure(at, status),
+            _ => {
+                self.last = at;
+                if let Rule::Periodic(periodic) = &mut self.rule {
+                    periodic.compacted(now);
+                }
+                self.log_end(at, now - since);
+            }
+        }
+        self.schedule_next_check(now, revision);
+    }
+
+    fn schedule_next_check(&mut self, now: Instant, revision: i64) {
+        if let Rule::Periodic(periodic) = &mut self.rule {
+            periodic.record_revision(revision);
+        }
+        self.next_check = now + self.rule.check_interval();
+    }
+
+    fn log_start(&self, revision: i64) {
+        let (name, period, retention) = self.rule.log_fields();
+        tracing::info!(
+            revision,
+            "compact-period" = period,
+            "revision-compaction-retention" = retention,
+            "starting auto {name} compaction"
+        );
+    }
+
+    fn log_end(&self, revision: i64, took: Duration) {
+        let (name, period, retention) = self.rule.log_fields();
+        tracing::info!(
+            revision,
+            "compact-period" = period,
+            "revision-compaction-retention" = retention,
+            took = go_duration(took),
+            "completed auto {name} compaction"
+        );
+    }
+
+    fn log_failure(&self, revision: i64, status: &Status) {
+        let (name, period, retention) = self.rule.log_fields();
+        tracing::warn!(
+            revision,
+            "compact-period" = period,
+            "revision-compaction-retention" = retention,
+            "retry-interval" = go_duration(self.rule.check_interval()),
+            error = &*status.message,
+            "failed auto {name} compaction"
+        );
+    }
+}
+
+impl Rule {
+    /// The mode's name and its retention, as a period or as revisions.
+    fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
+        match self {
+            Rule::Periodic(periodic) => ("periodic", Some(go_duration(periodic.period)), None),
+            Rule::ByRevision(newest) => ("revision", None, Some(newest.retention)),
+        }
+    }
+
+    fn check_interval(&self) -> Duration {
+        match self {
+            Rule::Periodic(periodic) => periodic.check_interval(),
+            Rule::ByRevision(_) => ByRevision::CHECK_INTERVAL,
+        }
+    }
+}
+
+fn go_duration(duration: Duration) -> String {
+    format_duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,322 @@
+//! The data directory: its layout, lock and format version.
+//!
+//! ```text
+//! <data-dir>/            created with mode 0700; a directory writable by others is accepted with a warning
+//!   member/GRAVEN        marker with the format version; locked while a member runs
+//!   member/db            the engine's file
+//!   member/wal-method    the fastest WAL write method on this disk; safe to delete
+//!   member/quota         whether the default quota applies to this store
+//!   member/first-peers   the initial peers, until the database has the membership
+//!   member/learner-limits the `--max-learners` with which etcd's entries were applied
+//!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
+//!   member/revision-times when revisions were applied; safe to delete
+//!   member/wal/          WAL segments (unless --wal-dir is set)
+//! ```
+//!
+//! `member/` is the whole state ([`Contents`]). A directory that belongs to etcd or a newer Graven, or that is not
+//! writable, is rejected unchanged.
+//!
+//! Earlier releases have the marker beside `member/`. Once a member has read such a directory, it adds
+//! `member/GRAVEN` with one rename and removes nothing, so after a crash at any point a valid marker exists.
+//!
+//! | format | |
+//! |---|---|
+//! | 1 | each log entry holds many requests, in Graven's own encoding |
+//! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
+//!
+//! A member opens both formats and writes format 2. It raises the number before it writes to the log, so that an older
+//! version rejects the directory.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
+use tracing::{info, warn};
+
+/// Why a data directory cannot be used. The directory is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// The path exists and is not a directory.
+    #[error("data directory {path} is not a directory")]
+    NotADirectory {
+        /// The path given.
+        path: PathBuf,
+    },
+    /// Another process uses it.
+    #[error("data directory {path} is in use by another process (lock on {file} is held)")]
+    Locked {
+        /// The path given.
+        path: PathBuf,
+        /// The locked file.
+        file: PathBuf,
+    },
+    /// It contains etcd's data.
+    #[error(
+        "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
+         --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
+         member, or choose another directory with --data-dir"
+    )]
+    Foreign {
+        /// The path given.
+        path: PathBuf,
+        /// The first foreign entry.
+        found: String,
+        /// The likely owner.
+        owner: &'static str,
+    },
+    /// The marker file is corrupt.
+    #[error("{file} is corrupt: {reason}")]
+    DamagedMarker {
+        /// The marker's path.
+        file: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+    /// A newer Graven wrote it.
+    #[error("data directory {path} has format {found}; this version reads up to format {FORMAT}")]
+    Newer {
+        /// The path given.
+        path: PathBuf,
+        /// The format found.
+        found: u32,
+    },
+    /// The database exists, but its log does not.
+    #[error(
+        "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory"
+    )]
+    NoLog {
+        /// The database file.
+        engine: PathBuf,
+        /// The expected log directory.
+        wal: PathBuf,
+    },
+    /// A system call failed, or the files are not the complete state of a member.
+    #[error("cannot {action} {path}: {source}")]
+    Io {
+        /// The operation.
+        action: &'static str,
+        /// Its path.
+        path: PathBuf,
+        /// The error.
+        source: io::Error,
+    },
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+    let path = path.to_owned();
+    move |source| DataDirError::Io { action, path, source }
+}
+
+fn not_locked(data_dir: &Path, error: LockError) -> DataDirError {
+    match error {
+        LockError::Held(file) => DataDirError::Locked { path: data_dir.to_owned(), file },
+        LockError::Io { action, path, source } => DataDirError::Io { action, path, source },
+    }
+}
+
+/// A data directory, locked until this value is dropped.
+#[derive(Debug)]
+pub struct DataDir {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    wal: PathBuf,
+    /// The markers that existed when the directory was opened.
+    markers: Vec<(PathBuf, File)>,
+    /// The marker in `member/`, if this process has created it.
+    created_marker: OnceLock<File>,
+    _locks: Vec<File>,
+}
+
+impl DataDir {
+    /// Locks `path`, and creates it if it does not exist.
+    pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
+        Self::open_on(Arc::new(OsDisk), path, wal_dir)
+    }
+
+    /// Like [`DataDir::open`], on any disk.
+    pub fn open_on(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
+        match fs::metadata(path) {
+            Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
+            Ok(meta) => warn_if_open_to_others(path, meta.mode()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(failed("open data directory", path)(error)),
+        }
+        let markers = lock_markers(path)?;
+        let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
+        let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
+        let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
+            Contents::Member { .. } => true,
+            Contents::Vacant | Contents::Unmarked { .. } => has_own_marker,
+            Contents::Etcd { found } => {
+                let found = found.strip_prefix(path).unwrap_or(&found).display().to_string();
+                return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
+            }
+            Contents::Unusable(reason) => {
+                let why =
+                    io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
+                return Err(failed("use data directory", path)(why));
+            }
+        };
+        let stated = markers.last().filter(|_| is_marked);
+        if let Some((file, marker)) = stated {
+            check_format(path, file, marker)?;
+        }
+        if files::database(path).exists() && !wal.is_dir() {
+            return Err(DataDirError::NoLog { engine: files::database(path), wal });
+        }
+        let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
+        create_dirs(&member)?;
+        let mut locks = Vec::from_iter(lock_member_dir(path)?);
+        let created_marker = match stated {
+            Some(_) => OnceLock::new(),
+            None => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
+        };
+        create_dirs(&wal)?;
+        if wal_dir.is_some() {
+            // Two members must not append to the same segments.
+            locks.push(
+                files::lock_or_create(&wal.join(files::WAL_LOCK)).map_err(|error| not_locked(&wal, error))?,
+            );
+        }
+        warn_of_other_entries(path, &wal);
+        Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, _locks: locks })
+    }
+
+    /// Syncs the directories. Without this, a synced file can lose its name in a crash.
+    pub fn sync_entries(&self) -> Result<(), DataDirError> {
+        let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(failed("sync directory", dir));
+        sync(&files::member(&self.path))?;
+        sync(&self.wal)
+    }
+
+    /// The database file.
+    pub fn engine_file(&self) -> PathBuf {
+        files::database(&self.path)
+    }
+
+    /// Sets the markers to the current format, which versions of an older format reject, and adds the one in `member/`
+    /// to the directory of an earlier release.
+    pub fn raise_format(&self) -> Result<(), DataDirError> {
+        for (file, marker) in &self.markers {
+            raise_marker(&*self.disk, marker).map_err(failed("write", file))?;
+        }
+        let own = files::marker(&self.path);
+        if self.created_marker.get().is_none() && self.markers.iter().all(|(file, _)| *file != own) {
+            // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
+            match files::create_marker_on(&*self.disk, &self.path) {
+                Ok(marker) => {
+                    self.created_marker.get_or_init(|| marker);
+                    info!(path = %own.display(), "added the marker to the member directory");
+                }
+                Err(error) => {
+                    warn!(%error, "cannot add the marker to the member directory; the next start retries")
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The file that caches the fastest durable-write method of the log.
+    pub fn wal_method_file(&self) -> PathBuf {
+        self.path.join("member/wal-method")
+    }
+
+    /// The file that records whether the default quota is enforced.
+    pub fn quota_file(&self) -> PathBuf {
+        self.path.join("member/quota")
+    }
+
+    /// The file in which a new member keeps its initial peers.
+    pub fn first_peers_file(&self) -> PathBuf {
+        files::first_peers(&self.path)
+    }
+
+    /// The log's directory.
+    pub fn wal_dir(&self) -> &Path {
+        &self.wal
+    }
+}
+
+/// Whether the directory has a log. Also true on an error, so that opening the directory reports it.
+pub fn has_wal(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
+    let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
+    wal::exists(&wal, &wal::OsIo::new()).unwrap_or(true)
+}
+
+/// Only a warning: orchestrators give volumes their own modes, and reset them at every start.
+fn warn_if_open_to_others(path: &Path, mode: u32) {
+    let mode = mode & 0o7777;
+    if mode & 0o077 != 0 {
+        warn!(
+            path = %path.display(),
+            mode = %format_args!("{mode:04o}"),
+            "the data directory is open to group or others; 0700 keeps them from reading and changing the data"
+        );
+    }
+}
+
+/// etcd's warning. `fixtures` has the certificates of `--auto-tls`.
+fn warn_of_other_entries(path: &Path, wal: &Path) {
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let is_expected = ["member", MARKER, "fixtures", "lost+found"].iter().any(|known| name == *known);
+        if !is_expected && path != wal && !wal.starts_with(entry.path()) {
+            warn!(filename = %name.display(), data_dir = %path.display(), "found invalid file under data directory");
+        }
+    }
+}
+
+fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
+    let lock = |file: PathBuf| files::lock_existing(&file).map(|marker| (file, marker));
+    files::markers(path)
+        .into_iter()
+        .map(lock)
+        .collect::<Result<_, _>>()
+        .map_err(|error| not_locked(path, error))
+}
+
+/// Keeps a second member out even if the marker is deleted under the first. `None` if the file system can't lock a
+/// directory.
+fn lock_member_dir(path: &Path) -> Result<Option<File>, DataDirError> {
+    let member = files::member(path);
+    let dir = File::open(&member).map_err(failed("open", &member))?;
+    match dir.try_lock() {
+        Ok(()) => Ok(Some(dir)),
+        Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: path.to_owned(), file: member }),
+        Err(TryLockError::Error(_)) => Ok(None),
+    }
+}
+
+fn check_format(path: &Path, file: &Path, marker: &File) -> Result<(), DataDirError> {
+    files::check_marker(marker).map_err(|error| match error {
+        MarkerError::Newer(found) => DataDirError::Newer { path: path.to_owned(), found },
+        MarkerError::Damaged(reason) => {
+            DataDirError::DamagedMarker { file: file.to_owned(), reason: reason.to_owned() }
+        }
+        MarkerError::Io(error) => failed("read", file)(error),
+    })
+}
+
+/// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
+fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
+    let mut text = Vec::new();
+    marker.rewind()?;
+    marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
+    // An editor may have put a carriage return at the end of the first line.
+    let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
+    let digit = b'0' + FORMAT as u8;
+    if files::check_marker(&text[..]).is_err() {
+        return Ok(());
+    }
+    if text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old)) {
+        disk.write_at(marker, at, &[digit])?;
+    }
+    // Also if the number is current: a killed process may have written it without a sync.
+    disk.sync(marker)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,197 @@
+//! Opening, locking, rejecting and migrating data directories.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>, u32)> {
+    let mut all = Vec::new();
+    let mut pending = vec![dir.to_owned()];
+    while let Some(next) = pending.pop() {
+        for entry in fs::read_dir(&next).unwrap() {
+            let path = entry.unwrap().path();
+            let mode = fs::metadata(&path).unwrap().mode();
+            match path.is_dir() {
+                true => {
+                    all.push((path.clone(), Vec::new(), mode));
+                    pending.push(path);
+                }
+                false => all.push((path.clone(), fs::read(&path).unwrap(), mode)),
+            }
+        }
+    }
+    all.sort();
+    all
+}
+
+#[test]
+fn creates_and_reopens_a_directory() {
+    let tmp = tempfile::tempdir().unwrap();
+    let path = tmp.path().join("deep/er");
+    drop(DataDir::open(&path, None).unwrap());
+    assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o700);
+    let again = DataDir::open(&path, None).unwrap();
+    assert!(again.wal_dir().is_dir());
+}
+
+fn marker_text(format: u32) -> String {
+    format!("graven data directory\nformat {format}\n")
+}
+
+/// A directory with these files, and an empty `member/wal`.
+fn with_files(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let tmp = tempfile::tempdir().unwrap();
+    fs::create_dir_all(tmp.path().join("member/wal")).unwrap();
+    for (name, text) in files {
+        let path = tmp.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    tmp
+}
+
+fn is_locked(path: &Path) -> bool {
+    matches!(files::lock_existing(path), Err(LockError::Held(_)))
+}
+
+#[test]
+fn migrates_an_earlier_directory_only_on_request() {
+    for line_end in ["\n", "\r\n"] {
+        let text = |format| marker_text(format).replace('\n', line_end);
+        let tmp = with_files(&[("GRAVEN", &text(1)), ("member/db", "data")]);
+        let (earlier, own) = (tmp.path().join(MARKER), files::marker(tmp.path()));
+        let before = contents(tmp.path());
+        let dir = DataDir::open(tmp.path(), None).unwrap();
+        assert_eq!(contents(tmp.path()), before);
+        for _ in 0..2 {
+            dir.raise_format().unwrap();
+            assert_eq!(fs::read_to_string(&earlier).unwrap(), text(2));
+            assert_eq!(fs::read_to_string(&own).unwrap(), marker_text(2));
+            assert!(is_locked(&earlier) && is_locked(&own));
+        }
+    }
+}
+
+/// The earlier marker has either number. The new one is missing, is complete, or has its temporary name and any
+/// length, with its bytes or with zeros.
+#[test]
+fn a_migration_continues_after_a_crash_at_any_point() {
+    let whole = marker_text(FORMAT);
+    let written = (0..=whole.len()).flat_map(|length| [whole[..length].to_owned(), "\0".repeat(length)]);
+    let new = written.map(|text| Some(("member/GRAVEN.new", text)));
+    let finished = with_files(&[("GRAVEN", &whole), ("member/GRAVEN", &whole), ("member/db", "data")]);
+    let listing = |dir: &Path| -> Vec<_> {
+        let relative =
+            |(path, bytes, _): (PathBuf, _, _)| (path.strip_prefix(dir).unwrap().to_owned(), bytes);
+        contents(dir).into_iter().map(relative).collect()
+    };
+    for (step, new) in new.chain([None, Some(("member/GRAVEN", whole.clone()))]).enumerate() {
+        let earlier = marker_text(if new.is_none() || step % 3 == 0 { 1 } else { 2 });
+        let mut files = vec![("GRAVEN", earlier.as_str()), ("member/db", "data")];
+        files.extend(new.as_ref().map(|(name, text)| (*name, text.as_str())));
+        let tmp = with_files(&files);
+        DataDir::open(tmp.path(), None).unwrap().raise_format().unwrap();
+        assert_eq!(listing(tmp.path()), listing(finished.path()), "{files:?}");
+    }
+}
+
+#[test]
+fn a_failed_migration_does_not_stop_the_member() {
+    let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", ""), ("member/GRAVEN.new/x", "")]);
+    DataDir::open(tmp.path(), None).unwrap().raise_format().unwrap();
+    assert!(!files::marker(tmp.path()).exists());
+}
+
+#[test]
+fn a_running_earlier_release_keeps_its_directory() {
+    let whole = marker_text(2);
+    let tmp = with_files(&[("GRAVEN", &whole), ("member/GRAVEN", &whole), ("member/db", "")]);
+    let _running = files::lock_existing(&tmp.path().join(MARKER)).unwrap();
+    assert!(matches!(DataDir::open(tmp.path(), None), Err(DataDirError::Locked { .. })));
+}
+
+#[test]
+fn other_entries_are_accepted_and_unchanged() {
+    let tmp = with_files(&[("note", "m1"), (".snapshot/db", "old"), ("GRAVEN", "no marker")]);
+    let before = contents(tmp.path());
+    DataDir::open(tmp.path(), None).unwrap().raise_format().unwrap();
+    let mut after = contents(tmp.path());
+    after.retain(|(path, ..)| *path != files::marker(tmp.path()));
+    assert_eq!(after, before);
+}
+
+#[test]
+fn a_rejected_directory_is_unchanged() {
+    let newer = marker_text(3);
+    let cases: &[(&[(&str, &str)], &str)] = &[
+        (
+            &[("member/snap/db", "")],
+            "it belongs to etcd; take over what is in it with: gravenutl import --from /",
+        ),
+        (&[("member/GRAVEN", &newer)], "has format 3"),
+        (&[("GRAVEN", &newer), ("member/db", "")], "has format 3"),
+        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 3"),
+        (&[("member/GRAVEN", "hello\n")], "is corrupt: the first line"),
+        (&[("member/GRAVEN", "graven data directory\n")], "is corrupt: the second line"),
+        (&[("member/db", "")], "no member/GRAVEN file: put the missing files back"),
+        (&[("member/UNFINISHED", "")], "repeat the restore or import"),
+        (&[("db", ""), ("quota", "")], "give its parent as the data directory"),
+    ];
+    for (files, text) in cases {
+        let tmp = with_files(files);
+        let before = contents(tmp.path());
+        let error = DataDir::open(tmp.path(), None).unwrap_err().to_string();
+        assert!(error.contains(text), "{files:?}: {error}");
+        assert_eq!(contents(tmp.path()), before, "{files:?}");
+    }
+}
+
+/// The modes of a Kubernetes emptyDir, of a volume with fsGroup, and of umask 0002.
+#[test]
+fn accepts_and_keeps_any_directory_mode() {
+    for mode in [0o777, 0o1777, 0o2770, 0o2775, 0o775, 0o755] {
+        let tmp = tempfile::tempdir().unwrap();
+        let set = || fs::set_permissions(tmp.path(), fs::Permissions::from_mode(mode)).unwrap();
+        set();
+        let dir = DataDir::open(tmp.path(), None).unwrap_or_else(|e| panic!("{mode:o}, empty: {e}"));
+        assert_eq!(fs::metadata(dir.wal_dir()).unwrap().mode() & 0o777, 0o700, "ours stay private");
+        drop(dir);
+        for path in ["member", "member/wal"] {
+            fs::set_permissions(tmp.path().join(path), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        DataDir::open(tmp.path(), None).unwrap_or_else(|e| panic!("{mode:o}, again: {e}"));
+        assert_eq!(fs::metadata(tmp.path()).unwrap().mode() & 0o7777, mode);
+    }
+}
+
+#[test]
+fn a_file_is_not_a_directory() {
+    let tmp = tempfile::tempdir().unwrap();
+    let path = tmp.path().join("f");
+    fs::write(&path, b"data").unwrap();
+    assert!(matches!(DataDir::open(&path, None), Err(DataDirError::NotADirectory { .. })));
+    assert_eq!(fs::read(&path).unwrap(), b"data");
+}
+
+#[test]
+fn a_separate_wal_directory_is_locked_too() {
+    let tmp = tempfile::tempdir().unwrap();
+    let wal = tmp.path().join("wal");
+    let _first = DataDir::open(&tmp.path().join("a"), Some(&wal)).unwrap();
+    let second = DataDir::open(&tmp.path().join("b"), Some(&wal));
+    assert!(matches!(second, Err(DataDirError::Locked { .. })), "{second:?}");
+}
+
+#[test]
+fn one_member_at_a_time() {
+    let tmp = tempfile::tempdir().unwrap();
+    let path = tmp.path().join("d");
+    let first = DataDir::open(&path, None).unwrap();
+    let before = contents(&path);
+    assert!(matches!(DataDir::open(&path, None), Err(DataDirError::Locked { .. })));
+    assert_eq!(contents(&path), before);
+    fs::remove_file(files::marker(&path)).unwrap();
+    assert!(matches!(DataDir::open(&path, None), Err(DataDirError::Locked { .. })), "without the marker");
+    drop(first);
+    DataDir::open(&path, None).unwrap();
+}

@@ -1,0 +1,178 @@
+//! Changes of members, versions and leadership.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use api::graven::MemberRecord;
+use grpc::Status;
+use tracing::{info, warn};
+
+use super::{cluster_id, hex, list, local_member_id};
+
+/// Logs a line that names the cluster and the local member.
+macro_rules! info_in_cluster {
+    ($($rest:tt)*) => { info!(cluster_id = cluster_id(), local_member_id = local_member_id(), $($rest)*) };
+}
+
+/// Logs how a member's record differs from the one before.
+pub fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
+    let (member_id, urls, is_learner) = (hex(after.id), peer_urls(after), after.is_learner);
+    let Some(before) = before else {
+        return info_in_cluster!(
+            added_peer_id = member_id,
+            added_peer_peer_urls = urls,
+            added_peer_is_learner = is_learner,
+            member_id,
+            is_learner,
+            "added member"
+        );
+    };
+    if before.is_learner != is_learner {
+        info_in_cluster!(promoted_member_id = member_id, member_id, is_learner, "promote member");
+    }
+    if before.peer_urls != after.peer_urls {
+        info_in_cluster!(
+            updated_remote_peer_id = member_id,
+            updated_remote_peer_urls = urls,
+            updated_remote_peer_is_learner = is_learner,
+            member_id,
+            is_learner,
+            "updated member"
+        );
+    }
+}
+
+pub fn member_removed(member: &MemberRecord) {
+    info_in_cluster!(
+        removed_remote_peer_id = hex(member.id),
+        removed_remote_peer_urls = peer_urls(member),
+        removed_remote_peer_is_learner = member.is_learner,
+        member_id = hex(member.id),
+        "removed member"
+    );
+}
+
+fn peer_urls(member: &MemberRecord) -> Box<[u8]> {
+    list(&member.peer_urls.iter().map(|url| text::redact_passwords(url)).collect::<Vec<_>>())
+}
+
+/// A membership change that this member proposed was applied.
+pub fn change_applied(kind: replication::MembershipKind, member: u64) {
+    use replication::MembershipKind::{AddLearner, AddVoter, Remove, Update};
+    let raft_conf_change = match kind {
+        AddVoter => "ConfChangeAddNode",
+        AddLearner => "ConfChangeAddLearnerNode",
+        Remove => "ConfChangeRemoveNode",
+        Update => "ConfChangeUpdateNode",
+    };
+    info!(
+        local_member_id = local_member_id(),
+        raft_conf_change,
+        raft_conf_change_node_id = hex(member),
+        "applied a configuration change through raft"
+    );
+}
+
+/// `--strict-reconfig-check` rejected a change. `what` is `add`, `remove` or `promote`.
+pub fn change_rejected(what: &str, member: u64, status: &Status) {
+    let reason = match what {
+        _ if *status != grpc::UNHEALTHY => "not enough healthy members",
+        "add" => "local member has not been connected to majority peers, reconfigure breaks active quorum",
+        _ => "local member has not been connected to all peers, reconfigure breaks active quorum",
+    };
+    let field = match what {
+        "add" => [Some(hex(member)), None, None],
+        _ if *status == grpc::UNHEALTHY => [None, Some(hex(member)), None],
+        _ => [None, None, Some(hex(member))],
+    };
+    let [requested_member_add, requested_member_remove, requested_member_remove_id] = field;
+    warn!(
+        local_member_id = local_member_id(),
+        requested_member_add,
+        requested_member_remove,
+        requested_member_remove_id,
+        error = %status.message,
+        "rejecting member {what} request; {reason}"
+    );
+}
+
+/// The leader proposes a cluster version.
+pub fn version_proposed<V: Display>(from: Option<V>, to: V) {
+    match from {
+        None => info!(cluster_version = %to, "setting up initial cluster version using v3 API"),
+        Some(from) => info!(%from, %to, "updating cluster version using v3 API"),
+    }
+}
+
+/// The leader's proposal of a cluster version was applied.
+pub fn version_accepted(version: impl Display) {
+    info!(cluster_version = %version, "cluster version is updated");
+}
+
+/// Logs how the applied cluster version differs from the one before.
+pub fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, server_version: &str) {
+    let Some(to) = after.filter(|to| Some(to) != before.as_ref()) else { return };
+    match &before {
+        None => info_in_cluster!(cluster_version = %to, "set initial cluster version"),
+        Some(from) => info_in_cluster!(%from, %to, "updated cluster version"),
+    }
+    info!(cluster_version = %to, "enabled capabilities for version");
+    if before.is_some_and(|from| to < from) {
+        info!(target_version = %to, server_version, "The server is ready to downgrade");
+    }
+}
+
+pub fn version_unknown(member: &MemberRecord) {
+    let (remote_member_id, error) = (hex(member.id), "the member does not respond");
+    for url in &member.peer_urls {
+        let address = format!("{}/version", text::redact_passwords(url));
+        warn!(address, remote_member_id, error, "failed to reach the peer URL");
+    }
+    warn!(remote_member_id, error, "failed to get version");
+}
+
+pub fn higher_version_found(own: &str, member: u64, version: &str) {
+    warn!(
+        local_member_version = own,
+        remote_member_id = hex(member),
+        remote_member_version = version,
+        "leader found higher-versioned member"
+    );
+}
+
+pub fn transfer_starting(to: u64) {
+    info!(
+        local_member_id = local_member_id(),
+        current_leader_member_id = local_member_id(),
+        transferee_member_id = hex(to),
+        "leadership transfer starting"
+    );
+}
+
+pub fn transfer_finished(leader: u64, took: Duration) {
+    info!(
+        local_member_id = local_member_id(),
+        old_leader_member_id = local_member_id(),
+        new_leader_member_id = hex(leader),
+        ?took,
+        "leadership transfer finished"
+    );
+}
+
+pub fn transfer_failed(error: &str) {
+    warn!(local_member_id = local_member_id(), error, "leadership transfer failed");
+}
+
+/// A member stops without a leader transfer.
+pub fn transfer_skipped(status: &replication::Status, voters: usize) {
+    let reason = match voters {
+        _ if !status.is_leader() => "; local server is not leader",
+        1 => " for single voting member cluster",
+        _ => return transfer_failed(&grpc::UNHEALTHY.message),
+    };
+    info!(
+        local_member_id = local_member_id(),
+        current_leader_member_id = hex(status.leader()),
+        "skipped leadership transfer{reason}"
+    );
+}

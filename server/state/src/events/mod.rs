@@ -1,0 +1,53 @@
+//! The events that etcd logs too, with its levels, messages and fields: scripts, alerts and runbooks depend on them.
+//! `tests/system/cluster/log_lines.rs` compares the lines with etcd's. Fields that etcd lacks come last.
+//!
+//! Raft's lines are in the crate `replication`, the transport's in `peers`, and those about one request or one change of
+//! users in `kv/request_log.rs` and `apply/auth_log.rs`.
+
+pub mod cluster;
+pub mod snapshot;
+pub mod storage;
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use replication::Identity;
+
+/// The fields that many lines share. Like the logger, they are the same for the whole process.
+static MEMBER: OnceLock<MemberFields> = OnceLock::new();
+
+struct MemberFields {
+    cluster_id: String,
+    member_id: String,
+    database: String,
+}
+
+/// Names the member in all later lines.
+pub fn set_member(identity: Identity, database: &Path) {
+    MEMBER.get_or_init(|| MemberFields {
+        cluster_id: hex(identity.cluster_id),
+        member_id: hex(identity.member_id),
+        database: database.display().to_string(),
+    });
+}
+
+pub fn cluster_id() -> &'static str {
+    MEMBER.get().map_or("", |member| &member.cluster_id)
+}
+
+pub fn local_member_id() -> &'static str {
+    MEMBER.get().map_or("", |member| &member.member_id)
+}
+
+pub fn database_path() -> &'static str {
+    MEMBER.get().map_or("", |member| &member.database)
+}
+
+pub fn hex(id: u64) -> String {
+    format!("{id:x}")
+}
+
+/// As the value of a field, these bytes are logged as a JSON array.
+pub fn list(items: &[String]) -> Box<[u8]> {
+    serde_json::Value::from(items).to_string().into_bytes().into()
+}

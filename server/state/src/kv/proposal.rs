@@ -1,0 +1,519 @@
+//! The encoding of proposals: an `InternalRaftRequest` exactly as etcd writes it, so that etcd members can apply it.
+//!
+//! The encoded request (`canonical.rs`) becomes one field, so wrapping is a copy and unwrapping is a slice. A member
+//! cannot skip an unknown request, because it would diverge from members that know it. So only the operations listed
+//! here may enter the log.
+
+use std::io::Cursor;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut as _, Bytes};
+use prost::encoding::{
+    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
+};
+use replication::SpaceEffect;
+
+use super::Txn;
+use super::v2::V2Request;
+use crate::metrics::Request;
+
+/// The header's field number in `InternalRaftRequest`.
+const HEADER: u32 = 100;
+
+macro_rules! operations {
+    ($($(#[$doc:meta])* $name:ident = $field:literal;)*) => {
+        /// The kind of a proposal. The number is its field in `InternalRaftRequest`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Operation {
+            $($(#[$doc])* $name = $field,)*
+        }
+
+        impl Operation {
+            /// All operations.
+            pub const ALL: &[Operation] = &[$(Operation::$name,)*];
+
+            fn of(field: u32) -> Option<Operation> {
+                match field { $($field => Some(Operation::$name),)* _ => None }
+            }
+
+            /// Its name in metrics.
+            pub fn kind(self) -> Request {
+                match self { $(Operation::$name => Request::$name,)* }
+            }
+
+            /// Whether the operation is rejected on a full disk. A transaction without puts is exempt; see
+            /// `Proposal::space_effect`.
+            pub fn space_effect(self) -> SpaceEffect {
+                match self {
+                    Operation::Put
+                    | Operation::Txn
+                    | Operation::LeaseGrant
+                    | Operation::AuthUserAdd
+                    | Operation::AuthUserGrantRole
+                    | Operation::AuthRoleAdd
+                    | Operation::AuthRoleGrantPermission => SpaceEffect::Needs,
+                    // This includes logins, which a user needs in order to free space.
+                    _ => SpaceEffect::Frees,
+                }
+            }
+        }
+    };
+}
+
+operations! {
+    /// `RangeRequest`. It changes nothing, so apply skips it.
+    Range = 3;
+    /// `PutRequest`
+    Put = 4;
+    /// `DeleteRangeRequest`
+    DeleteRange = 5;
+    /// `TxnRequest`
+    Txn = 6;
+    /// `CompactionRequest`
+    Compaction = 7;
+    /// `LeaseGrantRequest`
+    LeaseGrant = 8;
+    /// `LeaseRevokeRequest`
+    LeaseRevoke = 9;
+    /// `AlarmRequest`
+    Alarm = 10;
+    /// `LeaseCheckpointRequest`
+    LeaseCheckpoint = 11;
+    /// `AuthEnableRequest`
+    AuthEnable = 1000;
+    /// `AuthDisableRequest`
+    AuthDisable = 1011;
+    /// `InternalAuthenticateRequest`
+    Authenticate = 1012;
+    /// `AuthStatusRequest`
+    AuthStatus = 1013;
+    /// `AuthUserAddRequest`
+    AuthUserAdd = 1100;
+    /// `AuthUserDeleteRequest`
+    AuthUserDelete = 1101;
+    /// `AuthUserGetRequest`
+    AuthUserGet = 1102;
+    /// `AuthUserChangePasswordRequest`
+    AuthUserChangePassword = 1103;
+    /// `AuthUserGrantRoleRequest`
+    AuthUserGrantRole = 1104;
+    /// `AuthUserRevokeRoleRequest`
+    AuthUserRevokeRole = 1105;
+    /// `AuthUserListRequest`
+    AuthUserList = 1106;
+    /// `AuthRoleListRequest`
+    AuthRoleList = 1107;
+    /// `AuthRoleAddRequest`
+    AuthRoleAdd = 1200;
+    /// `AuthRoleDeleteRequest`
+    AuthRoleDelete = 1201;
+    /// `AuthRoleGetRequest`
+    AuthRoleGet = 1202;
+    /// `AuthRoleGrantPermissionRequest`
+    AuthRoleGrantPermission = 1203;
+    /// `AuthRoleRevokePermissionRequest`
+    AuthRoleRevokePermission = 1204;
+    /// `ClusterVersionSetRequest`
+    ClusterVersionSet = 1300;
+    /// `ClusterMemberAttrSetRequest`
+    ClusterMemberAttrSet = 1301;
+    /// `DowngradeInfoSetRequest`
+    DowngradeInfoSet = 1302;
+    /// `DowngradeVersionTestRequest`, used by etcd's own tests since 3.6. It does nothing.
+    DowngradeVersionTest = 9900;
+    /// [`crate::lease::ExpiredLease`]. It is not etcd's, occurs only in logs of format 1, and is never proposed.
+    LeaseExpire = 20001;
+}
+
+impl Operation {
+    /// Whether every etcd since 3.5 can apply it. The others are applied if a log contains them, but never enter one.
+    fn is_proposed(self) -> bool {
+        !matches!(self, Operation::Range | Operation::DowngradeVersionTest | Operation::LeaseExpire)
+    }
+}
+
+/// The id and the user of a proposal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Header<'a> {
+    /// Unique within the cluster.
+    pub id: u64,
+    /// Empty without authentication.
+    pub username: &'a str,
+    /// The auth revision at which the request was admitted. The policy may change before the apply.
+    pub auth_revision: u64,
+}
+
+impl From<u64> for Header<'_> {
+    fn from(id: u64) -> Self {
+        Header { id, ..Header::default() }
+    }
+}
+
+impl<'a> Header<'a> {
+    fn decode(mut bytes: &'a [u8]) -> Result<Header<'a>, ProposalDecodeError> {
+        let mut header = Header::default();
+        while !bytes.is_empty() {
+            match decode_key(&mut bytes)? {
+                (1, WireType::Varint) => header.id = decode_varint(&mut bytes)?,
+                (2, WireType::LengthDelimited) => {
+                    let name = take_delimited(&mut bytes)?;
+                    header.username =
+                        std::str::from_utf8(name).map_err(|_| ProposalDecodeError::Malformed)?;
+                }
+                (3, WireType::Varint) => header.auth_revision = decode_varint(&mut bytes)?,
+                (field, wire_type) => skip_field(wire_type, field, &mut bytes, DecodeContext::default())?,
+            }
+        }
+        Ok(header)
+    }
+}
+
+/// A proposal decoded from the log.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    /// The kind of request.
+    pub operation: Operation,
+    /// The encoded request.
+    pub body: Bytes,
+}
+
+impl Proposal {
+    /// Wraps `request`, without copying it.
+    pub fn wrap<'a, H: Into<Header<'a>>>(
+        header: H,
+        operation: Operation,
+        request: &'a [u8],
+    ) -> impl Buf + use<'a, H> {
+        let Header { id, username, auth_revision } = header.into();
+        let mut key = HeaderBuf::default();
+        key.field(operation as u32, request.len());
+        let (mut name, mut revision) = (HeaderBuf::default(), HeaderBuf::default());
+        if auth_revision != 0 {
+            revision.number(3, auth_revision);
+        }
+        name.number(1, id);
+        if !username.is_empty() {
+            name.field(2, username.len());
+        }
+        let mut head = HeaderBuf::default();
+        head.field(HEADER, name.length + username.len() + revision.length);
+        head.append(&name);
+        // Fields are written in numeric order.
+        let nothing = (HeaderBuf::default(), "", HeaderBuf::default());
+        let header = (head, username, revision);
+        let (before, after) = if (operation as u32) < HEADER { (nothing, header) } else { (header, nothing) };
+        let parts = |(head, name, revision): (HeaderBuf, &'a str, HeaderBuf)| {
+            head.into_buf().chain(name.as_bytes()).chain(revision.into_buf())
+        };
+        parts(before).chain(key.into_buf()).chain(request).chain(parts(after))
+    }
+
+    /// Detects a put by its first byte: [`Proposal::wrap`] writes the request first.
+    pub fn is_put(bytes: &[u8]) -> bool {
+        const KEY: u8 = (Operation::Put as u8) << 3 | WireType::LengthDelimited as u8;
+        bytes.first() == Some(&KEY)
+    }
+
+    /// Whether this is a v2 API request, which etcd 3.5 writes and etcd 3.7 cannot read.
+    pub fn is_v2(bytes: &[u8]) -> bool {
+        V2Request::of(bytes).is_some()
+    }
+
+    /// Returns the id of a proposal that may enter the log: it has exactly one request, of an operation that every
+    /// member knows.
+    pub fn identify(bytes: &[u8]) -> Option<u64> {
+        if let Some(request) = V2Request::of(bytes) {
+            let id = request.id;
+            return request.translate().is_ok().then_some(id);
+        }
+        let parts = Parts::of(bytes).ok()?;
+        let (operation, _) = parts.request?;
+        let admitted = parts.unknown.is_none() && operation.is_proposed();
+        admitted.then(|| Header::decode(parts.header).ok())?.map(|header| header.id)
+    }
+
+    /// Decodes an entry.
+    pub fn decode(mut bytes: Bytes) -> Result<Proposal, ProposalDecodeError> {
+        if let Some(request) = V2Request::of(&bytes) {
+            return request.translate();
+        }
+        let parts = Parts::of(&bytes)?;
+        let (operation, position) = match (parts.request, parts.unknown) {
+            (Some(request), _) => request,
+            (None, Some(field)) => return Err(ProposalDecodeError::Unknown { field }),
+            (None, None) => return Err(ProposalDecodeError::Nothing),
+        };
+        bytes.truncate(position.end);
+        bytes.advance(position.start);
+        Ok(Proposal { operation, body: bytes })
+    }
+
+    pub fn space_effect(self) -> SpaceEffect {
+        match self.operation {
+            Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {
+                SpaceEffect::Frees
+            }
+            operation => operation.space_effect(),
+        }
+    }
+
+    /// Decodes the header of an entry.
+    pub fn header(bytes: &[u8]) -> Result<Header<'_>, ProposalDecodeError> {
+        Header::decode(Parts::of(bytes)?.header)
+    }
+}
+
+/// The fields of an encoded `InternalRaftRequest`.
+#[derive(Default)]
+struct Parts<'a> {
+    header: &'a [u8],
+    /// The first operation, and the byte range of its request.
+    request: Option<(Operation, Range<usize>)>,
+    /// An unknown field, or a second request.
+    unknown: Option<u32>,
+}
+
+impl<'a> Parts<'a> {
+    fn of(bytes: &'a [u8]) -> Result<Parts<'a>, ProposalDecodeError> {
+        let mut parts = Parts::default();
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            let (field, wire_type) = decode_key(&mut rest)?;
+            if wire_type != WireType::LengthDelimited {
+                skip_field(wire_type, field, &mut rest, DecodeContext::default())?;
+                parts.unknown.get_or_insert(field);
+                continue;
+            }
+            let contents = take_delimited(&mut rest)?;
+            let end = bytes.len() - rest.len();
+            match Operation::of(field) {
+                _ if field == HEADER => parts.header = contents,
+                Some(operation) if parts.request.is_none() => {
+                    parts.request = Some((operation, end - contents.len()..end));
+                }
+                _ => _ = parts.unknown.get_or_insert(field),
+            }
+        }
+        Ok(parts)
+    }
+}
+
+fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeError> {
+    let length = usize::try_from(decode_varint(bytes)?).map_err(|_| ProposalDecodeError::Malformed)?;
+    bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
+}
+
+/// A stack buffer for the keys, lengths and numbers of a header.
+#[derive(Clone, Copy, Default)]
+struct HeaderBuf {
+    bytes: [u8; 32],
+    length: usize,
+}
+
+impl HeaderBuf {
+    fn put(&mut self, write: impl FnOnce(&mut &mut [u8])) {
+        let mut rest = &mut self.bytes[self.length..];
+        write(&mut rest);
+        self.length = 32 - rest.len();
+    }
+
+    /// Writes the key and length of a field whose contents follow.
+    fn field(&mut self, field: u32, length: usize) {
+        self.put(|out| {
+            encode_key(field, WireType::LengthDelimited, out);
+            encode_varint(length as u64, out);
+        });
+    }
+
+    fn number(&mut self, field: u32, number: u64) {
+        self.put(|out| {
+            encode_key(field, WireType::Varint, out);
+            encode_varint(number, out);
+        });
+    }
+
+    fn append(&mut self, other: &HeaderBuf) {
+        self.put(|out| out.put_slice(&other.bytes[..other.length]));
+    }
+
+    fn into_buf(self) -> impl Buf {
+        Cursor::new(self.bytes).take(self.length)
+    }
+}
+
+/// Why an entry cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposalDecodeError {
+    /// It is not a protobuf message.
+    #[error("it holds no InternalRaftRequest")]
+    Malformed,
+    /// It has no request.
+    #[error("it asks for nothing")]
+    Nothing,
+    /// It comes from an etcd 3.5 with `--enable-v2`.
+    #[error("it changes keys of the v2 API, which Graven does not have")]
+    V2Keys,
+    /// It has an unknown field, usually from a newer version.
+    #[error("it asks for something that this version does not know (field {field} of InternalRaftRequest)")]
+    Unknown {
+        /// The first unknown field.
+        field: u32,
+    },
+}
+
+impl From<prost::DecodeError> for ProposalDecodeError {
+    fn from(_: prost::DecodeError) -> ProposalDecodeError {
+        ProposalDecodeError::Malformed
+    }
+}
+
+/// Generates ids for proposals and leases: 2 bytes of the member id, 5 bytes of the start time in milliseconds, and a
+/// 1-byte counter that overflows into the time. Ids are unique in the cluster unless the counter has run ahead of the
+/// time of the next start.
+#[derive(Debug)]
+pub struct RequestIds {
+    prefix: u64,
+    suffix: AtomicU64,
+}
+
+impl RequestIds {
+    /// `since_epoch` is the member's start time.
+    pub fn new(member: u64, since_epoch: Duration) -> RequestIds {
+        let milliseconds = since_epoch.as_millis() as u64 & (u64::MAX >> 24);
+        RequestIds { prefix: member << 48, suffix: AtomicU64::new(milliseconds << 8) }
+    }
+
+    /// The next id.
+    pub fn next(&self) -> u64 {
+        let suffix = self.suffix.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        self.prefix | (suffix & (u64::MAX >> 16))
+    }
+
+    /// The next positive id, for a lease.
+    pub fn next_lease(&self) -> i64 {
+        loop {
+            let id = (self.next() & (u64::MAX >> 1)).cast_signed();
+            if id != 0 {
+                return id;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::etcdserverpb::{
+        DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
+    };
+    use prost::Message;
+
+    fn wrapped<'a>(header: impl Into<Header<'a>>, operation: Operation, request: &'a [u8]) -> Bytes {
+        let mut wrapped = Proposal::wrap(header, operation, request);
+        wrapped.copy_to_bytes(wrapped.remaining())
+    }
+
+    #[test]
+    fn a_proposal_is_an_internal_raft_request() {
+        let put =
+            PutRequest { key: Bytes::from_static(b"k"), value: vec![1; 300].into(), ..Default::default() };
+        let request = put.encode_to_vec();
+        for (username, auth_revision) in
+            [("", 0), ("root", 7), ("a name that is rather long, but allowed", 0)]
+        {
+            let header = Header { id: u64::MAX, username, auth_revision };
+            let bytes = wrapped(header, Operation::Put, &request);
+            let same = InternalRaftRequest {
+                header: Some(RequestHeader { id: u64::MAX, username: username.into(), auth_revision }),
+                put: Some(put.clone()),
+                ..Default::default()
+            };
+            assert_eq!(bytes, same.encode_to_vec());
+            assert_eq!(Proposal::header(&bytes), Ok(header));
+            assert_eq!(Proposal::identify(&bytes), Some(u64::MAX));
+            let back = Proposal::decode(bytes).unwrap();
+            assert_eq!((back.operation, &back.body[..]), (Operation::Put, &request[..]));
+        }
+    }
+
+    /// `put k v`, `lease grant 60` and `del k`, from the log of an etcd 3.5.1.
+    #[test]
+    fn entries_are_etcds_byte_for_byte() {
+        let cases: [(u64, Operation, Vec<u8>, &[u8]); 3] = [
+            (
+                0x69f6a28bcf893f05,
+                Operation::Put,
+                PutRequest { key: "k".into(), value: "v".into(), ..Default::default() }.encode_to_vec(),
+                b"\x22\x06\x0a\x01k\x12\x01v\xa2\x06\x0a\x08\x85\xfe\xa4\xfc\xbc\xd1\xa8\xfbi",
+            ),
+            (
+                0x69f6a28bcf893f07,
+                Operation::LeaseGrant,
+                LeaseGrantRequest { ttl: 60, id: 0x69f6a28bcf893f06 }.encode_to_vec(),
+                b"B\x0c\x08<\x10\x86\xfe\xa4\xfc\xbc\xd1\xa8\xfbi\xa2\x06\x0a\x08\x87\xfe\xa4\xfc\xbc\xd1\xa8\xfbi",
+            ),
+            (
+                0x69f6a28bcf893f08,
+                Operation::DeleteRange,
+                DeleteRangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec(),
+                b"*\x03\x0a\x01k\xa2\x06\x0a\x08\x88\xfe\xa4\xfc\xbc\xd1\xa8\xfbi",
+            ),
+        ];
+        for (id, operation, request, entry) in cases {
+            assert_eq!(wrapped(id, operation, &request), entry, "{operation:?}");
+            assert_eq!(Proposal::identify(entry), Some(id));
+        }
+    }
+
+    #[test]
+    fn rejects_truncated_proposals() {
+        let bytes = wrapped(7, Operation::ClusterVersionSet, b"\x0a\x053.7.0");
+        for end in 0..bytes.len() {
+            let cut = bytes.slice(..end);
+            assert_eq!(Proposal::identify(&cut), None);
+            // Truncated anywhere, it is malformed or has no request.
+            let error = Proposal::decode(cut).unwrap_err();
+            assert!(
+                matches!(error, ProposalDecodeError::Malformed | ProposalDecodeError::Nothing),
+                "{end}: {error}"
+            );
+        }
+    }
+
+    /// For every field of etcd's and some unknown ones: a proposal is accepted only if it can be applied.
+    #[test]
+    fn only_operations_known_to_all_members_enter_the_log() {
+        for field in (1..=1400).chain([9900, 20001, 20002]) {
+            let mut bytes = Vec::new();
+            encode_key(field, WireType::LengthDelimited, &mut bytes);
+            encode_varint(0, &mut bytes);
+            let known = Operation::ALL.iter().find(|operation| **operation as u32 == field);
+            let admitted = known.is_some() && ![3, 9900, 20001].contains(&field);
+            assert_eq!(Proposal::identify(&bytes), admitted.then_some(0), "{field}");
+            match Proposal::decode(bytes.clone().into()) {
+                Ok(proposal) => assert_eq!(Some(&proposal.operation), known),
+                Err(ProposalDecodeError::Nothing) => assert_eq!(field, HEADER),
+                Err(error) => assert_eq!((error, known), (ProposalDecodeError::Unknown { field }, None)),
+            }
+            // It is also rejected beside a known request.
+            bytes.extend_from_slice(&wrapped(7, Operation::Put, b""));
+            assert_eq!(Proposal::identify(&bytes).is_some(), field == HEADER, "{field}");
+        }
+        for operation in Operation::ALL {
+            let bytes = wrapped(7, *operation, b"");
+            let admitted = operation.is_proposed();
+            assert_eq!(Proposal::identify(&bytes), admitted.then_some(7), "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn ids_differ_by_member_and_time() {
+        let ids = RequestIds::new(0x1234_5678_9abc_def0, Duration::from_millis(5));
+        let first = ids.next();
+        assert_eq!(first, (0xdef0 << 48) | (5 << 8) | 1);
+        assert_eq!(ids.next(), first + 1);
+        assert!(ids.next_lease() > 0);
+    }
+}

@@ -1,0 +1,166 @@
+//! Range reads in one pass. The response is assembled from stored bytes.
+//!
+//! In the default order nothing is decoded: each record is copied once, from its page into the response. For another
+//! order, or with revision filters, the keys are collected first (`sorted.rs`).
+
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::BytesMut;
+use engine::{Contents, Head};
+use grpc::Status;
+
+use super::allowance::Allowance;
+use super::failure::Failure;
+use super::record::Projection;
+use super::sorted::{Collector, Sorted, is_in_key_order, range_of};
+use super::validate::has_revision_filters;
+use crate::wire;
+
+// Fields of RangeResponse.
+pub const HEADER: u32 = 1;
+pub const KVS: u32 = 2;
+const MORE: u32 = 3;
+const COUNT: u32 = 4;
+
+/// Appends a `RangeResponse` of any size that gRPC allows.
+pub fn append_response(
+    view: Contents<'_>,
+    request: &RangeRequest,
+    header: &ResponseHeader,
+    out: &mut BytesMut,
+) -> Result<(), Failure> {
+    append_within(view, request, header, &mut Allowance::new(usize::MAX, usize::MAX), out)
+}
+
+/// Appends a `RangeResponse`. The bytes that `out` already has count against the allowance.
+pub fn append_within(
+    view: Contents<'_>,
+    request: &RangeRequest,
+    header: &ResponseHeader,
+    allowance: &mut Allowance,
+    out: &mut BytesMut,
+) -> Result<(), Failure> {
+    let at = effective_revision(view, request.revision)?;
+    allowance.visit_key()?;
+    allowance.grow_to(out.len())?;
+    // At an older revision, counting and skipping the keys that did not exist are scans.
+    if at < view.revision() && !request.range_end.is_empty() {
+        allowance.scan()?;
+    }
+    wire::message(out, HEADER, header);
+    let summary = if request.count_only {
+        RangeSummary { more: false, count: count(view, request, at)? }
+    } else if is_in_key_order(request) && !has_revision_filters(request) {
+        append_in_key_order(view, request, at, allowance, out)?
+    } else {
+        append_sorted(view, request, at, allowance, out)?
+    };
+    summary.append(out);
+    Ok(())
+}
+
+/// The revision to read at. 0 and below mean the current revision.
+pub fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status> {
+    let current = view.revision();
+    if wanted > current {
+        return Err(grpc::FUTURE_REV);
+    }
+    let at = if wanted <= 0 { current } else { wanted };
+    if at < view.compact_revision() { Err(grpc::COMPACTED) } else { Ok(at) }
+}
+
+/// The fields that follow the keys.
+#[derive(Clone, Copy)]
+pub struct RangeSummary {
+    pub more: bool,
+    pub count: i64,
+}
+
+impl RangeSummary {
+    pub fn append(self, out: &mut BytesMut) {
+        wire::bool(out, MORE, self.more);
+        wire::int64(out, COUNT, self.count);
+    }
+}
+
+fn count(view: Contents<'_>, request: &RangeRequest, at: i64) -> Result<i64, Failure> {
+    Ok(view.count(&range_of(request), at)?.cast_signed())
+}
+
+fn append_in_key_order(
+    view: Contents<'_>,
+    request: &RangeRequest,
+    at: i64,
+    allowance: &mut Allowance,
+    out: &mut BytesMut,
+) -> Result<RangeSummary, Failure> {
+    let projection = Projection::of(request);
+    if request.range_end.is_empty() {
+        let Some(item) = view.get(&request.key, at)? else {
+            return Ok(RangeSummary { more: false, count: 0 });
+        };
+        append_key(projection, item.key, &item.head, projection.record_of(&item)?, allowance, out)?;
+        return Ok(RangeSummary { more: false, count: 1 });
+    }
+    let mut sent = 0;
+    let mut keys = projection.keys(view, &range_of(request), at);
+    while let Some(item) = keys.try_next()? {
+        if request.limit > 0 && sent == request.limit {
+            return Ok(RangeSummary { more: true, count: count(view, request, at)? });
+        }
+        allowance.visit_key()?;
+        append_key(projection, item.key, &item.head, projection.record_of(&item)?, allowance, out)?;
+        sent += 1;
+    }
+    Ok(RangeSummary { more: false, count: sent })
+}
+
+fn append_sorted(
+    view: Contents<'_>,
+    request: &RangeRequest,
+    at: i64,
+    allowance: &mut Allowance,
+    out: &mut BytesMut,
+) -> Result<RangeSummary, Failure> {
+    let projection = Projection::of(request);
+    let mut collector = Collector::new(view, request, at, projection);
+    while collector.step()? {
+        allowance.visit_key()?;
+        allowance.hold(collector.bytes)?;
+    }
+    let Sorted { rows, more, count } = collector.finish()?;
+    for row in &rows {
+        append_key(projection, &row.key, &row.head, row.record, allowance, out)?;
+    }
+    Ok(RangeSummary { more, count })
+}
+
+#[inline]
+fn append_key(
+    projection: Projection,
+    key: &[u8],
+    head: &Head,
+    record: &[u8],
+    allowance: &mut Allowance,
+    out: &mut BytesMut,
+) -> Result<(), Status> {
+    let rest = projection.begin(out, KVS, key, head, record);
+    allowance.grow_to(out.len() + rest.len())?;
+    out.extend_from_slice(rest);
+    Ok(())
+}
+
+/// Appends one key as the request wants it, if it exists.
+pub fn append_one(
+    view: Contents<'_>,
+    request: &RangeRequest,
+    key: &[u8],
+    at: i64,
+    out: &mut BytesMut,
+) -> Result<(), Failure> {
+    if let Some(item) = view.get(key, at)? {
+        let projection = Projection::of(request);
+        let rest = projection.begin(out, KVS, key, &item.head, projection.record_of(&item)?);
+        out.extend_from_slice(rest);
+    }
+    Ok(())
+}

@@ -1,0 +1,171 @@
+//! Reads and writes the protobuf record of a key without the generated types.
+
+use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::range_request::SortTarget;
+use bytes::BytesMut;
+use engine::{Contents, Head, Item, KeyRange};
+use prost::encoding::encoded_len_varint;
+
+use crate::wire;
+
+// Fields of mvccpb.KeyValue.
+const KEY: u32 = 1;
+const CREATE: u32 = 2;
+const MODIFIED: u32 = 3;
+const VERSION: u32 = 4;
+const VALUE: u32 = 5;
+
+/// What a response contains for each key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Projection {
+    Record,
+    /// Everything but the value.
+    WithoutValue,
+    /// The fields in etcd's key index.
+    Key,
+}
+
+impl Projection {
+    pub fn of(request: &RangeRequest) -> Projection {
+        match (request.keys_only, request.sort_target == SortTarget::Value as i32) {
+            (false, _) => Projection::Record,
+            (true, true) => Projection::WithoutValue,
+            (true, false) => Projection::Key,
+        }
+    }
+
+    /// Iterates over a range. Records are not prefetched if the response needs none.
+    pub fn keys<'v>(self, view: Contents<'v>, range: &KeyRange, at: i64) -> engine::Range<'v> {
+        let keys = view.range(range, at);
+        if self == Projection::Key { keys.heads_only() } else { keys }
+    }
+
+    /// Empty if the response does not need the record.
+    #[inline]
+    pub fn record_of<'v>(self, item: &Item<'_, 'v>) -> Result<&'v [u8], engine::Error> {
+        if self == Projection::Key { Ok(&[]) } else { item.record() }
+    }
+
+    /// Appends the beginning of a key's field, and returns the stored bytes that complete it.
+    #[inline]
+    pub fn begin<'v>(
+        self,
+        out: &mut BytesMut,
+        tag: u32,
+        key: &[u8],
+        head: &Head,
+        record: &'v [u8],
+    ) -> &'v [u8] {
+        match self {
+            Projection::Record => wire::begin_bytes(out, tag, record.len()),
+            Projection::WithoutValue => append_without_value(out, tag, record),
+            Projection::Key => append_key(out, tag, key, head),
+        }
+        if self == Projection::Record { record } else { &[] }
+    }
+}
+
+/// Splits a record into the bytes before the value field, the value, and the bytes after it. `None` if it has no value
+/// field.
+fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let mut rest = record;
+    while !rest.is_empty() {
+        let before = &record[..record.len() - rest.len()];
+        let key = varint(&mut rest)?;
+        match (key >> 3, key & 7) {
+            (field, 2) => {
+                let length = usize::try_from(varint(&mut rest)?).ok()?;
+                let (contents, after) = rest.split_at_checked(length)?;
+                rest = after;
+                if field == u64::from(VALUE) {
+                    return Some((before, contents, after));
+                }
+            }
+            (_, 0) => {
+                varint(&mut rest)?;
+            }
+            _ => return None,
+        }
+    }
+    None
+}
+
+fn varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let (&byte, after) = rest.split_first()?;
+        *rest = after;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+pub fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
+    wire::bytes(out, tag, record);
+}
+
+pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
+    let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
+    prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);
+    prost::encoding::encode_varint((before.len() + after.len()) as u64, out);
+    out.extend_from_slice(before);
+    out.extend_from_slice(after);
+}
+
+/// Appends what etcd returns from its key index as field `tag`: no value and no lease.
+pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
+    let numbers = [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version)];
+    let length = 1
+        + encoded_len_varint(key.len() as u64)
+        + key.len()
+        + numbers.iter().map(|&(field, number)| wire::int64_len(field, number)).sum::<usize>();
+    prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);
+    prost::encoding::encode_varint(length as u64, out);
+    wire::bytes(out, KEY, key);
+    for (field, number) in numbers {
+        wire::int64(out, field, number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::mvccpb::KeyValue;
+    use prost::Message;
+
+    fn record(value: &'static [u8], lease: i64) -> KeyValue {
+        KeyValue {
+            key: b"k".as_slice().into(),
+            create_revision: 2,
+            mod_revision: 300,
+            version: 1,
+            value: value.into(),
+            lease,
+        }
+    }
+
+    #[derive(Clone, PartialEq, prost::Message)]
+    struct Holder {
+        #[prost(message, repeated, tag = "2")]
+        kvs: Vec<KeyValue>,
+    }
+
+    #[test]
+    fn parts_of_a_record() {
+        for (value, lease) in [(&b"value"[..], 7), (b"", 7), (b"v", 0), (b"", 0)] {
+            let kv = record(value, lease);
+            let bytes = kv.encode_to_vec();
+            let mut out = BytesMut::new();
+            append_record(&mut out, 2, &bytes);
+            append_without_value(&mut out, 2, &bytes);
+            let head = Head { create: 2, modified: 300, sub: 0, version: 1, lease };
+            append_key(&mut out, 2, b"k", &head);
+            let without = KeyValue { value: Default::default(), ..kv.clone() };
+            let key = KeyValue { lease: 0, ..without.clone() };
+            assert_eq!(Holder::decode(out.freeze()).unwrap().kvs, [kv, without, key]);
+        }
+    }
+}

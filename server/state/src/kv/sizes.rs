@@ -1,0 +1,46 @@
+//! The sizes of the store, which the driver publishes for the quota, `Status` and the metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The sizes of the store as the driver last saw them. They include dirty data in memory, so they follow the writes and
+/// not the checkpoints.
+#[derive(Debug, Default)]
+pub struct StoreSizes {
+    data: CachePadded,
+    file: AtomicU64,
+    in_use: AtomicU64,
+}
+
+/// Every put reads this value, so it must not share a cache line with values that change more often.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct CachePadded(AtomicU64);
+
+impl StoreSizes {
+    pub fn set(&self, store: &engine::Store) {
+        let (sizes, next) = (store.sizes(), store.checkpoint_backlog());
+        let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
+        // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
+        self.file.store(sizes.file_bytes.max(in_use + next.replaced_bytes), Ordering::Relaxed);
+        self.in_use.store(in_use, Ordering::Relaxed);
+        let data = store.data_bytes();
+        if self.data_bytes() != data {
+            self.data.0.store(data, Ordering::Relaxed);
+        }
+    }
+
+    /// The bytes that count against the quota: see [`engine::Store::data_bytes`].
+    pub fn data_bytes(&self) -> u64 {
+        self.data.0.load(Ordering::Relaxed)
+    }
+
+    /// The file's length in bytes after the next checkpoint.
+    pub fn file_bytes(&self) -> u64 {
+        self.file.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of the file that are in use.
+    pub fn in_use_bytes(&self) -> u64 {
+        self.in_use.load(Ordering::Relaxed)
+    }
+}

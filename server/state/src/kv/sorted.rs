@@ -1,0 +1,157 @@
+//! Collects the keys of a range that is filtered or not in key order. A record is decoded only to sort by value.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+
+use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use engine::{Contents, Head, KeyRange};
+
+use super::go_sort;
+use super::record::Projection;
+use super::validate::{has_revision_filters, is_default_order};
+
+/// The allocator's overhead for a copied key.
+const KEY_OVERHEAD_BYTES: usize = 24;
+
+/// A key collected for sorting. Fields that the response does not need are empty.
+pub struct Row<'v> {
+    pub key: Vec<u8>,
+    pub head: Head,
+    pub record: &'v [u8],
+    value: &'v [u8],
+}
+
+impl Row<'_> {
+    /// The memory that the row of this key takes.
+    pub fn bytes(projection: Projection, key: &[u8]) -> usize {
+        size_of::<Row<'_>>() + if projection == Projection::Key { key.len() + KEY_OVERHEAD_BYTES } else { 0 }
+    }
+}
+
+/// The rows of a response, in its order.
+pub struct Sorted<'v> {
+    pub rows: Vec<Row<'v>>,
+    pub more: bool,
+    pub count: i64,
+}
+
+/// Reads and filters one key at a time, so that its caller can stop or pause.
+pub struct Collector<'r, 'v> {
+    view: Contents<'v>,
+    request: &'r RangeRequest,
+    range: KeyRange,
+    at: i64,
+    projection: Projection,
+    keys: engine::Range<'v>,
+    visited: usize,
+    rows: VecDeque<Row<'v>>,
+    /// The memory of `rows`.
+    pub bytes: usize,
+}
+
+impl<'r, 'v> Collector<'r, 'v> {
+    pub fn new(view: Contents<'v>, request: &'r RangeRequest, at: i64, projection: Projection) -> Self {
+        let range = range_of(request);
+        let keys = projection.keys(view, &range, at);
+        Collector { view, request, range, at, projection, keys, visited: 0, rows: VecDeque::new(), bytes: 0 }
+    }
+
+    pub fn reserve(&mut self, rows: usize) {
+        self.rows.reserve_exact(rows);
+    }
+
+    /// Visits the next key. Returns false if there is none.
+    pub fn step(&mut self) -> Result<bool, engine::Error> {
+        if self.visited == keys_to_visit(self.request) {
+            return Ok(false);
+        }
+        let Some(item) = self.keys.try_next()? else { return Ok(false) };
+        self.visited += 1;
+        if passes_filters(self.request, &item.head) {
+            let key = if self.projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
+            let record = self.projection.record_of(&item)?;
+            let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
+            let value = if sorts_by_value { item.value()? } else { &[] };
+            if self.rows.len() == rows_to_keep(self.request)
+                && let Some(dropped) = self.rows.pop_front()
+            {
+                self.bytes -= Row::bytes(self.projection, &dropped.key);
+            }
+            self.bytes += Row::bytes(self.projection, item.key);
+            self.rows.push_back(Row { key, head: item.head, record, value });
+        }
+        Ok(true)
+    }
+
+    /// Sorts, and applies the limit.
+    pub fn finish(self) -> Result<Sorted<'v>, engine::Error> {
+        let Collector { view, request, range, at, visited, rows, .. } = self;
+        let mut rows = Vec::from(rows);
+        let count = match visited == keys_to_visit(request) {
+            true => view.count(&range, at)?.cast_signed(),
+            false => visited as i64,
+        };
+        sort(request, &mut rows);
+        let more = rows.len() > limit_of(request);
+        rows.truncate(limit_of(request));
+        Ok(Sorted { rows, more, count })
+    }
+}
+
+pub fn range_of(request: &RangeRequest) -> KeyRange {
+    KeyRange::from_etcd(request.key.clone(), request.range_end.clone())
+}
+
+/// The maximum number of keys in the response.
+pub fn limit_of(request: &RangeRequest) -> usize {
+    usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+/// With order NONE, etcd fetches limit + 1 keys in key order and sorts only those.
+pub fn keys_to_visit(request: &RangeRequest) -> usize {
+    match is_default_order(request) && !has_revision_filters(request) {
+        true => limit_of(request).saturating_add(1),
+        false => usize::MAX,
+    }
+}
+
+/// In descending key order only the last keys matter. Other orders need all rows, which decide the order of ties.
+pub fn rows_to_keep(request: &RangeRequest) -> usize {
+    match request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Descend as i32 {
+        true => limit_of(request).saturating_add(1),
+        false => usize::MAX,
+    }
+}
+
+pub fn is_in_key_order(request: &RangeRequest) -> bool {
+    request.sort_target == SortTarget::Key as i32 && is_default_order(request)
+}
+
+/// All four bounds are inclusive; 0 is no bound.
+pub fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
+    let within = |number: i64, min: i64, max: i64| (max == 0 || number <= max) && (min == 0 || number >= min);
+    within(head.modified, request.min_mod_revision, request.max_mod_revision)
+        && within(head.create, request.min_create_revision, request.max_create_revision)
+}
+
+/// `rows` is in key order. Rows with equal sort keys end up in etcd's order.
+fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
+    let descending = request.sort_order == SortOrder::Descend as i32;
+    let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| match descending {
+        false => go_sort::sort(rows, |a, b| compare(a, b).is_lt()),
+        true => go_sort::sort(rows, |a, b| compare(b, a).is_lt()),
+    };
+    match SortTarget::try_from(request.sort_target) {
+        Ok(SortTarget::Key) | Err(_) => {
+            // Keys are never equal.
+            if descending {
+                rows.reverse();
+            }
+        }
+        Ok(SortTarget::Version) => by(|a, b| a.head.version.cmp(&b.head.version), rows),
+        Ok(SortTarget::Create) => by(|a, b| a.head.create.cmp(&b.head.create), rows),
+        Ok(SortTarget::Mod) => by(|a, b| a.head.modified.cmp(&b.head.modified), rows),
+        Ok(SortTarget::Value) => by(|a, b| a.value.cmp(b.value), rows),
+    }
+}

@@ -1,0 +1,140 @@
+//! Chooses the branches of a transaction.
+
+use engine::Contents;
+use grpc::Status;
+
+use super::compare::all_succeed;
+use super::flat_txn::{Op, Txn};
+
+// Fields of TxnResponse and ResponseOp.
+pub const HEADER: u32 = 1;
+pub const SUCCEEDED: u32 = 2;
+pub const RESPONSES: u32 = 3;
+pub const RESPONSE_RANGE: u32 = 1;
+
+/// The branches that a transaction and its nested transactions take. All compares see the state before the first
+/// operation.
+#[derive(Debug)]
+pub struct Path<'t> {
+    txn: &'t Txn,
+    /// The result for each part; `None` for parts that are not reached.
+    succeeded: Vec<Option<bool>>,
+    pub compared: u64,
+}
+
+impl<'t> Path<'t> {
+    pub fn of(view: Contents<'_>, txn: &'t Txn) -> Result<Path<'t>, engine::Error> {
+        let parts = txn.parts();
+        let mut path = Path { txn, succeeded: vec![None; parts.len()], compared: 0 };
+        // `Some` marks a part as reached. Parents come first, so the mark is set before the part is visited.
+        path.succeeded[0] = Some(false);
+        for (at, part) in parts.iter().enumerate() {
+            if path.succeeded[at].is_none() {
+                continue;
+            }
+            let (succeeded, compared) = all_succeed(view, &part.compare)?;
+            path.succeeded[at] = Some(succeeded);
+            path.compared += compared as u64;
+            for op in path.branch(at) {
+                if let Op::Txn(nested) = op {
+                    path.succeeded[*nested] = Some(false);
+                }
+            }
+        }
+        Ok(path)
+    }
+
+    pub fn succeeded(&self) -> bool {
+        self.succeeded[0] == Some(true)
+    }
+
+    pub fn steps(&self) -> Steps<'t, '_> {
+        Steps { path: self, here: self.branch(0).iter(), outer: Vec::new() }
+    }
+
+    fn branch(&self, part: usize) -> &'t [Op] {
+        let succeeded = self.succeeded[part] == Some(true);
+        let part = &self.txn.parts()[part];
+        if succeeded { &part.success } else { &part.failure }
+    }
+}
+
+#[derive(Debug)]
+pub enum Step<'t> {
+    /// Any operation except a transaction.
+    Run(&'t Op),
+    /// A nested transaction begins; its steps follow.
+    Begin { succeeded: bool },
+    /// The innermost open transaction ends.
+    End,
+}
+
+/// See [`Path::steps`].
+pub struct Steps<'t, 'p> {
+    path: &'p Path<'t>,
+    here: std::slice::Iter<'t, Op>,
+    outer: Vec<std::slice::Iter<'t, Op>>,
+}
+
+impl<'t> Iterator for Steps<'t, '_> {
+    type Item = Step<'t>;
+
+    fn next(&mut self) -> Option<Step<'t>> {
+        match self.here.next() {
+            Some(Op::Txn(part)) => {
+                let outer = std::mem::replace(&mut self.here, self.path.branch(*part).iter());
+                self.outer.push(outer);
+                Some(Step::Begin { succeeded: self.path.succeeded[*part] == Some(true) })
+            }
+            Some(op) => Some(Step::Run(op)),
+            None => {
+                self.here = self.outer.pop()?;
+                Some(Step::End)
+            }
+        }
+    }
+}
+
+impl Txn {
+    /// Whether both branches contain only ranges, so that the transaction needs no log entry.
+    pub fn is_read_only(&self) -> bool {
+        self.outermost().operations().all(|op| matches!(op, Op::Range(_)))
+    }
+
+    pub fn is_serializable(&self) -> bool {
+        self.outermost().operations().all(|op| matches!(op, Op::Range(range) if range.serializable))
+    }
+
+    pub fn may_put(&self) -> bool {
+        self.operations().any(|op| matches!(op, Op::Put(_)))
+    }
+
+    /// Whether it has puts, but only in nested transactions.
+    pub fn has_only_nested_puts(&self) -> bool {
+        self.may_put() && !self.outermost().operations().any(|op| matches!(op, Op::Put(_)))
+    }
+
+    /// Whether no compare or operation has a range end, so that it costs about as much as that many puts.
+    pub fn has_only_single_keys(&self) -> bool {
+        self.parts().iter().flat_map(|part| &part.compare).all(|compare| compare.range_end.is_empty())
+            && self.operations().all(|op| match op {
+                Op::Range(range) => range.range_end.is_empty(),
+                Op::DeleteRange(range) => range.range_end.is_empty(),
+                Op::Put(_) | Op::Txn(_) | Op::Unknown => true,
+            })
+    }
+}
+
+/// Checks that a range can be read at its revision. Unlike a standalone range, it fails for a negative revision below
+/// the compact revision.
+pub fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), Status> {
+    if revision == 0 {
+        Ok(())
+    } else if revision > view.revision() {
+        Err(grpc::FUTURE_REV)
+    } else if revision < view.compact_revision() {
+        Err(grpc::COMPACTED)
+    } else {
+        Ok(())
+    }
+}

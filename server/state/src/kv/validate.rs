@@ -1,0 +1,119 @@
+//! Stateless request validation, in etcd's order.
+
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use grpc::{Code, Status};
+
+use super::flat_txn::{MAX_LEVELS, Op, Part, TOO_DEEP, Txn};
+use super::overlap;
+
+const STREAM_SORT_ORDER: Status =
+    Status::fixed(Code::Unimplemented, "RangeStream does not support custom sort orders");
+const STREAM_FILTERS: Status =
+    Status::fixed(Code::Unimplemented, "RangeStream does not support revision filters");
+
+/// A range needs a key and valid sort options.
+pub fn check_range(request: &RangeRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(grpc::EMPTY_KEY);
+    }
+    if SortOrder::try_from(request.sort_order).is_err() || SortTarget::try_from(request.sort_target).is_err()
+    {
+        return Err(grpc::INVALID_SORT_OPTION);
+    }
+    Ok(())
+}
+
+/// A range stream needs key order and no revision filters.
+pub fn check_range_stream(request: &RangeRequest) -> Result<(), Status> {
+    check_range(request)?;
+    if !is_default_order(request) {
+        return Err(STREAM_SORT_ORDER);
+    }
+    if has_revision_filters(request) {
+        return Err(STREAM_FILTERS);
+    }
+    Ok(())
+}
+
+/// A put needs a key, and must not set a value or lease that it ignores.
+pub fn check_put(request: &PutRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(grpc::EMPTY_KEY);
+    }
+    if request.ignore_value && !request.value.is_empty() {
+        return Err(grpc::VALUE_PROVIDED);
+    }
+    if request.ignore_lease && request.lease != 0 {
+        return Err(grpc::LEASE_PROVIDED);
+    }
+    Ok(())
+}
+
+/// A delete needs a key.
+pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Status> {
+    if request.key.is_empty() { Err(grpc::EMPTY_KEY) } else { Ok(()) }
+}
+
+/// Checks a transaction's size, each operation, and that no branch writes a key twice.
+pub fn check_txn(request: &Txn, max_ops: usize) -> Result<(), Status> {
+    check_operations(request, max_ops)?;
+    overlap::check(request)
+}
+
+/// Checks the operations in order, because the first error is returned. A nested transaction may use only what its
+/// parents left of `budget`.
+fn check_operations(request: &Txn, budget: usize) -> Result<(), Status> {
+    let mut budget = check_part(request.outermost(), budget)?;
+    let mut here = request.outermost().operations();
+    let mut outer = Vec::new();
+    loop {
+        match here.next() {
+            Some(Op::Range(range)) => check_range(range)?,
+            Some(Op::Put(put)) => check_put(put)?,
+            Some(Op::DeleteRange(delete)) => check_delete(delete)?,
+            Some(Op::Txn(part)) => {
+                let part = &request.parts()[*part];
+                let left = check_part(part, budget)?;
+                // The entry adds a level around the request, and etcd exits on an entry that is too deep.
+                let level_in_entry = 2 * (outer.len() + 2);
+                if level_in_entry >= MAX_LEVELS && !part.compare.is_empty() {
+                    return Err(TOO_DEEP);
+                }
+                outer.push((std::mem::replace(&mut here, part.operations()), budget));
+                budget = left;
+            }
+            Some(Op::Unknown) => return Err(grpc::KEY_NOT_FOUND),
+            None => match outer.pop() {
+                Some(resumed) => (here, budget) = resumed,
+                None => return Ok(()),
+            },
+        }
+    }
+}
+
+/// Returns the remaining `budget` for this part's nested transactions.
+fn check_part(part: &Part, budget: usize) -> Result<usize, Status> {
+    let ops = part.compare.len().max(part.success.len()).max(part.failure.len());
+    if ops > budget {
+        return Err(grpc::TOO_MANY_OPS);
+    }
+    if part.compare.iter().any(|compare| compare.key.is_empty()) {
+        return Err(grpc::EMPTY_KEY);
+    }
+    Ok(budget - ops)
+}
+
+/// Whether keys are fetched in the requested order. With order NONE this is true for every target: etcd fetches in key
+/// order, and sorts only what it fetched.
+pub(super) fn is_default_order(request: &RangeRequest) -> bool {
+    request.sort_order == SortOrder::None as i32
+        || (request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Ascend as i32)
+}
+
+pub(super) fn has_revision_filters(request: &RangeRequest) -> bool {
+    request.min_mod_revision != 0
+        || request.max_mod_revision != 0
+        || request.min_create_revision != 0
+        || request.max_create_revision != 0
+}

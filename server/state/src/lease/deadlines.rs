@@ -1,0 +1,385 @@
+//! The expiry times of leases. The caller passes in the time.
+//!
+//! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
+//! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseCheckpoint;
+use api::leasepb;
+use mutants::fault;
+
+use super::checkpoint::{Checkpoint, CheckpointMode};
+
+/// The delay before the revocation of an expired lease is proposed again.
+const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A new leader spreads the deadlines to this rate, at which it can revoke them (`pacer.rs`). So a lease can be renewed
+/// until shortly before its revocation.
+const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Deadlines {
+    leases: HashMap<i64, Lease>,
+    /// (check time, lease id). The time is the deadline, or the next retry for an expired lease.
+    queue: BTreeSet<(Instant, i64)>,
+    /// The term in which this member is primary.
+    term: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Lease {
+    ttl: i64,
+    /// `None` while this member is not primary.
+    expiry: Option<Instant>,
+    check_at: Option<Instant>,
+    checkpoint: Checkpoint,
+}
+
+impl Lease {
+    fn due(&self, mode: CheckpointMode, now: Instant) -> Option<i64> {
+        self.checkpoint.due(mode, self.ttl, self.expiry?.checked_duration_since(now)?)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// Renewed, with this TTL in seconds.
+    Renewed(i64),
+    /// Renewed, but a new leader would give it less time. Clear the checkpoint in `term` before responding.
+    Checkpointed {
+        term: u64,
+    },
+    Unknown,
+    /// Expired, but not revoked yet. The response must wait for the revocation.
+    Expiring,
+    NotPrimary,
+}
+
+/// The TTL of a lease, in whole seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Remaining {
+    pub ttl: i64,
+    /// Seconds until the deadline, rounded toward zero; negative after it.
+    pub seconds: i64,
+}
+
+impl Deadlines {
+    pub(super) fn granted(&mut self, id: i64, ttl: i64, now: Instant) {
+        self.leases
+            .insert(id, Lease { ttl, expiry: None, check_at: None, checkpoint: Checkpoint::default() });
+        if self.term.is_some() {
+            self.set(id, now + seconds(ttl));
+        }
+    }
+
+    pub(super) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
+        *self = Deadlines { term: self.term, ..Deadlines::default() };
+        for lease in leases {
+            self.granted(lease.id, lease.ttl, now);
+            self.checkpointed(lease.id, lease.remaining_ttl);
+        }
+    }
+
+    /// Returns whether the lease existed.
+    pub(super) fn revoked(&mut self, id: i64) -> bool {
+        let Some(lease) = self.leases.remove(&id) else { return false };
+        if let Some(at) = lease.check_at {
+            self.queue.remove(&(at, id));
+        }
+        true
+    }
+
+    pub(super) fn term(&self) -> Option<u64> {
+        self.term
+    }
+
+    /// Makes this member primary, and sets all deadlines.
+    pub(super) fn promote(&mut self, term: u64, extend: Duration, now: Instant) {
+        self.term = Some(term);
+        let left = |lease: &Lease| seconds(lease.checkpoint.remaining_ttl(lease.ttl));
+        let mut due: Vec<(Instant, i64)> =
+            self.leases.iter().map(|(&id, lease)| (now + left(lease) + extend, id)).collect();
+        if due.len() > MAX_EXPIRIES_PER_SECOND {
+            due.sort_unstable();
+            spread(&mut due);
+        }
+        for (at, id) in due {
+            self.set(id, at);
+        }
+    }
+
+    /// Postpones the deadlines that are after `after`.
+    pub(super) fn postpone(&mut self, after: Instant, by: Duration) {
+        let later =
+            self.leases.iter().filter_map(|(&id, lease)| Some((id, lease.expiry.filter(|at| *at > after)?)));
+        for (id, at) in later.collect::<Vec<_>>() {
+            self.set(id, at + by);
+        }
+    }
+
+    pub(super) fn demote(&mut self) {
+        if self.term.take().is_none() {
+            return;
+        }
+        self.queue.clear();
+        for lease in self.leases.values_mut() {
+            lease.expiry = None;
+            lease.check_at = None;
+        }
+    }
+
+    pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
+        let Some(term) = self.term else { return Renewal::NotPrimary };
+        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
+        let is_expired = lease.expiry.is_some_and(|at| at <= now);
+        fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
+        if is_expired {
+            return Renewal::Expiring;
+        }
+        lease.checkpoint.renewed = true;
+        let (ttl, may_exist) = (lease.ttl, lease.checkpoint.may_exist());
+        self.set(id, now + seconds(ttl));
+        if may_exist { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.leases.len()
+    }
+
+    pub(super) fn checkpointed(&mut self, id: i64, seconds: i64) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.checkpoint.seconds = seconds;
+        }
+    }
+
+    /// Leases whose checkpoints are out of date.
+    pub(super) fn outdated(&self, mode: CheckpointMode, now: Instant) -> Vec<i64> {
+        self.leases.iter().filter(|(_, lease)| lease.due(mode, now).is_some()).map(|(&id, _)| id).collect()
+    }
+
+    /// Returns the checkpoint to propose for a lease. Until `end_checkpoint`, renewals assume that it exists.
+    pub(super) fn begin_checkpoint(
+        &mut self,
+        id: i64,
+        mode: CheckpointMode,
+        now: Instant,
+    ) -> Option<LeaseCheckpoint> {
+        let lease = self.leases.get_mut(&id)?;
+        let remaining_ttl = lease.due(mode, now)?;
+        lease.checkpoint.proposed = true;
+        Some(LeaseCheckpoint { id, remaining_ttl })
+    }
+
+    pub(super) fn end_checkpoint(&mut self, id: i64) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.checkpoint.proposed = false;
+        }
+    }
+
+    /// `None`: no such lease.
+    pub(super) fn remaining(&self, id: i64, now: Instant) -> Option<Remaining> {
+        let lease = self.leases.get(&id)?;
+        let seconds = match lease.expiry {
+            Some(at) if at >= now => (at - now).as_secs().cast_signed(),
+            Some(at) => -(now - at).as_secs().cast_signed(),
+            None => lease.ttl,
+        };
+        Some(Remaining { ttl: lease.ttl, seconds })
+    }
+
+    /// All leases, including expired ones that are not revoked yet.
+    pub(super) fn expiries(&self) -> Expiries {
+        Expiries(self.leases.iter().map(|(&id, l)| (l.expiry, id)).collect())
+    }
+
+    /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
+    pub(super) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
+        let mut found = Vec::new();
+        while found.len() < limit {
+            match self.queue.first().copied() {
+                Some((at, id)) if at <= now => {
+                    self.queue.remove(&(at, id));
+                    let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
+                    lease.check_at = Some(now + REVOKE_RETRY_INTERVAL);
+                    self.queue.insert((now + REVOKE_RETRY_INTERVAL, id));
+                    found.push(id);
+                }
+                _ => break,
+            }
+        }
+        found
+    }
+
+    fn set(&mut self, id: i64, at: Instant) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        if let Some(old) = lease.check_at.replace(at) {
+            self.queue.remove(&(old, id));
+        }
+        lease.expiry = Some(at);
+        self.queue.insert((at, id));
+    }
+}
+
+/// Delays sorted deadlines so that no second has more than [`MAX_EXPIRIES_PER_SECOND`].
+fn spread(due: &mut [(Instant, i64)]) {
+    let Some(&(mut window, _)) = due.first() else { return };
+    let mut in_window = 0;
+    for (at, _) in due {
+        if *at >= window + Duration::from_secs(1) {
+            window = *at;
+            in_window = 0;
+        } else if in_window == MAX_EXPIRIES_PER_SECOND {
+            window += Duration::from_secs(1);
+            in_window = 0;
+        }
+        *at = (*at).max(window);
+        in_window += 1;
+    }
+}
+
+/// A granted TTL is at most 9,000,000,000 s, which does not overflow an `Instant`.
+fn seconds(ttl: i64) -> Duration {
+    Duration::from_secs(ttl.max(0).unsigned_abs())
+}
+
+/// A copy of the deadlines, which can be sorted without the lessor's lock.
+pub(super) struct Expiries(Vec<(Option<Instant>, i64)>);
+
+impl Expiries {
+    pub(super) fn sorted_ids(mut self) -> Vec<i64> {
+        self.0.sort_unstable();
+        self.0.into_iter().map(|(_, id)| id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn leader(start: Instant) -> Deadlines {
+        let mut deadlines = Deadlines::default();
+        deadlines.promote(1, SECOND, start);
+        deadlines
+    }
+
+    #[test]
+    fn a_lease_is_renewed_and_expires() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(7, 10, start);
+        assert_eq!(d.remaining(7, start + SECOND / 2), Some(Remaining { ttl: 10, seconds: 9 }));
+        assert!(d.expired(500, start + 9 * SECOND).is_empty());
+        assert_eq!(d.renew(7, start + 9 * SECOND), Renewal::Renewed(10));
+        assert!(d.expired(500, start + 18 * SECOND).is_empty());
+        let end = start + 19 * SECOND;
+        assert_eq!(d.renew(7, end), Renewal::Expiring);
+        assert_eq!(d.expired(500, end), [7]);
+        // The retry comes after three seconds.
+        assert!(d.expired(500, end + 2 * SECOND).is_empty());
+        assert_eq!(d.remaining(7, end + SECOND * 3 / 2), Some(Remaining { ttl: 10, seconds: -1 }));
+        assert_eq!(d.expired(500, end + 3 * SECOND), [7]);
+        assert!(d.revoked(7));
+        assert!(!d.revoked(7));
+        assert_eq!(d.renew(7, end), Renewal::Unknown);
+        assert!(d.expired(500, end + 10 * SECOND).is_empty());
+    }
+
+    #[test]
+    fn only_the_primary_expires_leases() {
+        let start = Instant::now();
+        let mut d = Deadlines::default();
+        d.granted(1, 5, start);
+        assert!(d.expired(10, start + 100 * SECOND).is_empty());
+        assert_eq!(d.renew(1, start), Renewal::NotPrimary);
+        // A promotion restarts the full TTL, plus an election timeout.
+        let later = start + 100 * SECOND;
+        d.promote(1, SECOND, later);
+        assert!(d.expired(10, later + 5 * SECOND).is_empty());
+        assert_eq!(d.expired(10, later + 6 * SECOND), [1]);
+        d.demote();
+        assert!(d.expired(10, later + 100 * SECOND).is_empty());
+        assert_eq!(d.renew(1, later), Renewal::NotPrimary);
+    }
+
+    #[test]
+    fn a_new_leader_continues_from_the_checkpoint() {
+        let start = Instant::now();
+        let mut d = Deadlines::default();
+        let lease = |id, remaining_ttl| leasepb::Lease { id, ttl: 60, remaining_ttl };
+        d.replace(vec![lease(1, 20), lease(2, 0), lease(3, i64::MAX), lease(4, -1)], start);
+        d.promote(1, SECOND, start);
+        assert_eq!([1, 2, 3, 4].map(|id| d.remaining(id, start).unwrap().seconds), [21, 61, 61, 61]);
+    }
+
+    #[test]
+    fn a_renewal_waits_for_a_checkpoint_in_flight() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(7, 60, start);
+        let now = start + 20 * SECOND;
+        assert_eq!(d.outdated(CheckpointMode::Kept, now), [7]);
+        let checkpoint = d.begin_checkpoint(7, CheckpointMode::Kept, now).unwrap();
+        let held = Renewal::Checkpointed { term: 1 };
+        assert_eq!(d.renew(7, now), held);
+        d.checkpointed(7, checkpoint.remaining_ttl);
+        d.end_checkpoint(7);
+        assert_eq!(d.renew(7, now), held);
+        d.checkpointed(7, 0);
+        assert_eq!(d.renew(7, now), Renewal::Renewed(60));
+    }
+
+    #[test]
+    fn listing_is_by_deadline() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        for (id, ttl) in [(1, 30), (2, 10), (3, 20)] {
+            d.granted(id, ttl, start);
+        }
+        assert_eq!(d.expiries().sorted_ids(), [2, 3, 1]);
+        d.renew(2, start + 9 * SECOND + SECOND * 15);
+        assert_eq!(d.expiries().sorted_ids(), [2, 3, 1]);
+        d.renew(3, start + 15 * SECOND);
+        assert_eq!(d.expiries().sorted_ids(), [2, 1, 3]);
+    }
+
+    #[test]
+    fn a_scan_is_bounded() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        for id in 0..1200 {
+            d.granted(id, 2, start);
+        }
+        let end = start + 2 * SECOND;
+        assert_eq!(d.expired(500, end).len(), 500);
+        assert_eq!(d.expired(500, end).len(), 500);
+        assert_eq!(d.expired(500, end).len(), 200);
+    }
+
+    #[test]
+    fn a_new_leader_spreads_many_expiries() {
+        let start = Instant::now();
+        let mut d = Deadlines::default();
+        for id in 0..50_000 {
+            d.granted(id, 10 + id % 2, start);
+        }
+        d.promote(1, Duration::ZERO, start);
+        let mut due: Vec<Duration> = d.queue.iter().map(|(at, _)| *at - start).collect();
+        due.sort_unstable();
+        for (at, limit) in due.iter().zip(due.iter().skip(MAX_EXPIRIES_PER_SECOND)) {
+            assert!(*limit - *at >= SECOND, "{at:?} {limit:?}");
+        }
+        assert!(due[0] >= 10 * SECOND && due[49_999] <= 12 * SECOND);
+    }
+
+    #[test]
+    fn the_longest_lease_does_not_overflow() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(1, 9_000_000_000, start);
+        assert_eq!(d.remaining(1, start).unwrap().seconds, 9_000_000_000);
+    }
+}

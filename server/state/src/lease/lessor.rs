@@ -1,0 +1,299 @@
+//! The lessor shares lease deadlines between the apply stage, the event loops and the expiry task.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseCheckpoint;
+use api::leasepb;
+use grpc::Status;
+use mutants::fault;
+
+use super::CheckpointMode;
+use super::deadlines::{Deadlines, Remaining, Renewal};
+use crate::events;
+
+/// A source of the current time.
+pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
+
+/// An expired lease. It is revoked only in the term of the leader that detected the expiry, because a paused leader
+/// must not revoke a lease that its successor has renewed. Logs of format 1 contain this message.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ExpiredLease {
+    /// The lease id.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// The leader's term.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+}
+
+/// Tracks the TTLs of leases. Every call takes one short lock.
+pub struct Lessor {
+    clock: Clock,
+    /// The time that a new leader adds to every lease.
+    extend: Duration,
+    state: Mutex<State>,
+    /// Notified on close.
+    wakeup: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    deadlines: Deadlines,
+    /// The number of proposed revocations that have not ended.
+    in_flight: usize,
+    /// The leases of those revocations, and of failed ones that are not logged yet.
+    revoking: BTreeSet<i64>,
+    /// Why the last of them failed.
+    failure: Option<Status>,
+    /// The time at which the leases stop aging, if the running batch lasts that long.
+    pause_at: Option<Instant>,
+    closed: bool,
+}
+
+impl Lessor {
+    /// Creates a lessor that has no leases and is not primary. A new leader adds `election_timeout` to every lease.
+    pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
+        Lessor { clock, extend: election_timeout, state: Mutex::default(), wakeup: Condvar::new() }
+    }
+
+    pub fn now(&self) -> Instant {
+        (self.clock)()
+    }
+
+    /// The minimum TTL in seconds.
+    pub fn min_ttl(&self) -> i64 {
+        super::min_ttl_seconds(self.extend)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn granted(&self, id: i64, ttl: i64) {
+        let now = (self.clock)();
+        self.state().deadlines.granted(id, ttl, now);
+    }
+
+    /// Replaces all leases, at startup or after a snapshot.
+    pub fn replace(&self, leases: Vec<leasepb::Lease>) {
+        let now = (self.clock)();
+        self.state().deadlines.replace(leases, now);
+    }
+
+    pub fn revoked(&self, id: i64) {
+        let mut state = self.state();
+        state.deadlines.revoked(id);
+        state.revoking.remove(&id);
+    }
+
+    pub fn checkpointed(&self, id: i64, seconds: i64) {
+        self.state().deadlines.checkpointed(id, seconds);
+    }
+
+    /// This member is leader in `term`, and has applied all entries of earlier terms.
+    pub fn promote(&self, term: u64) {
+        let now = (self.clock)();
+        self.state().deadlines.promote(term, self.extend, now);
+    }
+
+    /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
+    pub fn batch_started(&self, now: Instant) {
+        self.state().pause_at = Some(now + self.extend);
+    }
+
+    pub fn batch_ended(&self) {
+        let mut state = self.state();
+        let Some(paused) = state.pause_at.take() else { return };
+        if let Some(pause) = (self.clock)().checked_duration_since(paused) {
+            state.deadlines.postpone(paused, pause);
+        }
+    }
+
+    /// This member is no longer leader.
+    pub fn demote(&self) {
+        fault!(Mutant::FormerLeaderKeepsLeases, return);
+        self.state().deadlines.demote();
+    }
+
+    /// The term in which this member is primary.
+    pub fn term(&self) -> Option<u64> {
+        self.state().deadlines.term()
+    }
+
+    pub fn is_primary(&self) -> bool {
+        self.term().is_some()
+    }
+
+    pub fn renew(&self, id: i64) -> Renewal {
+        let now = (self.clock)();
+        self.state().deadlines.renew(id, now)
+    }
+
+    pub fn count(&self) -> usize {
+        self.state().deadlines.count()
+    }
+
+    /// Leases whose checkpoints are out of date.
+    pub fn outdated(&self, mode: CheckpointMode) -> Vec<i64> {
+        let now = (self.clock)();
+        self.state().deadlines.outdated(mode, now)
+    }
+
+    /// Returns checkpoints for those `ids` that still need one. Propose them before any later renewal clears one.
+    pub fn begin_checkpoints(&self, ids: &[i64], mode: CheckpointMode) -> Vec<LeaseCheckpoint> {
+        let now = (self.clock)();
+        let mut state = self.state();
+        ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, mode, now)).collect()
+    }
+
+    /// The checkpoints were applied or rejected.
+    pub fn end_checkpoints(&self, ids: &[i64]) {
+        let mut state = self.state();
+        ids.iter().for_each(|&id| state.deadlines.end_checkpoint(id));
+    }
+
+    pub fn remaining(&self, id: i64) -> Option<Remaining> {
+        let now = (self.clock)();
+        self.state().deadlines.remaining(id, now)
+    }
+
+    /// All leases by deadline.
+    pub fn list(&self) -> Vec<i64> {
+        let expiries = self.state().deadlines.expiries();
+        expiries.sorted_ids()
+    }
+
+    /// Returns an expired lease. The caller proposes its revocation, and reports the outcome to `revocation_ended`. A
+    /// lease that still exists after three seconds is returned again.
+    pub fn next_expired(&self) -> Option<ExpiredLease> {
+        let now = (self.clock)();
+        let mut state = self.state();
+        let now = state.pause_at.map_or(now, |paused| paused.min(now));
+        let (term, id) = (state.deadlines.term()?, state.deadlines.expired(1, now).pop()?);
+        state.in_flight += 1;
+        state.revoking.insert(id);
+        Some(ExpiredLease { id, term })
+    }
+
+    /// Calls `next_expired` for all expired leases.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn scan(&self) -> Vec<ExpiredLease> {
+        std::iter::from_fn(|| self.next_expired()).collect()
+    }
+
+    pub fn revocations_in_flight(&self) -> usize {
+        self.state().in_flight
+    }
+
+    /// One proposed revocation was applied or rejected.
+    pub fn revocation_ended(&self, outcome: Result<(), Status>) {
+        let Some((leases, status)) = self.state().end_revocation(outcome) else { return };
+        events::storage::revocations_failed(leases, &status);
+    }
+
+    /// Sleeps for `limit`. Returns false after `close`, at once.
+    pub fn wait(&self, limit: Duration) -> bool {
+        let waited = self.wakeup.wait_timeout_while(self.state(), limit, |state| !state.closed);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.closed
+    }
+
+    /// Makes `wait` return false.
+    pub fn close(&self) {
+        self.state().closed = true;
+        self.wakeup.notify_all();
+    }
+}
+
+impl State {
+    /// Returns the leases whose revocation failed, with the last error. An outcome does not name its lease and may
+    /// overtake earlier ones, so these leases are known only when no revocation is in flight.
+    fn end_revocation(&mut self, outcome: Result<(), Status>) -> Option<(BTreeSet<i64>, Status)> {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.failure = outcome.err().or(self.failure.take());
+        if self.in_flight > 0 {
+            return None;
+        }
+        Some(std::mem::take(&mut self.revoking)).zip(self.failure.take())
+    }
+}
+
+impl std::fmt::Debug for Lessor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Lessor").field("primary", &self.is_primary()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lessor() -> (Lessor, Arc<Mutex<Instant>>) {
+        let clock = Arc::new(Mutex::new(Instant::now()));
+        let time = clock.clone();
+        let lessor = Lessor::new(Arc::new(move || *time.lock().unwrap()), Duration::from_secs(1));
+        lessor.promote(1);
+        (lessor, clock)
+    }
+
+    /// a lease is never reported as renewed while its revocation is in flight.
+    #[test]
+    fn renewing_an_expired_lease_waits_for_its_revocation() {
+        let (lessor, clock) = lessor();
+        lessor.granted(7, 2);
+        assert_eq!(lessor.renew(7), Renewal::Renewed(2));
+        *clock.lock().unwrap() += Duration::from_secs(2);
+        assert_eq!(lessor.renew(7), Renewal::Expiring);
+        lessor.revoked(7);
+        assert_eq!(lessor.renew(7), Renewal::Unknown);
+    }
+
+    #[test]
+    fn demotion_ends_the_wait_for_a_revocation() {
+        let (lessor, clock) = lessor();
+        lessor.granted(7, 2);
+        *clock.lock().unwrap() += Duration::from_secs(2);
+        assert_eq!(lessor.renew(7), Renewal::Expiring);
+        lessor.demote();
+        assert_eq!(lessor.renew(7), Renewal::NotPrimary);
+    }
+
+    #[test]
+    fn leases_age_for_only_one_election_timeout_of_a_long_batch() {
+        let (lessor, clock) = lessor();
+        let advance = |seconds| *clock.lock().unwrap() += Duration::from_secs(seconds);
+        [(1, 2), (2, 4), (3, 4)].into_iter().for_each(|(id, ttl)| lessor.granted(id, ttl));
+        advance(1);
+        lessor.batch_started(lessor.now());
+        advance(10);
+        assert_eq!(lessor.scan(), [ExpiredLease { id: 1, term: 1 }]);
+        lessor.batch_ended();
+        assert_eq!([1, 2].map(|id| lessor.renew(id)), [Renewal::Expiring, Renewal::Renewed(4)]);
+        advance(2);
+        assert_eq!(lessor.renew(3), Renewal::Expiring);
+    }
+
+    #[test]
+    fn wait_returns_false_after_close() {
+        let (lessor, _) = lessor();
+        assert!(lessor.wait(Duration::ZERO));
+        lessor.close();
+        assert!(!lessor.wait(Duration::from_secs(60)));
+    }
+
+    #[test]
+    fn failed_revocations_are_reported_by_lease_when_all_have_ended() {
+        let (lessor, clock) = lessor();
+        (1..=3).for_each(|id| lessor.granted(id, 2));
+        *clock.lock().unwrap() += Duration::from_secs(2);
+        assert_eq!(lessor.scan().len(), 3);
+        let end = |outcome| lessor.state().end_revocation(outcome);
+        // The newest proposal is rejected before the older ones are applied.
+        assert_eq!(end(Err(grpc::NO_SPACE)), None);
+        lessor.revoked(1);
+        assert_eq!(end(Ok(())), None);
+        lessor.revoked(2);
+        assert_eq!(end(Ok(())), Some(([3].into(), grpc::NO_SPACE)));
+    }
+}

@@ -1,0 +1,37 @@
+//! The state machine of a member, with its leases, maintenance and data directory. The server, the library `graven` and
+//! `graven-bench storage` all run it. It needs no async runtime and no network.
+//!
+//! ```text
+//!   local         a sole member inside a program: directory, log and state machine
+//!   apply         the deterministic state machine: applies committed entries to the store
+//!   maintenance   storage work between batches: checkpoints, compaction, defragmentation, scrubbing
+//!   kv  lease  cluster  alarm  compaction  auth     etcd's semantics and state
+//! ```
+//!
+//! Each layer uses only the layers below it. This crate is internal: programs use `graven`.
+
+#![expect(missing_docs, reason = "TEMPORARY")]
+
+pub mod alarm;
+pub mod apply;
+pub mod auth;
+pub mod cluster;
+pub mod compaction;
+pub mod data_dir;
+pub mod events;
+pub mod kv;
+pub mod lease;
+pub mod limits;
+#[cfg(wip)]
+pub mod local;
+pub mod maintenance;
+pub mod memory;
+pub mod metrics;
+pub mod storage;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod wal_method;
+pub mod watch_index;
+pub mod wire;
+
+pub use grpc as status;

@@ -1,0 +1,194 @@
+//! A low-priority thread for long reads: compaction hashes, read-ahead for maintenance slices, and scrubbing.
+//!
+//! It is separate from the writer thread, so that a long hash never delays a checkpoint.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
+
+use super::priority;
+use super::scrub::{Corruption, Scrubber};
+use crate::kv::CompactionHashes;
+
+enum Job {
+    Hash { before: View, reader: Reader, revision: i64, hashes: Arc<CompactionHashes> },
+    Warm { ahead: ReadAhead, reader: Reader },
+    Scrub(Box<Scrubber>),
+}
+
+enum Done {
+    Hash(Result<(), engine::Error>),
+    Warm(Result<ReadAhead, engine::Error>),
+    Damaged(Corruption, Box<Scrubber>),
+}
+
+/// The handle to the thread. The thread only reads, and exits some time after this is dropped.
+pub(super) struct Background {
+    jobs: Sender<Job>,
+    done: Receiver<Done>,
+    hashing: bool,
+    /// The hash to compute next.
+    waiting: Option<Job>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// A finished job that the maintainer must handle.
+pub(super) enum Completion {
+    Warmed(ReadAhead),
+    /// Scrubbing found corruption and stopped.
+    Damaged(Corruption, Box<Scrubber>),
+}
+
+/// Longer than any member runs.
+const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+impl Background {
+    pub(super) fn start() -> io::Result<Background> {
+        let (jobs, work) = channel::<Job>();
+        let (report, done) = channel();
+        let thread = thread::Builder::new().name("graven-background".into()).spawn(move || {
+            priority::lower(priority::BACKGROUND);
+            run(&work, &report);
+        })?;
+        Ok(Background { thread: Some(thread), ..Background::with(jobs, done) })
+    }
+
+    /// Waits until the thread has ended, which may take as long as a hash.
+    pub(super) fn join(self) {
+        let Background { jobs, done, thread, .. } = self;
+        drop((jobs, done));
+        // The thread only reads, so its panic changes nothing at a stop.
+        thread.map(JoinHandle::join);
+    }
+
+    fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
+        Background { jobs, done, hashing: false, waiting: None, thread: None }
+    }
+
+    /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
+    /// compactions outpace hashing, the ones in between get no hash and their views are released.
+    pub(super) fn hash(
+        &mut self,
+        before: View,
+        reader: Reader,
+        revision: i64,
+        hashes: Arc<CompactionHashes>,
+    ) {
+        let job = Job::Hash { before, reader, revision, hashes };
+        if std::mem::replace(&mut self.hashing, true) {
+            self.waiting = Some(job);
+        } else {
+            self.submit(job);
+        }
+    }
+
+    /// Reads ahead the pages that the next slices need, one range at a time.
+    pub(super) fn warm(&self, ahead: ReadAhead, reader: Reader) {
+        self.submit(Job::Warm { ahead, reader });
+    }
+
+    /// Starts scrubbing, which continues until it finds corruption.
+    pub(super) fn scrub(&self, scrubber: Box<Scrubber>) {
+        self.submit(Job::Scrub(scrubber));
+    }
+
+    fn submit(&self, job: Job) {
+        self.jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
+    }
+
+    pub(super) fn is_hashing(&self) -> bool {
+        self.hashing
+    }
+
+    /// Collects finished jobs, up to the first that the caller must handle.
+    pub(super) fn collect(&mut self) -> Result<Option<Completion>, engine::Error> {
+        loop {
+            match self.done.try_recv() {
+                Ok(Done::Hash(done)) => {
+                    done?;
+                    match self.waiting.take() {
+                        Some(job) => self.submit(job),
+                        None => self.hashing = false,
+                    }
+                }
+                Ok(Done::Warm(ahead)) => return Ok(Some(Completion::Warmed(ahead?))),
+                Ok(Done::Damaged(corruption, scrubber)) => {
+                    return Ok(Some(Completion::Damaged(corruption, scrubber)));
+                }
+                Err(TryRecvError::Empty) => return Ok(None),
+                Err(TryRecvError::Disconnected) => panic!("the background thread panicked"),
+            }
+        }
+    }
+}
+
+/// Runs until the job channel is closed.
+fn run(work: &Receiver<Job>, report: &Sender<Done>) {
+    let mut scrubber = None;
+    loop {
+        let wait = scrubber.as_deref().map_or(FOREVER, Scrubber::wait);
+        let done = match work.recv_timeout(wait) {
+            Ok(Job::Hash { before, reader, revision, hashes }) => {
+                Done::Hash(hashes.compute(before, &reader, revision))
+            }
+            Ok(Job::Warm { ahead, reader }) => Done::Warm(ahead.read(&reader.view(), READ_AHEAD_BYTES)),
+            Ok(Job::Scrub(given)) => {
+                scrubber = Some(given);
+                continue;
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {
+                let Some(mut running) = scrubber.take() else { continue };
+                match running.slice() {
+                    Ok(()) => {
+                        scrubber = Some(running);
+                        continue;
+                    }
+                    // Stop scrubbing until the corruption is handled.
+                    Err(corruption) => Done::Damaged(corruption, running),
+                }
+            }
+        };
+        if report.send(done).is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_most_one_hash_is_queued() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let (jobs, work) = channel();
+        let (report, done) = channel();
+        let mut background = Background::with(jobs, done);
+        for revision in 1..=100 {
+            let mut write = store.begin();
+            write.put(b"key", b"value", 0).unwrap();
+            write.finish().unwrap();
+            store.publish();
+            let reader = store.reader();
+            background.hash(reader.view(), reader, revision, Arc::default());
+        }
+        assert!(store.held_views().count() <= 2);
+        let submitted = || match work.try_recv() {
+            Ok(Job::Hash { revision, .. }) => Some(revision),
+            _ => None,
+        };
+        assert_eq!((submitted(), submitted()), (Some(1), None));
+        for (expected, hashing) in [(Some(100), true), (None, false)] {
+            report.send(Done::Hash(Ok(()))).unwrap();
+            assert!(background.collect().unwrap().is_none());
+            assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
+        }
+    }
+}

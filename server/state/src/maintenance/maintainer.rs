@@ -1,0 +1,362 @@
+//! Runs the engine's maintenance slices in the apply stage, and reports them to the observer and the log.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use engine::{
+    AutoDefragment, BackgroundWrite, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy,
+    DefragmentFinished, MaintenanceInput, MaintenanceOutput, Reader, Slice, SliceKind, Store, TimedSlice,
+};
+use mutants::fault;
+use replication::Maintenance;
+
+use super::background::{Background, Completion};
+use super::error::Error;
+use super::events::Event;
+use super::long_views::LongViews;
+use super::memory_pressure::MemoryPressure;
+use super::observer::Observer;
+use super::priority;
+use super::scrub::{Corruption, ScrubParts, Scrubber};
+use crate::events;
+use crate::kv::{CompactionHashes, StoreSizes};
+use crate::lease::Clock;
+
+/// The components of a [`Maintainer`].
+pub struct Parts {
+    /// When to checkpoint.
+    pub checkpoints: CheckpointPolicy,
+    /// Whether to defragment automatically.
+    pub auto_defragment: bool,
+    /// What to scrub, if scrubbing is on.
+    pub scrub: Option<ScrubParts>,
+    /// The clock.
+    pub clock: Clock,
+    /// Publishes the memory pressure.
+    pub gauge: Arc<MemoryPressure>,
+    /// A view that is held for this long causes a warning.
+    pub long_view: Duration,
+    /// Receives reports.
+    pub observer: Arc<dyn Observer>,
+}
+
+/// Runs checkpoints, compaction, defragmentation and scrubbing.
+pub struct Maintainer {
+    keeper: engine::Maintainer,
+    writer: BackgroundWriter,
+    background: Background,
+    /// Started at the next iteration, because the log may not be open before the first.
+    scrubber: Option<Box<Scrubber>>,
+    clock: Clock,
+    observer: Arc<dyn Observer>,
+    gauge: Arc<MemoryPressure>,
+    /// A defragmentation that has ended, until the host takes it.
+    defragmented: Option<DefragmentFinished>,
+    /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
+    log_corruption: Option<Box<Scrubber>>,
+    long_views: LongViews,
+    compacting_since: Option<Instant>,
+    /// The log is durable up to this index.
+    log_durable: u64,
+    /// A checkpoint that waits until the log is durable up to its applied index.
+    held_checkpoint: Option<(u64, BackgroundWrite)>,
+    /// The dirty bytes at which writes are rejected. The simulation lowers it.
+    pub full_bytes: usize,
+    compacted_records: u64,
+    #[cfg(feature = "testing")]
+    pub inline: super::inline::Inline,
+}
+
+impl Maintainer {
+    /// Starts the writer and background threads.
+    pub fn start(parts: Parts) -> io::Result<Maintainer> {
+        let Parts { checkpoints, auto_defragment, scrub, clock, gauge, long_view, observer } = parts;
+        let now = clock();
+        let scrubber =
+            scrub.map(|parts| Box::new(Scrubber::new(parts, Arc::clone(&clock), Arc::clone(&observer))));
+        let keeper =
+            engine::Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
+        let writes = Arc::clone(&observer);
+        let writer = BackgroundWriter::start(
+            "graven-writer",
+            keeper.rate(),
+            || priority::lower(priority::WRITER),
+            move |event| writes.writer(event),
+        )?;
+        Ok(Maintainer {
+            keeper,
+            writer,
+            background: Background::start()?,
+            scrubber,
+            defragmented: None,
+            log_corruption: None,
+            long_views: LongViews::new(long_view, now),
+            clock,
+            observer,
+            gauge,
+            compacting_since: None,
+            log_durable: u64::MAX,
+            held_checkpoint: None,
+            full_bytes: checkpoints.full(),
+            compacted_records: 0,
+            #[cfg(feature = "testing")]
+            inline: Default::default(),
+        })
+    }
+
+    /// Requests a defragmentation. A request during a run is served by that run.
+    pub fn defragment(&mut self) {
+        self.keeper.defragment();
+    }
+
+    /// Whether a defragmentation is requested or running.
+    pub fn is_defragmenting(&self) -> bool {
+        self.keeper.is_defragmenting()
+    }
+
+    /// Stops a defragmentation, and returns how long it ran.
+    pub fn stop_defragmenting(&mut self) -> Option<Duration> {
+        self.keeper.stop_defragmenting((self.clock)())
+    }
+
+    /// The defragmentation that has ended since the last call, if any.
+    pub fn take_defragmented(&mut self) -> Option<DefragmentFinished> {
+        self.defragmented.take()
+    }
+
+    /// Ends the threads and waits for them. Dropping does not wait for the one that only reads.
+    pub fn join(self) {
+        self.background.join();
+    }
+
+    /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
+    pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
+        #[cfg(feature = "testing")]
+        if self.inline.is_on() {
+            // The next iteration reports corruption.
+            return drop(hashes.compute(reader.view(), &reader, revision));
+        }
+        self.background.hash(reader.view(), reader, revision, hashes);
+    }
+
+    pub fn is_hashing(&self) -> bool {
+        self.background.is_hashing()
+    }
+
+    /// Whether so much dirty data is in memory that the member rejects writes.
+    pub fn is_full(&self, store: &Store) -> bool {
+        store.checkpoint_backlog().dirty_bytes >= self.full_bytes
+    }
+
+    /// Whether the member also rejects writes that free space.
+    pub fn is_exhausted(&self, store: &Store) -> bool {
+        store.checkpoint_backlog().dirty_bytes / 2 >= self.full_bytes
+    }
+
+    /// While checkpoints fail for lack of space: the bytes until memory is full, less an eighth for entries in flight.
+    pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
+        let left = || (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes) as u64;
+        self.keeper.is_out_of_space().then(left)
+    }
+
+    /// One iteration, of about a millisecond at most.
+    pub(crate) fn turn(
+        &mut self,
+        store: &mut Store,
+        sizes: &StoreSizes,
+        wants_checkpoint: bool,
+    ) -> Result<Maintenance, Error> {
+        if let Some(scrubber) = self.scrubber.take() {
+            self.background.scrub(scrubber);
+        }
+        let mut read = None;
+        while let Some(completion) = self.background.collect()? {
+            match completion {
+                Completion::Warmed(ahead) => read = Some(ahead),
+                Completion::Damaged(corruption, scrubber) => self.handle_corruption(corruption, scrubber)?,
+            }
+        }
+        let now = (self.clock)();
+        let given = MaintenanceInput {
+            written: self.writer.finished(),
+            read,
+            holds_compaction: self.background.is_hashing(),
+            wants_checkpoint: self.log_corruption.is_some() || wants_checkpoint,
+        };
+        #[cfg(feature = "testing")]
+        let given = self.inline.give(given, store)?;
+        let mut turn = self.keeper.step(store, given, &mut || (self.clock)())?;
+        self.observer.stepped(&turn);
+        if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
+        {
+            self.held_checkpoint = Some((store.applied().index, checkpoint));
+        }
+        turn.write = turn.write.or_else(|| self.release_checkpoint());
+        #[cfg(feature = "testing")]
+        let turn = self.inline.take(turn);
+        if self.gauge.set(turn.memory) {
+            self.observer.event(Event::MemoryLoad);
+        }
+        if self.long_views.is_due(now) {
+            self.report_long_views(store, now);
+        }
+        Ok(self.handle_outcome(turn, store, sizes))
+    }
+
+    pub fn log_durable(&mut self, index: u64) {
+        self.log_durable = index;
+    }
+
+    /// A member applies entries that only a quorum of others has written. A crash must not leave them in the database
+    /// without the log.
+    fn release_checkpoint(&mut self) -> Option<BackgroundWrite> {
+        let durable = self.log_durable;
+        fault!(Mutant::CheckpointAheadOfLog, let durable = u64::MAX);
+        self.held_checkpoint.take_if(|(applied, _)| *applied <= durable).map(|(_, checkpoint)| checkpoint)
+    }
+
+    /// Writes a last checkpoint, so that the database file is complete without the log. A full disk is no error, because
+    /// the log has every entry.
+    pub fn checkpoint_before_stop(&mut self, store: &mut Store) -> Result<(), Error> {
+        store.check_corruption()?;
+        if store.applied().index == 0 || store.applied().index > self.log_durable {
+            return Ok(());
+        }
+        if let Some(checkpoint) = self.release_checkpoint() {
+            self.writer.begin(checkpoint);
+        }
+        let mut outcome = self.keeper.finish(store, self.writer.wait(), (self.clock)())?;
+        store.publish();
+        if let Some(checkpoint) = self.keeper.begin_checkpoint(store, (self.clock)()) {
+            let written = checkpoint.run(&mut |_| ());
+            outcome = self.keeper.finish(store, Some(written), (self.clock)())?;
+        }
+        match outcome {
+            Some(BackgroundWriteOutcome::NoSpace { error, .. }) => {
+                tracing::warn!(%error, "no space for a last checkpoint; the newest changes are only in the log");
+            }
+            Some(outcome) => self.log_write_outcome(&outcome, store),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Records the outcome of an iteration, and passes its background work to the threads.
+    fn handle_outcome(&mut self, turn: MaintenanceOutput, store: &Store, sizes: &StoreSizes) -> Maintenance {
+        let mut maintenance = Maintenance { again_soon: turn.again, ..Maintenance::default() };
+        if let Some(writing) = turn.write {
+            self.writer.begin(writing);
+        }
+        if let Some(ahead) = turn.read {
+            self.background.warm(ahead, store.reader());
+        }
+        let next = store.durable_applied().index + 1;
+        if let Some(taken) = turn.taken {
+            maintenance.short_of_space =
+                matches!(taken, BackgroundWriteOutcome::NoRoom | BackgroundWriteOutcome::NoSpace { .. });
+            maintenance.release_before =
+                matches!(taken, BackgroundWriteOutcome::Checkpoint { .. }).then_some(next);
+            self.log_write_outcome(&taken, store);
+        }
+        if self.log_corruption.is_some() {
+            maintenance.log_damaged = true;
+            // Repeat this in every iteration: only the log's owner knows whether the checkpoint covers all its entries.
+            maintenance.release_before = Some(next);
+        }
+        turn.defragmenting.into_iter().for_each(events::storage::defragmenting);
+        if let Some(run) = turn.defragmented {
+            // Update the size first: a caller that was rejected for the quota retries immediately.
+            sizes.set(store);
+            events::storage::defragmented(&run);
+            self.defragmented = Some(run);
+        }
+        let timed = turn.slices.iter().find(|slice| slice.work == SliceKind::Compact);
+        if let (Some(slice), Some(timed)) = (turn.compacted, timed) {
+            self.count_compaction(slice, timed, store, sizes);
+        }
+        maintenance
+    }
+
+    /// A corrupt database stops the member. A corrupt log is replaced; see `scrub`.
+    fn handle_corruption(&mut self, corruption: Corruption, scrubber: Box<Scrubber>) -> Result<(), Error> {
+        self.observer.scrub_failed();
+        match corruption {
+            Corruption::Engine(error) => {
+                tracing::error!(%error, "stored bytes were read again and are damaged");
+                Err(error.into())
+            }
+            Corruption::Log(error) => {
+                tracing::error!(
+                    %error,
+                    "stored bytes of the log were read again and are damaged; nothing is written until the state is stored and the log begun anew"
+                );
+                self.log_corruption = Some(scrubber);
+                Ok(())
+            }
+        }
+    }
+
+    /// The corrupt part of the log is no longer needed.
+    pub fn log_restarted(&mut self) {
+        if let Some(mut scrubber) = self.log_corruption.take() {
+            tracing::warn!(
+                "the state is stored and the log begun anew, nothing is lost; the disk should be looked at"
+            );
+            scrubber.restart();
+            self.scrubber = Some(scrubber);
+            self.observer.event(Event::LogRenewed);
+        }
+    }
+
+    fn report_long_views(&mut self, store: &Store, now: Instant) {
+        self.observer.held_by_views(store.held_bytes());
+        for (view, age) in self.long_views.poll(store.held_views(), now) {
+            tracing::warn!(
+                revision = view.revision,
+                current_revision = store.revision(),
+                ?age,
+                "a view of the store is held for long: what it sees can't be used again"
+            );
+            self.observer.event(Event::LongView { revision: view.revision });
+        }
+    }
+
+    fn count_compaction(&mut self, slice: Slice, timed: &TimedSlice, store: &Store, sizes: &StoreSizes) {
+        self.compacted_records += slice.removed as u64;
+        let since = *self.compacting_since.get_or_insert(timed.began);
+        let total = slice.done.then(|| timed.ended - since);
+        self.observer.compacted(slice.removed as u64, timed.ended - timed.began, total);
+        if let Some(took) = total {
+            self.compacting_since = None;
+            let removed = std::mem::take(&mut self.compacted_records);
+            events::storage::compaction_finished(
+                store.compact_revision(),
+                took,
+                removed,
+                sizes.file_bytes(),
+                sizes.in_use_bytes(),
+            );
+        }
+    }
+
+    fn log_write_outcome(&self, taken: &BackgroundWriteOutcome, store: &Store) {
+        match taken {
+            BackgroundWriteOutcome::Checkpoint { had_no_space } => {
+                if *had_no_space {
+                    tracing::info!("there is space to store the state again");
+                }
+                events::storage::checkpoint_written(store.durable_applied());
+            }
+            BackgroundWriteOutcome::NoSpace { error, retry_in, is_first } => {
+                self.observer.checkpoint_without_space();
+                if *is_first {
+                    tracing::error!(%error, ?retry_in, "no space to store the state: what was written since stays in memory and log");
+                } else {
+                    tracing::debug!(%error, ?retry_in, "still no space to store the state");
+                }
+            }
+            BackgroundWriteOutcome::Extents | BackgroundWriteOutcome::NoRoom => {}
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Background maintenance of a member's storage: checkpoints, compaction, defragmentation and scrubbing.
+//!
+//! ```text
+//!  apply stage, between batches          graven-writer             graven-background
+//!  Maintainer: slices of about 1 ms      paced checkpoint writes   hashes at compactions
+//!    swap, compact, defragment      -->  begin ... done            prefetches pages for slices
+//!    begins and ends checkpoints    <--                            scrubbing
+//! ```
+//!
+//! All decisions depend only on numbers and times, and are tested that way. The engine (`engine::Maintainer`) decides what
+//! an iteration does, and when a checkpoint or defragmentation is due. This module adds the threads and logging
+//! (`maintainer`), paces scrubbing (`scrub_rate`), and detects long-lived views (`long_views`).
+//!
+//! A compaction or defragmentation slice touches only pages that the background thread has already read
+//! (`engine::ReadAhead`), because a read from the device would delay the next request.
+//!
+//! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
+//! and a slice is either part of the next checkpoint or lost entirely.
+
+mod background;
+mod error;
+mod events;
+#[cfg(feature = "testing")]
+mod inline;
+mod long_views;
+mod maintainer;
+mod memory_pressure;
+mod observer;
+pub mod priority;
+mod scrub;
+mod scrub_rate;
+
+pub use engine::CheckpointPolicy;
+pub use error::Error;
+pub use events::{Event, Events};
+pub use long_views::LONG_VIEW_THRESHOLD;
+pub use maintainer::{Maintainer, Parts};
+pub use memory_pressure::MemoryEffect;
+pub use memory_pressure::MemoryPressure;
+pub use observer::Observer;
+pub use scrub::ScrubParts;

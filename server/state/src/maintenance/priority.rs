@@ -1,0 +1,21 @@
+//! The niceness of background threads, which yield to the threads that serve requests.
+
+use rustix::process::setpriority_process;
+use rustix::thread::gettid;
+
+/// The checkpoint writer: below requests, but high enough that memory does not fill up.
+pub(super) const WRITER: i32 = 5;
+
+/// A snapshot thread: below requests, but it pins a view until it is done.
+pub const SNAPSHOT: i32 = 10;
+
+/// The background reader: runs when the CPU is otherwise idle.
+pub(super) const BACKGROUND: i32 = 15;
+
+/// Lowers the calling thread's priority; Linux accepts a thread id in place of a process id. A failure is harmless,
+/// because these threads are paced anyway.
+pub fn lower(niceness: i32) {
+    if let Err(error) = setpriority_process(Some(gettid()), niceness) {
+        tracing::debug!(%error, niceness, "a thread keeps its priority");
+    }
+}

@@ -1,0 +1,293 @@
+//! Scrubbing: rereads and verifies all stored data periodically, to find corruption while it can still be repaired.
+//!
+//! A pass reads the database's pages and then the log, in paced slices, and repeats after the interval. On corruption:
+//!
+//! - *In a database page.* The next request may need the page, so the member stops, as for any corruption of the
+//!   database. A restart reports the same error and leaves the file and the log unchanged.
+//! - *In the log.* The entries are still correct in memory, and perhaps nowhere else, so stopping would lose them. A
+//!   restart rejects a corrupt log, so new entries would not be safe either. The driver therefore rejects all proposals
+//!   (reads continue) until a checkpoint covers the whole log. The log then starts a new segment whose first frames
+//!   mark everything earlier as obsolete, recovery skips that part, and writes resume
+//!   (`replication::Maintenance::log_damaged`, `wal::Wal::release_all`). A member that is killed between the corruption
+//!   and the new segment cannot open its log; scrubbing shortens that window but cannot close it. The log output and
+//!   `graven_scrub_damage_total` alert the operator to the faulty disk.
+//!
+//! Only unreadable or wrong bytes count as corruption. After a lack of descriptors or memory, scrubbing backs off and
+//! retries.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use engine::{Pacer, Reader, ScrubCursor};
+
+use super::scrub_rate::{SLICE_BYTES, rate};
+use super::{Event, Observer};
+use crate::kv::StoreSizes;
+use crate::lease::Clock;
+
+/// What to scrub.
+pub struct ScrubParts {
+    /// The time between the starts of two passes.
+    pub interval: Duration,
+    /// Reads the database.
+    pub reader: Reader,
+    /// Reads the log.
+    pub log: wal::Scrub,
+    /// The size of the database. The log reports its own size.
+    pub sizes: Arc<StoreSizes>,
+}
+
+#[derive(Debug)]
+pub(super) enum Corruption {
+    Engine(engine::Error),
+    Log(wal::Error),
+}
+
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Why a slice could not be read.
+#[derive(Debug)]
+enum ScrubError {
+    Engine(engine::Error),
+    Log(wal::Error),
+}
+
+impl ScrubError {
+    /// Returns the corruption, or `Err` for a transient error.
+    fn classify(self) -> Result<Corruption, ScrubError> {
+        match self {
+            ScrubError::Engine(engine::Error::Io { ref source, .. }) if !is_media_error(source) => Err(self),
+            ScrubError::Log(wal::Error::Io { ref source, .. }) if !is_media_error(source) => Err(self),
+            ScrubError::Engine(error) => Ok(Corruption::Engine(error)),
+            ScrubError::Log(error) => Ok(Corruption::Log(error)),
+        }
+    }
+}
+
+impl std::fmt::Display for ScrubError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            ScrubError::Engine(error) => error.fmt(f),
+            ScrubError::Log(error) => error.fmt(f),
+        }
+    }
+}
+
+/// The errors for an unreadable device or a corrupt file system.
+fn is_media_error(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let medium = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::UCLEAN, Errno::BADMSG];
+    Errno::from_io_error(error).is_some_and(|errno| medium.contains(&errno))
+}
+
+pub(super) struct Scrubber {
+    parts: ScrubParts,
+    clock: Clock,
+    observer: Arc<dyn Observer>,
+    pass: Option<Pass>,
+    due: Instant,
+}
+
+struct Pass {
+    started: Instant,
+    pace: Pacer,
+    bytes: u64,
+    phase: Phase,
+}
+
+enum Phase {
+    Engine(ScrubCursor),
+    Log,
+}
+
+impl Scrubber {
+    pub(super) fn new(parts: ScrubParts, clock: Clock, observer: Arc<dyn Observer>) -> Scrubber {
+        let due = clock();
+        Scrubber { parts, clock, observer, pass: None, due }
+    }
+
+    /// Discards the current pass, after its corruption was handled.
+    pub(super) fn restart(&mut self) {
+        self.pass = None;
+        self.due = (self.clock)();
+    }
+
+    /// How long until the next slice.
+    pub(super) fn wait(&self) -> Duration {
+        self.due.saturating_duration_since((self.clock)())
+    }
+
+    pub(super) fn slice(&mut self) -> Result<(), Corruption> {
+        let Err(error_kind) = self.read() else { return Ok(()) };
+        let transient = match error_kind.classify() {
+            Ok(corruption) => return Err(corruption),
+            Err(transient) => transient,
+        };
+        tracing::warn!(error = %transient, retry_in = ?RETRY_DELAY, "could not read what is stored to verify it");
+        self.due = (self.clock)() + RETRY_DELAY;
+        Ok(())
+    }
+
+    fn read(&mut self) -> Result<(), ScrubError> {
+        let now = (self.clock)();
+        let parts = &mut self.parts;
+        let pass = match &mut self.pass {
+            Some(pass) => pass,
+            none => {
+                let stored = parts.sizes.file_bytes() + parts.log.log_bytes().map_err(ScrubError::Log)?;
+                none.insert(Pass {
+                    started: now,
+                    pace: Pacer::new(rate(stored, parts.interval), now),
+                    bytes: 0,
+                    phase: Phase::Engine(ScrubCursor::default()),
+                })
+            }
+        };
+        let (bytes, done) = match &mut pass.phase {
+            Phase::Engine(cursor) => {
+                let progress =
+                    parts.reader.view().scrub_slice(cursor, SLICE_BYTES).map_err(ScrubError::Engine)?;
+                if progress.done {
+                    pass.phase = Phase::Log;
+                }
+                (progress.bytes, false)
+            }
+            Phase::Log => {
+                let progress = parts.log.slice(SLICE_BYTES as u64).map_err(ScrubError::Log)?;
+                (progress.bytes, progress.round_done)
+            }
+        };
+        self.observer.scrubbed(bytes);
+        pass.bytes += bytes;
+        let now = (self.clock)();
+        self.due = now + pass.pace.pause(bytes, now);
+        if done {
+            let took = now.saturating_duration_since(pass.started);
+            tracing::info!(bytes = pass.bytes, ?took, "verified everything stored");
+            self.observer.event(Event::Verified { bytes: pass.bytes });
+            self.due = (pass.started + parts.interval).max(self.due);
+            self.pass = None;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Mutex;
+
+    use fake_disk::Hooked;
+
+    use super::*;
+
+    /// A log of a few MiB in a 64 MiB segment, an empty store, and a stopped clock, so that `wait` is the scrubber's
+    /// own delay.
+    fn scrubber(dir: &Path, interval: Duration, io: Arc<dyn wal::Io>) -> Scrubber {
+        let file = engine::OsFile::open(&dir.join("db")).unwrap();
+        let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let options = wal::Options {
+            fill: wal::Fill::Allocate,
+            upkeep: wal::Maintenance::Inline,
+            ..wal::Options::default()
+        };
+        let watch = options.watch.clone();
+        let (metadata, start) = (wal::Metadata("test".into()), wal::Start::default());
+        let mut log =
+            wal::Wal::create(dir, Arc::new(wal::OsIo::default()), metadata, start, options).unwrap();
+        for index in 1..=4 {
+            let entry = wal::Entry { index, term: 1, kind: 0, data: vec![7; 1 << 20].into() };
+            let hard_state = Some(wal::HardState { term: 1, vote: 1, commit: 0 });
+            log.append(&wal::Batch { entries: &[entry], hard_state }).unwrap();
+        }
+        let parts = ScrubParts {
+            interval,
+            reader: store.reader(),
+            log: wal::Scrub::new(dir, io, watch),
+            sizes: Arc::new(StoreSizes::default()),
+        };
+        let now = Instant::now();
+        let clock: Clock = Arc::new(move || now);
+        Scrubber::new(parts, clock, Arc::new(()))
+    }
+
+    fn is_in_log(scrubber: &Scrubber) -> bool {
+        matches!(&scrubber.pass, Some(Pass { phase: Phase::Log, .. }))
+    }
+
+    /// The scrubber's delay after its first slice of the log.
+    fn pause_in_the_log(interval: Duration) -> Duration {
+        let dir = tempfile::tempdir().unwrap();
+        let mut scrubber = scrubber(dir.path(), interval, Arc::new(wal::OsIo::default()));
+        for _ in 0..10 {
+            let began_in_log = is_in_log(&scrubber);
+            scrubber.slice().unwrap();
+            if began_in_log {
+                assert!(is_in_log(&scrubber), "there is more of the log");
+                return scrubber.wait();
+            }
+        }
+        panic!("the scrub never reaches the log");
+    }
+
+    /// The number of operations until one fails, and its errno.
+    type Fault = Arc<Mutex<Option<(usize, i32)>>>;
+
+    fn step(fault: &Fault) -> io::Result<()> {
+        let mut fault = fault.lock().unwrap();
+        let Some((left, errno)) = *fault else { return Ok(()) };
+        *fault = (left > 0).then(|| (left - 1, errno));
+        if left == 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(()) }
+    }
+
+    #[test]
+    fn only_media_errors_count_as_corruption() {
+        const EIO: i32 = 5;
+        const ENOMEM: i32 = 12;
+        const EMFILE: i32 = 24;
+        let dir = tempfile::tempdir().unwrap();
+        let fault = Fault::default();
+        let fails = Arc::clone(&fault);
+        let io = Arc::new(Hooked::new(move |_| step(&fails)));
+        let interval = Duration::from_secs(60);
+        let mut scrubber = scrubber(dir.path(), interval, io);
+        for errno in [EMFILE, ENOMEM] {
+            let mut retries = 0;
+            for operations in 0..4 {
+                *fault.lock().unwrap() = Some((operations, errno));
+                for _ in 0..4 {
+                    scrubber.slice().unwrap();
+                    retries += u64::from(scrubber.wait() >= RETRY_DELAY);
+                }
+            }
+            assert!(retries >= 3, "{retries} rests for {errno}");
+        }
+        // Scrubbing continues afterward.
+        *fault.lock().unwrap() = None;
+        scrubber.restart();
+        while !is_in_log(&scrubber) {
+            scrubber.slice().unwrap();
+        }
+        while is_in_log(&scrubber) {
+            scrubber.slice().unwrap();
+        }
+        *fault.lock().unwrap() = Some((4, EIO));
+        let corruption = (0..10).find_map(|_| scrubber.slice().err());
+        assert!(
+            matches!(corruption, Some(Corruption::Log(wal::Error::Io { operation: "read", .. }))),
+            "{corruption:?}"
+        );
+    }
+
+    #[test]
+    fn the_rate_covers_the_log() {
+        // Without the log's bytes the rate would be the minimum, 1 MiB a second.
+        let slice_seconds = SLICE_BYTES as f64 / f64::from(32 << 20);
+        let pause = pause_in_the_log(Duration::from_secs(2));
+        assert!(pause.as_secs_f64() < 2.0 * slice_seconds, "{pause:?} after a slice");
+        // A longer interval lowers the rate.
+        let pause = pause_in_the_log(Duration::from_secs(60));
+        assert!(pause.as_secs_f64() > 3.0 * slice_seconds, "{pause:?} after a slice");
+    }
+}

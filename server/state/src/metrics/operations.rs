@@ -1,0 +1,37 @@
+//! Counts key operations as etcd does: by store transaction, each of which may have several operations.
+//!
+//! `apply` accumulates a batch, which is reported once; a read is reported by itself.
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Operations {
+    /// Ranges, including reads for a compare or a previous value.
+    pub ranges: u64,
+    pub puts: u64,
+    /// Delete operations, regardless of how many keys each removed.
+    pub deletes: u64,
+    /// Bytes of the keys and values put.
+    pub put_bytes: u64,
+}
+
+/// Operations that are not reported yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Executed {
+    pub operations: Operations,
+    /// Transactions of more than one operation.
+    pub txns: u64,
+}
+
+impl Executed {
+    pub fn add(&mut self, one: Operations) {
+        let Operations { ranges, puts, deletes, put_bytes } = one;
+        self.txns += u64::from(ranges + puts + deletes > 1);
+        self.operations.ranges += ranges;
+        self.operations.puts += puts;
+        self.operations.deletes += deletes;
+        self.operations.put_bytes += put_bytes;
+    }
+
+    pub fn has_puts(&self) -> bool {
+        self.operations.puts > 0
+    }
+}

@@ -1,0 +1,201 @@
+//! Opens a member's log and database, or creates both, and checks that they belong together.
+//!
+//! The log is created first, so a database without a log always means that the log was lost, along with the writes
+//! acknowledged since the last checkpoint.
+//!
+//! A rejected member's state and entries stay unchanged. Opening a database that has a state writes nothing, and neither
+//! does the replay, so such a database is opened before the log is verified. Any other database file is touched only
+//! afterward. An intact log may have its spare segments rearranged even if its state is rejected.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::{OsFile, Store, SystemBucket};
+use replication::{LogOpener, Position};
+use tracing::{info, warn};
+
+use crate::data_dir::{DataDir, DataDirError};
+
+/// Why the log and the database cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+pub enum StorageError {
+    #[error("cannot {action} {path}")]
+    Io { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("cannot open {path}")]
+    Database { path: PathBuf, source: engine::Error },
+    #[error(transparent)]
+    Log(replication::Error),
+    #[error("{database} and {log}")]
+    Mismatch { database: PathBuf, log: PathBuf, source: replication::Error },
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(
+        "{database} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
+         not in its log: restore it again, or put the database back"
+    )]
+    DataLost { database: PathBuf, revision: i64, restored: i64 },
+    #[error(
+        "{database} was restored, but the log in {log} is from before: they do not belong together; move that log away, \
+         and restore again with the member's --wal-dir"
+    )]
+    LogBeforeRestore { database: PathBuf, log: PathBuf },
+    #[error(
+        "{database} does not know member {member_id:x}, whose log is in {log}: they do not belong together"
+    )]
+    ForeignDatabase { database: PathBuf, member_id: u64, log: PathBuf },
+}
+
+impl StorageError {
+    /// Adds both paths if the log and the database do not match, or one of them is malformed.
+    pub fn of_log(error: replication::Error, data_dir: &DataDir) -> StorageError {
+        use replication::Error::{LogBehindCommit, LogBehindState, Malformed, StateBehindLog, TermMismatch};
+        match error {
+            LogBehindCommit { .. }
+            | LogBehindState { .. }
+            | Malformed { .. }
+            | StateBehindLog { .. }
+            | TermMismatch { .. } => StorageError::Mismatch {
+                database: data_dir.engine_file(),
+                log: data_dir.wal_dir().to_owned(),
+                source: error,
+            },
+            error => StorageError::Log(error),
+        }
+    }
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {
+    move |source| StorageError::Io { action, path: path.to_owned(), source }
+}
+
+fn unreadable(path: &Path) -> impl FnOnce(engine::Error) -> StorageError {
+    move |source| StorageError::Database { path: path.to_owned(), source }
+}
+
+/// Where the database is.
+#[derive(Clone)]
+pub enum DatabaseFile {
+    /// In the data directory. The function sets the file's options.
+    InDirectory(fn(OsFile) -> OsFile),
+    /// Elsewhere, for tests. An empty file counts as a missing one.
+    Given(Arc<dyn engine::File>),
+}
+
+/// The state of the files before the log is opened.
+pub struct Stored<'d> {
+    data_dir: &'d DataDir,
+    io: Arc<dyn wal::Io>,
+    file: DatabaseFile,
+    /// False for a new member.
+    pub has_log: bool,
+    /// The last entry in the database.
+    pub applied: Position,
+    /// The data up to this revision came from a restore, and is not in the log.
+    restored: Option<i64>,
+}
+
+impl<'d> Stored<'d> {
+    /// Fails if the log is missing or the database is unreadable. Writes nothing.
+    pub fn find(
+        data_dir: &'d DataDir,
+        io: Arc<dyn wal::Io>,
+        file: DatabaseFile,
+    ) -> Result<Stored<'d>, StorageError> {
+        let (path, log) = (data_dir.engine_file(), data_dir.wal_dir());
+        let has_log = wal::exists(log, &*io).map_err(failed("list", log))?;
+        let restored = files::restored(log).map_err(failed("read", &log.join(files::RESTORED)))?;
+        let has_database = match &file {
+            DatabaseFile::Given(file) => file.len().map(|bytes| bytes > 0),
+            DatabaseFile::InDirectory(_) => match path.symlink_metadata() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                found => found.map(|_| true),
+            },
+        };
+        let applied = if !has_database.map_err(failed("open", &path))? {
+            check_restored(&path, 0, restored)?;
+            if has_log {
+                warn!(path = %path.display(), "the database is missing; rebuilding it if the log is complete");
+            }
+            Ok(engine::Applied::default())
+        } else if !has_log {
+            return Err(DataDirError::NoLog { engine: path, wal: log.to_owned() }.into());
+        } else {
+            match &file {
+                DatabaseFile::Given(file) => engine::applied(&**file),
+                DatabaseFile::InDirectory(configure) => {
+                    engine::applied(&configure(OsFile::open_read_only(&path).map_err(failed("open", &path))?))
+                }
+            }
+        };
+        let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
+        Ok(Stored { data_dir, io, file, has_log, applied: Position { index, term }, restored })
+    }
+
+    /// Reads the headers of the log, or creates it.
+    pub fn begin_log(&self, config: &replication::Config) -> Result<LogOpener, StorageError> {
+        LogOpener::begin(config, Arc::clone(&self.io), self.applied).map_err(StorageError::Log)
+    }
+
+    /// Opens the database, or creates it.
+    pub fn open_database(self, mut opener: LogOpener) -> Result<(Store, LogOpener), StorageError> {
+        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
+        if self.applied.index == 0 {
+            opener = opener.verify().map_err(|error| StorageError::of_log(error, data_dir))?;
+        }
+        let file = match self.file {
+            DatabaseFile::Given(file) => file,
+            DatabaseFile::InDirectory(configure) => {
+                let file = configure(OsFile::open(&path).map_err(failed("open", &path))?);
+                data_dir.sync_entries()?;
+                info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
+                Arc::new(file)
+            }
+        };
+        let store = Store::open(file, engine::Options::default()).map_err(unreadable(&path))?;
+        check_restored(&path, store.revision(), self.restored)?;
+        if files::is_of_another_restore(self.applied.index, store.revision(), self.restored) {
+            return Err(StorageError::LogBeforeRestore {
+                database: path,
+                log: data_dir.wal_dir().to_owned(),
+            });
+        }
+        if let Some(reason) = store.open_info().fell_back {
+            let generation = store.open_info().generation;
+            warn!(path = %path.display(), generation, reason, "one of the two states in the database can't be read; opened the other");
+        }
+        Ok((store, opener))
+    }
+}
+
+fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<(), StorageError> {
+    match restored {
+        Some(restored) if revision < restored => {
+            Err(StorageError::DataLost { database: path.to_owned(), revision, restored })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the database lists the member as current or removed.
+pub fn lists_member(store: &Store, member_id: u64) -> Result<bool, engine::Error> {
+    let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
+    Ok(has(SystemBucket::Members)? || has(SystemBucket::MembersRemoved)?)
+}
+
+/// The log and the database must belong to the same member. The database lists the member after the first applied
+/// entry, so this does not hold for a member that joined and is still applying older entries.
+pub fn reject_foreign_database(
+    store: &Store,
+    opener: LogOpener,
+    data_dir: &DataDir,
+) -> Result<LogOpener, StorageError> {
+    let (member_id, database) = (opener.identity().member_id, data_dir.engine_file());
+    if store.applied().index == 0 || lists_member(store, member_id).map_err(unreadable(&database))? {
+        return Ok(opener);
+    }
+    // A log that contains a foreign segment is reported as corrupt instead.
+    opener.verify().map_err(|error| StorageError::of_log(error, data_dir))?;
+    Err(StorageError::ForeignDatabase { database, member_id, log: data_dir.wal_dir().to_owned() })
+}

@@ -1,0 +1,45 @@
+//! Builds messages with gRPC's prefix, a flag byte and a four-byte length, in a reusable buffer (an arena).
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+/// The size of the compression flag and the length.
+pub const PREFIX_BYTES: usize = 5;
+
+/// An arena that has grown beyond this size is replaced.
+const MAX_ARENA_BYTES: usize = 64 << 10;
+
+/// Clears the arena and reserves the prefix. The caller then appends the message.
+#[inline]
+pub fn begin(arena: &mut BytesMut) {
+    arena.clear();
+    arena.put_bytes(0, PREFIX_BYTES);
+}
+
+/// Fills in the prefix and splits the bytes off. `tail_bytes` more bytes of the message are sent from elsewhere.
+#[inline]
+pub fn finish(arena: &mut BytesMut, tail_bytes: usize) -> Bytes {
+    let length = arena.len() - PREFIX_BYTES + tail_bytes;
+    let mut prefix = &mut arena[1..PREFIX_BYTES];
+    prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
+    take(arena)
+}
+
+/// Encodes a whole message with its prefix. Allocates only if the arena lacks capacity.
+pub fn encode(message: &impl prost::Message, arena: &mut BytesMut) -> Bytes {
+    arena.clear();
+    arena.reserve(PREFIX_BYTES + message.encoded_len());
+    begin(arena);
+    message.encode_raw(arena);
+    finish(arena, 0)
+}
+
+/// Splits the frame off. After a large message the arena is replaced, because its remainder would keep the whole
+/// allocation alive.
+#[inline]
+fn take(arena: &mut BytesMut) -> Bytes {
+    let built = arena.split().freeze();
+    if built.len() + arena.capacity() > MAX_ARENA_BYTES {
+        *arena = BytesMut::new();
+    }
+    built
+}
