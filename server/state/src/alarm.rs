@@ -16,6 +16,7 @@ use prost::Message;
 pub struct ActiveAlarms(Vec<AlarmMember>);
 
 impl ActiveAlarms {
+    /// Reads the stored alarms.
     pub fn load(contents: Contents<'_>) -> Result<ActiveAlarms, engine::Error> {
         let stored = contents.system_range(SystemBucket::Alarm)?.into_iter();
         // The page passed its checksum, so the key decodes.
@@ -25,23 +26,28 @@ impl ActiveAlarms {
         Ok(ActiveAlarms(alarms))
     }
 
+    /// Every active alarm.
     pub fn all(&self) -> &[AlarmMember] {
         &self.0
     }
 
+    /// Whether this member has this alarm.
     pub fn has(&self, alarm: &AlarmMember) -> bool {
         self.0.contains(alarm)
     }
 
+    /// Whether any member has an alarm of this kind.
     pub fn any(&self, kind: AlarmType) -> bool {
         self.0.iter().any(|alarm| alarm.alarm == kind as i32)
     }
 }
 
+/// Stores an alarm as active.
 pub fn store_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Alarm, &alarm.encode_to_vec(), b"")
 }
 
+/// Removes a stored alarm.
 pub fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_delete(SystemBucket::Alarm, &alarm.encode_to_vec()).map(drop)
 }
@@ -56,6 +62,7 @@ impl Alarms {
         self.0.load_full()
     }
 
+    /// Publishes the active alarms.
     pub fn set(&self, raised: Arc<ActiveAlarms>) {
         self.0.store(raised);
     }

@@ -42,6 +42,7 @@ impl<T> Default for Index<T> {
 }
 
 impl<T: Copy + Eq> Index<T> {
+    /// Adds a watcher of a range.
     pub fn insert(&mut self, range: &KeyRange, watcher: T) {
         let end = match &range.end {
             End::Single => {
@@ -71,6 +72,7 @@ impl<T: Copy + Eq> Index<T> {
         self.ranges.insert(key, number);
     }
 
+    /// Removes a watcher that was added with this range.
     pub fn remove(&mut self, range: &KeyRange, watcher: T) {
         let end = match &range.end {
             End::Single => {
@@ -102,6 +104,7 @@ impl<T: Copy + Eq> Index<T> {
         }
     }
 
+    /// Whether there is no watcher.
     pub fn is_empty(&self) -> bool {
         self.exact.is_empty() && self.ranges.is_empty()
     }

@@ -26,6 +26,7 @@ pub struct ApplyError {
 /// A snapshot that cannot replace this member's state.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
+    /// The received database could not be made the member's own.
     #[error("the received database cannot be put in place")]
     NotPersisted(#[source] std::io::Error),
     /// The pairs are (applied index, revision).
@@ -33,11 +34,20 @@ pub enum InstallError {
         "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
         received.0, received.1, own.0, own.1
     )]
-    Stale { at: u64, own: (u64, i64), received: (u64, i64) },
+    Stale {
+        /// The index of the snapshot.
+        at: u64,
+        /// Of this member.
+        own: (u64, i64),
+        /// Of the snapshot.
+        received: (u64, i64),
+    },
+    /// The received database is corrupt.
     #[error(transparent)]
     Damaged(#[from] engine::Error),
 }
 
+/// The error that a client gets for a rejected proposal.
 pub fn rejection(why: RejectReason) -> Status {
     match why {
         RejectReason::NoLeader | RejectReason::NotLeader => grpc::NO_LEADER,

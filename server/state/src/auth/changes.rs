@@ -41,6 +41,7 @@ pub fn check_name(name: &str) -> Result<(), Status> {
     if name.len() > MAX_NAME_BYTES { Err(grpc::REQUEST_TOO_LARGE) } else { Ok(()) }
 }
 
+/// Validates a new role before it is proposed.
 pub fn check_role_add(request: &AuthRoleAddRequest) -> Result<(), Status> {
     check_name(&request.name)
 }

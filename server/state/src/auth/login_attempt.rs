@@ -6,13 +6,16 @@ use std::sync::Arc;
 /// A login's user, source address and password.
 #[derive(Clone, Debug)]
 pub struct LoginAttempt {
+    /// The name that was given.
     pub user: Arc<str>,
+    /// The client's address, if it has one.
     pub from: Option<IpAddr>,
     /// A keyed hash of the user and the password.
     pub fingerprint: [u8; 32],
 }
 
 impl LoginAttempt {
+    /// The key of the rate limit for one user at one address.
     pub fn user_at_address(&self) -> (Arc<str>, Option<IpAddr>) {
         (Arc::clone(&self.user), self.source())
     }

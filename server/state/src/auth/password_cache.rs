@@ -17,6 +17,7 @@ const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
 /// With more addresses than this, the list is cleared.
 const MAX_ADDRESSES: usize = 4096;
 
+/// The verified password of one user.
 #[derive(Debug, Default)]
 pub struct PasswordCache {
     fingerprint: Option<[u8; 32]>,
@@ -26,6 +27,7 @@ pub struct PasswordCache {
 }
 
 impl PasswordCache {
+    /// Remembers a password that was verified.
     pub fn learn(&mut self, attempt: &LoginAttempt) {
         self.fingerprint = Some(attempt.fingerprint);
         if self.known_addresses.len() > MAX_ADDRESSES {

@@ -35,17 +35,22 @@ type LazyContents<'a, 'v> = &'a dyn Fn() -> Contents<'v>;
 /// A snapshot of the users and roles.
 #[derive(Clone, Debug)]
 pub struct AuthPolicy {
+    /// Whether authentication is enabled.
     pub enabled: bool,
     /// Increases with every change of a user or role.
     pub revision: u64,
     /// Increases when a permission may have been revoked.
     pub revocations: u64,
+    /// The users by name.
     pub users: BTreeMap<Arc<str>, Arc<User>>,
+    /// The roles by name.
     pub roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
 }
 
+/// A user with its cached permissions.
 #[derive(Debug)]
 pub struct User {
+    /// etcd's stored record.
     pub record: authpb::User,
     pub(super) password_state: Arc<PasswordState>,
     merged_permissions: OnceLock<MergedPermissions>,
@@ -61,6 +66,7 @@ struct MergedPermissions {
 /// The user in a log entry's header. An anonymous caller has an empty name and revision 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Principal<'a> {
+    /// The user's name.
     pub name: &'a str,
     /// The auth revision at which the request was admitted.
     pub revision: u64,
@@ -84,25 +90,30 @@ impl User {
         self.password_state.cache()
     }
 
+    /// A user without cached state.
     pub fn new(record: authpb::User) -> User {
         User { record, password_state: Arc::default(), merged_permissions: OnceLock::new() }
     }
 
+    /// The same user and password with other roles.
     pub fn with_roles(&self, roles: Vec<String>) -> User {
         let record = authpb::User { roles, ..self.record.clone() };
         User { record, password_state: Arc::clone(&self.password_state), merged_permissions: OnceLock::new() }
     }
 
+    /// Whether the role is granted to the user.
     pub fn has_role(&self, role: &str) -> bool {
         self.record.roles.iter().any(|held| held == role)
     }
 
+    /// Whether the user can log in only by certificate.
     pub fn has_no_password(&self) -> bool {
         self.record.options.is_some_and(|options| options.no_password)
     }
 }
 
 impl AuthPolicy {
+    /// Reads the stored users and roles.
     pub fn load(contents: Contents<'_>) -> Result<AuthPolicy, engine::Error> {
         let mut policy = AuthPolicy::default();
         if let Some([flag, ..]) = contents.system_get(SystemBucket::Auth, ENABLED)? {
@@ -132,10 +143,12 @@ impl AuthPolicy {
         AuthPolicy { revocations: before.revocations + 1, ..self }
     }
 
+    /// The names of all users, sorted.
     pub fn user_names(&self) -> Vec<String> {
         self.users.keys().map(|name| name.to_string()).collect()
     }
 
+    /// The names of all roles, sorted.
     pub fn role_names(&self) -> Vec<String> {
         self.roles.keys().map(|name| name.to_string()).collect()
     }
@@ -150,6 +163,7 @@ impl AuthPolicy {
         Some(vec![authpb::Permission { perm_type, key: Bytes::new(), range_end: Bytes::from_static(b"\0") }])
     }
 
+    /// The user with this name.
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
         self.users.get(name)
     }

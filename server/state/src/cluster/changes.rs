@@ -11,13 +11,16 @@ use snapshot::decode_member;
 
 use super::members::{Membership, store_member};
 
+/// The result of a valid membership change.
 #[derive(Debug, PartialEq)]
 pub enum Effect {
+    /// Adds the member, or replaces its record.
     Upsert(MemberRecord),
     /// Remove the member. Its id is never used again.
     Remove(u64),
 }
 
+/// The context of the change that promotes this learner.
 pub fn promotion_context(id: u64) -> Bytes {
     format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
 }
@@ -73,6 +76,7 @@ pub fn validate(
     }
 }
 
+/// Stores the result of a membership change.
 pub fn store_change(store: &mut Store, effect: &Effect) -> Result<(), engine::Error> {
     match effect {
         Effect::Upsert(member) => store_member(store, member),

@@ -1,15 +1,20 @@
 //! Compares the members' hashes to find corrupt members, by the rules of etcd's corruption checks.
 
+/// One member's hash of its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberHash {
+    /// The member's id.
     pub member: u64,
+    /// The hash.
     pub hash: u32,
     /// The start of the hashed history. Only hashes with the same start are comparable.
     pub compact_revision: i64,
+    /// The member's current revision.
     pub revision: i64,
 }
 
 impl MemberHash {
+    /// Whether both hashes cover the same history, and differ.
     pub fn contradicts(&self, other: &MemberHash) -> bool {
         self.compact_revision == other.compact_revision && self.hash != other.hash
     }
@@ -29,6 +34,7 @@ pub fn first_offender(before: &MemberHash, peers: &[Option<MemberHash>], after: 
     peers.iter().flatten().find(offends).map(|peer| peer.member)
 }
 
+/// The result of comparing the members' hashes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// All members agree.

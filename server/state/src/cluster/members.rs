@@ -37,6 +37,7 @@ struct Downgrade {
 }
 
 impl Membership {
+    /// Reads the stored membership.
     pub fn load(contents: Contents<'_>) -> Result<Membership, engine::Error> {
         let mut members = Vec::new();
         for (_, record) in contents.system_range(SystemBucket::Members)? {
@@ -60,10 +61,12 @@ impl Membership {
         self.members.iter().find(|member| member.id == id)
     }
 
+    /// The members that are not learners.
     pub fn voters(&self) -> impl Iterator<Item = &MemberRecord> {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
+    /// All members but this one.
     pub fn others(&self, id: u64) -> impl Iterator<Item = &MemberRecord> {
         self.members.iter().filter(move |member| member.id != id)
     }
@@ -99,6 +102,7 @@ pub fn members_to_json(members: &[MemberRecord]) -> String {
     format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
 }
 
+/// Decodes the body of the peer endpoint `/members`.
 pub fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
     each.iter().map(|member| decode_member(&serde_json::to_vec(member).ok()?)).collect()
@@ -170,6 +174,7 @@ impl Members {
         self.get().members.iter().any(|member| member.id != own_id && peers.get(&member.id) != Some(&None))
     }
 
+    /// Records `--allow-outdated-etcd`.
     pub fn allow_outdated_etcd(&self) {
         self.0.allows_outdated_etcd.store(true, Ordering::Relaxed);
     }
@@ -180,6 +185,7 @@ impl Members {
             || self.has_etcd(|release| release.required_upgrade().is_some())
     }
 
+    /// Publishes the membership.
     pub fn set(&self, membership: Membership) {
         let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.newest.store(Arc::new(membership));
@@ -187,10 +193,12 @@ impl Members {
     }
 }
 
+/// Raft's stored membership; empty if there is none.
 pub fn conf_state(contents: Contents<'_>) -> Result<Vec<u8>, engine::Error> {
     Ok(contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?.unwrap_or_default().to_vec())
 }
 
+/// Stores raft's membership.
 pub fn store_conf_state(store: &mut Store, conf_state: &[u8]) -> Result<(), engine::Error> {
     if store.system_get(SystemBucket::Cluster, CONF_STATE_KEY)? == Some(conf_state) {
         return Ok(());
@@ -215,6 +223,7 @@ pub fn store_attributes(
     store_member(store, &MemberRecord { name, client_urls, ..member })
 }
 
+/// Stores the cluster version.
 pub fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Cluster, VERSION_KEY, version.as_bytes())
 }

@@ -24,6 +24,7 @@ pub fn is_caught_up(learner_index: u64, leader_index: u64) -> bool {
 }
 
 impl Membership {
+    /// Checks that the quorum survives this new member.
     pub fn may_add(&self, new: &MemberRecord, connections: &Connections) -> Result<(), Status> {
         let voters = self.voters().count();
         // Otherwise a single-member cluster could never grow.
@@ -34,6 +35,7 @@ impl Membership {
         if self.count_healthy(connections) < needed { Err(grpc::UNHEALTHY) } else { Ok(()) }
     }
 
+    /// Checks that the quorum survives the removal of this member.
     pub fn may_remove(&self, id: u64, connections: &Connections) -> Result<(), Status> {
         if self.member(id).is_some_and(|member| member.is_learner) {
             return Ok(());
@@ -50,6 +52,7 @@ impl Membership {
         }
     }
 
+    /// Checks that the quorum survives one more voter.
     pub fn may_promote(&self) -> Result<(), Status> {
         match self.started().count() + 1 < quorum(self.voters().count() + 1) {
             true => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),

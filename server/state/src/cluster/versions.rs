@@ -48,6 +48,7 @@ impl fmt::Display for Version {
 }
 
 impl Membership {
+    /// The cluster version, once it is decided.
     pub fn version(&self) -> Option<Version> {
         Version::parse(self.cluster_version.as_deref()?)
     }
@@ -89,6 +90,7 @@ impl Membership {
         Ok(())
     }
 
+    /// Checks that a downgrade to this version may begin.
     pub fn may_downgrade(&self, target: Version) -> Result<(), Status> {
         let current = self.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?;
         if current.previous() != Some(target) || target < Version::OLDEST {

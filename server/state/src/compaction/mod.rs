@@ -39,10 +39,12 @@ pub enum AutoCompaction {
 pub struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
 
 impl AutoCompactionResult {
+    /// Records the result.
     pub fn set(&self, outcome: Result<(), Status>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
     }
 
+    /// The result, once.
     pub fn take(&self) -> Option<Result<(), Status>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

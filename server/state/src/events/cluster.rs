@@ -42,6 +42,7 @@ pub fn member_changed(before: Option<&MemberRecord>, after: &MemberRecord) {
     }
 }
 
+/// A member was removed.
 pub fn member_removed(member: &MemberRecord) {
     info_in_cluster!(
         removed_remote_peer_id = hex(member.id),
@@ -122,6 +123,7 @@ pub fn version_changed<V: Display + Ord>(before: Option<V>, after: Option<V>, se
     }
 }
 
+/// A peer did not report its version.
 pub fn version_unknown(member: &MemberRecord) {
     let (remote_member_id, error) = (hex(member.id), "the member does not respond");
     for url in &member.peer_urls {
@@ -131,6 +133,7 @@ pub fn version_unknown(member: &MemberRecord) {
     warn!(remote_member_id, error, "failed to get version");
 }
 
+/// A peer has a newer version than this leader.
 pub fn higher_version_found(own: &str, member: u64, version: &str) {
     warn!(
         local_member_version = own,
@@ -140,6 +143,7 @@ pub fn higher_version_found(own: &str, member: u64, version: &str) {
     );
 }
 
+/// A leader transfer begins.
 pub fn transfer_starting(to: u64) {
     info!(
         local_member_id = local_member_id(),
@@ -149,6 +153,7 @@ pub fn transfer_starting(to: u64) {
     );
 }
 
+/// A leader transfer has succeeded.
 pub fn transfer_finished(leader: u64, took: Duration) {
     info!(
         local_member_id = local_member_id(),
@@ -159,6 +164,7 @@ pub fn transfer_finished(leader: u64, took: Duration) {
     );
 }
 
+/// A leader transfer has failed.
 pub fn transfer_failed(error: &str) {
     warn!(local_member_id = local_member_id(), error, "leadership transfer failed");
 }

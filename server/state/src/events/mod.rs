@@ -31,18 +31,22 @@ pub fn set_member(identity: Identity, database: &Path) {
     });
 }
 
+/// The cluster id in hex; empty until it is known.
 pub fn cluster_id() -> &'static str {
     MEMBER.get().map_or("", |member| &member.cluster_id)
 }
 
+/// This member's id in hex; empty until it is known.
 pub fn local_member_id() -> &'static str {
     MEMBER.get().map_or("", |member| &member.member_id)
 }
 
+/// The database file; empty until it is known.
 pub fn database_path() -> &'static str {
     MEMBER.get().map_or("", |member| &member.database)
 }
 
+/// An id as etcd logs it.
 pub fn hex(id: u64) -> String {
     format!("{id:x}")
 }

@@ -18,16 +18,19 @@ pub fn sending(to: u64, index: u64) {
     info!(snapshot_index = index, remote_peer_id = hex(to), "sending database snapshot");
 }
 
+/// A peer has received the snapshot.
 pub fn sent(to: u64, index: u64, bytes: u64, took: Duration) {
     let (to, size) = (hex(to), byte_size(bytes));
     info!(snapshot_index = index, remote_peer_id = to, bytes, size, ?took, "sent database snapshot");
     info!(from = local_member_id(), to, bytes, size, ?took, "sent merged snapshot");
 }
 
+/// A snapshot did not reach a peer.
 pub fn sending_failed(to: u64, index: u64, error: impl Display) {
     warn!(snapshot_index = index, remote_peer_id = hex(to), %error, "failed to send database snapshot");
 }
 
+/// A peer has begun to send a snapshot.
 pub fn receiving(from: u64, index: u64) {
     info!(
         local_member_id = local_member_id(),
@@ -37,6 +40,7 @@ pub fn receiving(from: u64, index: u64) {
     );
 }
 
+/// A peer's snapshot is stored.
 pub fn received(from: u64, index: u64, bytes: u64, took: Duration) {
     info!(
         local_member_id = local_member_id(),
@@ -50,6 +54,7 @@ pub fn received(from: u64, index: u64, bytes: u64, took: Duration) {
     );
 }
 
+/// A peer's snapshot could not be stored.
 pub fn receiving_failed(from: u64, index: u64, error: impl Display) {
     warn!(
         local_member_id = local_member_id(),
@@ -68,6 +73,7 @@ pub struct Installation {
 }
 
 impl Installation {
+    /// Logs the start.
     pub fn begin(store: &engine::Store, at: Position) -> Installation {
         let (durable_index, applied_index) = (store.durable_applied().index, store.applied().index);
         let installation = Installation { durable_index, applied_index, at };
@@ -75,6 +81,7 @@ impl Installation {
         installation
     }
 
+    /// Logs the end.
     pub fn end(self, revision: i64) {
         info!(snapshot_index = self.at.index, "applied incoming Raft snapshot");
         self.log("applied snapshot");
@@ -92,11 +99,13 @@ impl Installation {
     }
 }
 
+/// A client has begun to read a snapshot.
 pub fn sending_to_client(total_bytes: u64, storage_version: &str, revision: i64) {
     let size = byte_size(total_bytes);
     info!(total_bytes, size, storage_version, revision, "sending database snapshot to client");
 }
 
+/// A client has read a whole snapshot.
 pub fn sent_to_client(total_bytes: u64, storage_version: &str, revision: i64, took: Duration) {
     let size = byte_size(total_bytes);
     info!(total_bytes, checksum_size = CHECKSUM_BYTES, "sending database sha256 checksum to client");

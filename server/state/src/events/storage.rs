@@ -16,10 +16,12 @@ pub fn checkpoint_written(engine::Applied { index, term }: engine::Applied) {
     info!(snapshot_index = index, index, term, "saved snapshot to disk");
 }
 
+/// The hash at a compaction is ready.
 pub fn compaction_hashed(HashKv { hash, revision, compact_revision }: HashKv) {
     info!(hash, revision, compact_revision, "storing new hash");
 }
 
+/// A compaction has removed all its records.
 pub fn compaction_finished(revision: i64, took: Duration, removed: u64, file_bytes: u64, in_use_bytes: u64) {
     info!(
         compact_revision = revision,
@@ -33,6 +35,7 @@ pub fn compaction_finished(revision: i64, took: Duration, removed: u64, file_byt
     );
 }
 
+/// A defragmentation begins.
 pub fn defragmenting(DefragmentStarted { automatic, before }: DefragmentStarted) {
     info!(
         path = database_path(),
@@ -45,6 +48,7 @@ pub fn defragmenting(DefragmentStarted { automatic, before }: DefragmentStarted)
     );
 }
 
+/// A defragmentation has ended.
 pub fn defragmented(DefragmentFinished { before, after, took }: &DefragmentFinished) {
     info!(
         path = database_path(),
@@ -60,10 +64,12 @@ pub fn defragmented(DefragmentFinished { before, after, took }: &DefragmentFinis
     );
 }
 
+/// The corruption check at startup begins.
 pub fn initial_check_starting(timeout: Duration) {
     info!(local_member_id = local_member_id(), ?timeout, "starting initial corruption check");
 }
 
+/// The corruption check at startup found no difference.
 pub fn initial_check_passed(peers: usize) {
     info!(
         local_member_id = local_member_id(),
@@ -72,10 +78,12 @@ pub fn initial_check_passed(peers: usize) {
     );
 }
 
+/// The periodic corruption check is on.
 pub fn periodic_check_enabled(interval: Duration) {
     info!(local_member_id = local_member_id(), ?interval, "enabled corruption checking");
 }
 
+/// A comparison of compaction hashes begins.
 pub fn compaction_check_starting(timeout: Duration) {
     info!(local_member_id = local_member_id(), ?timeout, "starting compact hash check");
 }
@@ -96,6 +104,7 @@ pub fn compaction_checked(checked: usize, peers: usize, revision: i64, compact_r
     }
 }
 
+/// A peer did not return its hash.
 pub fn hash_request_failed(peer: u64, revision: i64, error: &str) {
     warn!(
         local_member_id = local_member_id(),

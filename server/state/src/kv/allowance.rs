@@ -36,10 +36,12 @@ pub struct Allowance {
 }
 
 impl Allowance {
+    /// Allows a response of `max_bytes`, and visits to this many keys.
     pub fn new(max_bytes: usize, keys: usize) -> Allowance {
         Allowance { max_bytes, keys_left: keys, may_scan: true, is_exceeded: false }
     }
 
+    /// For an event loop: a small response, and no scan.
     pub fn for_loop() -> Allowance {
         Allowance { may_scan: false, ..Allowance::new(LOOP_BYTES, LOOP_KEYS) }
     }
@@ -49,10 +51,12 @@ impl Allowance {
         Allowance::new(LOOP_BYTES, keys)
     }
 
+    /// Whether the read has failed because of these bounds.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded
     }
 
+    /// Call this for each key that the read visits.
     #[inline]
     pub fn visit_key(&mut self) -> Result<(), Status> {
         self.require(self.keys_left > 0)?;
@@ -86,6 +90,7 @@ impl Allowance {
     }
 }
 
+/// Rejects a message that gRPC cannot send.
 #[inline]
 pub fn check_message_size(bytes: usize) -> Result<(), Status> {
     if bytes > max_message_bytes() {

@@ -16,6 +16,7 @@ const OPERATIONS: usize = 10;
 
 /// A request that can appear in a slow-request warning.
 pub trait Describe {
+    /// The request in etcd's text form, without values.
     fn describe(&self) -> String;
 }
 
@@ -64,6 +65,7 @@ impl Describe for Txn {
     }
 }
 
+/// Describes an encoded request for the log.
 pub fn describe(operation: Operation, body: Bytes) -> String {
     match operation {
         Operation::Put => format!("put:<{}>", decoded::<PutRequest>(body).describe()),

@@ -2,8 +2,10 @@
 
 use grpc::Status;
 
+/// Why a request has no response.
 #[derive(Debug)]
 pub enum Failure {
+    /// The request was rejected, and has changed nothing.
     Rejected(Status),
     /// Storage is corrupt, and the member must stop.
     Storage(engine::Error),

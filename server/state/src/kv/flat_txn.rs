@@ -43,10 +43,14 @@ pub struct Part {
     pub failure: Vec<Op>,
 }
 
+/// An operation of a transaction.
 #[derive(Debug)]
 pub enum Op {
+    /// A read.
     Range(RangeRequest),
+    /// A put.
     Put(PutRequest),
+    /// A deletion.
     DeleteRange(DeleteRangeRequest),
     /// The index of a nested transaction in the parts.
     Txn(usize),
@@ -85,6 +89,7 @@ pub(super) const TOO_DEEP: Status = Status::fixed(
 pub(super) const MAX_LEVELS: usize = 10_000;
 
 impl Txn {
+    /// Decodes a client's request.
     pub fn decode_request(bytes: Bytes) -> Result<Txn, Undecodable> {
         Decoder::run(bytes, MAX_LEVELS)
     }
@@ -99,6 +104,7 @@ impl Txn {
         &self.parts
     }
 
+    /// The transaction that contains all others.
     pub fn outermost(&self) -> &Part {
         &self.parts[0]
     }

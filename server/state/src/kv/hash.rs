@@ -81,6 +81,7 @@ impl CompactionHashes {
         self.kept().iter().rev().filter(|hash| hash.revision > revision).copied().collect()
     }
 
+    /// The hash of the compaction at this revision, if it is kept.
     pub fn at(&self, revision: i64) -> Option<HashKv> {
         self.kept().iter().find(|hash| hash.revision == revision).copied()
     }

@@ -250,6 +250,7 @@ impl Proposal {
         Ok(Proposal { operation, body: bytes })
     }
 
+    /// The operation's effect on disk space.
     pub fn space_effect(self) -> SpaceEffect {
         match self.operation {
             Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {

@@ -43,18 +43,22 @@ impl Quota {
         Quota { is_enforced: false, ..self }
     }
 
+    /// The configured quota.
     pub fn bytes(&self) -> i64 {
         self.bytes
     }
 
+    /// The quota, or `None` if it is not enforced.
     pub fn enforced_bytes(&self) -> Option<u64> {
         self.is_enforced.then_some(self.bytes.unsigned_abs())
     }
 
+    /// Whether this many more bytes fit.
     pub fn has_capacity(&self, cost: u64) -> bool {
         cost == 0 || !self.is_enforced || self.sizes.data_bytes() + cost < self.bytes.unsigned_abs()
     }
 
+    /// The sizes that the quota is compared with.
     pub fn sizes(&self) -> &StoreSizes {
         &self.sizes
     }

@@ -16,7 +16,9 @@ use super::validate::has_revision_filters;
 use crate::wire;
 
 // Fields of RangeResponse.
+/// The field `header` of `RangeResponse`.
 pub const HEADER: u32 = 1;
+/// The field `kvs` of `RangeResponse`.
 pub const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
@@ -71,11 +73,14 @@ pub fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status
 /// The fields that follow the keys.
 #[derive(Clone, Copy)]
 pub struct RangeSummary {
+    /// The limit has cut off some keys.
     pub more: bool,
+    /// The keys in the range, regardless of the limit.
     pub count: i64,
 }
 
 impl RangeSummary {
+    /// Appends these fields to a `RangeResponse`.
     pub fn append(self, out: &mut BytesMut) {
         wire::bool(out, MORE, self.more);
         wire::int64(out, COUNT, self.count);

@@ -18,6 +18,7 @@ const VALUE: u32 = 5;
 /// What a response contains for each key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Projection {
+    /// The whole stored record.
     Record,
     /// Everything but the value.
     WithoutValue,
@@ -26,6 +27,7 @@ pub enum Projection {
 }
 
 impl Projection {
+    /// The projection that a request asks for.
     pub fn of(request: &RangeRequest) -> Projection {
         match (request.keys_only, request.sort_target == SortTarget::Value as i32) {
             (false, _) => Projection::Record,
@@ -103,10 +105,12 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// Appends a stored record as field `tag`.
 pub fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
     wire::bytes(out, tag, record);
 }
 
+/// Appends a stored record as field `tag`, without its value.
 pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
     prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);

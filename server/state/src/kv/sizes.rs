@@ -17,6 +17,7 @@ pub struct StoreSizes {
 struct CachePadded(AtomicU64);
 
 impl StoreSizes {
+    /// Publishes the store's current sizes.
     pub fn set(&self, store: &engine::Store) {
         let (sizes, next) = (store.sizes(), store.checkpoint_backlog());
         let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;

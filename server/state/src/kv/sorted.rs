@@ -16,8 +16,11 @@ const KEY_OVERHEAD_BYTES: usize = 24;
 
 /// A key collected for sorting. Fields that the response does not need are empty.
 pub struct Row<'v> {
+    /// The key.
     pub key: Vec<u8>,
+    /// Its revisions, version and lease.
     pub head: Head,
+    /// The stored record; empty if the response does not need it.
     pub record: &'v [u8],
     value: &'v [u8],
 }
@@ -31,8 +34,11 @@ impl Row<'_> {
 
 /// The rows of a response, in its order.
 pub struct Sorted<'v> {
+    /// The keys to return, in order.
     pub rows: Vec<Row<'v>>,
+    /// The limit has cut off some keys.
     pub more: bool,
+    /// The keys in the range, regardless of the limit.
     pub count: i64,
 }
 
@@ -51,12 +57,14 @@ pub struct Collector<'r, 'v> {
 }
 
 impl<'r, 'v> Collector<'r, 'v> {
+    /// Starts collecting the keys of a request at revision `at`.
     pub fn new(view: Contents<'v>, request: &'r RangeRequest, at: i64, projection: Projection) -> Self {
         let range = range_of(request);
         let keys = projection.keys(view, &range, at);
         Collector { view, request, range, at, projection, keys, visited: 0, rows: VecDeque::new(), bytes: 0 }
     }
 
+    /// Preallocates room for this many rows.
     pub fn reserve(&mut self, rows: usize) {
         self.rows.reserve_exact(rows);
     }
@@ -99,6 +107,7 @@ impl<'r, 'v> Collector<'r, 'v> {
     }
 }
 
+/// The keys that a request names.
 pub fn range_of(request: &RangeRequest) -> KeyRange {
     KeyRange::from_etcd(request.key.clone(), request.range_end.clone())
 }
@@ -124,6 +133,7 @@ pub fn rows_to_keep(request: &RangeRequest) -> usize {
     }
 }
 
+/// Whether the keys can be returned as they are read, without sorting.
 pub fn is_in_key_order(request: &RangeRequest) -> bool {
     request.sort_target == SortTarget::Key as i32 && is_default_order(request)
 }

@@ -7,9 +7,13 @@ use super::compare::all_succeed;
 use super::flat_txn::{Op, Txn};
 
 // Fields of TxnResponse and ResponseOp.
+/// The field `header` of `TxnResponse`.
 pub const HEADER: u32 = 1;
+/// The field `succeeded` of `TxnResponse`.
 pub const SUCCEEDED: u32 = 2;
+/// The field `responses` of `TxnResponse`.
 pub const RESPONSES: u32 = 3;
+/// The field `response_range` of `ResponseOp`.
 pub const RESPONSE_RANGE: u32 = 1;
 
 /// The branches that a transaction and its nested transactions take. All compares see the state before the first
@@ -19,10 +23,12 @@ pub struct Path<'t> {
     txn: &'t Txn,
     /// The result for each part; `None` for parts that are not reached.
     succeeded: Vec<Option<bool>>,
+    /// How many compares were evaluated.
     pub compared: u64,
 }
 
 impl<'t> Path<'t> {
+    /// Evaluates the compares at every level.
     pub fn of(view: Contents<'_>, txn: &'t Txn) -> Result<Path<'t>, engine::Error> {
         let parts = txn.parts();
         let mut path = Path { txn, succeeded: vec![None; parts.len()], compared: 0 };
@@ -44,10 +50,12 @@ impl<'t> Path<'t> {
         Ok(path)
     }
 
+    /// Whether the compares of the outermost transaction succeeded.
     pub fn succeeded(&self) -> bool {
         self.succeeded[0] == Some(true)
     }
 
+    /// The operations of the chosen branches, in order.
     pub fn steps(&self) -> Steps<'t, '_> {
         Steps { path: self, here: self.branch(0).iter(), outer: Vec::new() }
     }
@@ -59,12 +67,16 @@ impl<'t> Path<'t> {
     }
 }
 
+/// A step along a [`Path`].
 #[derive(Debug)]
 pub enum Step<'t> {
     /// Any operation except a transaction.
     Run(&'t Op),
     /// A nested transaction begins; its steps follow.
-    Begin { succeeded: bool },
+    Begin {
+        /// Whether its compares succeeded.
+        succeeded: bool,
+    },
     /// The innermost open transaction ends.
     End,
 }
@@ -101,10 +113,12 @@ impl Txn {
         self.outermost().operations().all(|op| matches!(op, Op::Range(_)))
     }
 
+    /// Whether all its ranges are serializable.
     pub fn is_serializable(&self) -> bool {
         self.outermost().operations().all(|op| matches!(op, Op::Range(range) if range.serializable))
     }
 
+    /// Whether any branch has a put.
     pub fn may_put(&self) -> bool {
         self.operations().any(|op| matches!(op, Op::Put(_)))
     }

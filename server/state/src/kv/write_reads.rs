@@ -12,6 +12,7 @@ use super::txn::{Path, Step};
 /// A write that returns at most this many single keys is proposed without a look at their sizes.
 const MAX_UNCHECKED_KEYS: usize = 2;
 
+/// A write whose response may contain stored keys.
 pub trait WriteReads: Send + 'static {
     /// Those of all branches.
     fn possible_reads(&self) -> impl Iterator<Item = RangeRequest>;

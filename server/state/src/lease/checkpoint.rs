@@ -17,6 +17,7 @@ pub fn checkpoint_interval(leases: usize) -> Duration {
     Duration::from_secs((leases as u64 / 100).clamp(1, MAX_DRIFT.unsigned_abs()))
 }
 
+/// Whether remaining TTLs are written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointMode {
     /// Keep them up to date.

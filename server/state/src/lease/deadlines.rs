@@ -43,17 +43,21 @@ impl Lease {
     }
 }
 
+/// The result of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
     /// Renewed, with this TTL in seconds.
     Renewed(i64),
     /// Renewed, but a new leader would give it less time. Clear the checkpoint in `term` before responding.
     Checkpointed {
+        /// The term in which it was renewed.
         term: u64,
     },
+    /// No such lease exists.
     Unknown,
     /// Expired, but not revoked yet. The response must wait for the revocation.
     Expiring,
+    /// This member does not track the deadlines.
     NotPrimary,
 }
 

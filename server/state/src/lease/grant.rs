@@ -8,8 +8,10 @@ use std::time::Duration;
 /// it proposes, so that the stored TTL does not depend on the settings of the member that applies or replays the entry.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Grant {
+    /// The requested TTL in seconds.
     #[prost(int64, tag = "1")]
     pub ttl: i64,
+    /// The lease's id.
     #[prost(int64, tag = "2")]
     pub id: i64,
     /// The proposer has raised the TTL. etcd ignores this field.

@@ -58,6 +58,7 @@ impl Lessor {
         Lessor { clock, extend: election_timeout, state: Mutex::default(), wakeup: Condvar::new() }
     }
 
+    /// The time on the lessor's clock.
     pub fn now(&self) -> Instant {
         (self.clock)()
     }
@@ -71,6 +72,7 @@ impl Lessor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Starts the TTL of a new lease.
     pub fn granted(&self, id: i64, ttl: i64) {
         let now = (self.clock)();
         self.state().deadlines.granted(id, ttl, now);
@@ -82,12 +84,14 @@ impl Lessor {
         self.state().deadlines.replace(leases, now);
     }
 
+    /// Forgets a lease.
     pub fn revoked(&self, id: i64) {
         let mut state = self.state();
         state.deadlines.revoked(id);
         state.revoking.remove(&id);
     }
 
+    /// Records the remaining TTL of a lease checkpoint.
     pub fn checkpointed(&self, id: i64, seconds: i64) {
         self.state().deadlines.checkpointed(id, seconds);
     }
@@ -103,6 +107,7 @@ impl Lessor {
         self.state().pause_at = Some(now + self.extend);
     }
 
+    /// The batch that apply was working on is complete.
     pub fn batch_ended(&self) {
         let mut state = self.state();
         let Some(paused) = state.pause_at.take() else { return };
@@ -122,15 +127,18 @@ impl Lessor {
         self.state().deadlines.term()
     }
 
+    /// Whether this member tracks the deadlines.
     pub fn is_primary(&self) -> bool {
         self.term().is_some()
     }
 
+    /// Restarts the TTL of a lease.
     pub fn renew(&self, id: i64) -> Renewal {
         let now = (self.clock)();
         self.state().deadlines.renew(id, now)
     }
 
+    /// The number of leases.
     pub fn count(&self) -> usize {
         self.state().deadlines.count()
     }
@@ -154,6 +162,7 @@ impl Lessor {
         ids.iter().for_each(|&id| state.deadlines.end_checkpoint(id));
     }
 
+    /// The remaining time of a lease, if it exists.
     pub fn remaining(&self, id: i64) -> Option<Remaining> {
         let now = (self.clock)();
         self.state().deadlines.remaining(id, now)
@@ -183,6 +192,7 @@ impl Lessor {
         std::iter::from_fn(|| self.next_expired()).collect()
     }
 
+    /// The number of proposed revocations without a result.
     pub fn revocations_in_flight(&self) -> usize {
         self.state().in_flight
     }

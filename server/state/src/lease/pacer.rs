@@ -20,6 +20,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(20);
 /// the peers are slower than the pace.
 const MAX_IN_FLIGHT: Duration = Duration::from_millis(50);
 
+/// Limits the rate of revocations, so that other requests continue.
 #[derive(Debug, Default)]
 pub struct RevocationPacer {
     /// The start of the next free slot. `None` while no lease waits.

@@ -64,6 +64,7 @@ pub struct Maintainer {
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
     compacted_records: u64,
+    /// Replaces the threads in a simulation.
     #[cfg(feature = "testing")]
     pub inline: super::inline::Inline,
 }
@@ -130,6 +131,11 @@ impl Maintainer {
         self.background.join();
     }
 
+    /// The thread that only reads, for a caller that must join it however this is dropped. It ends after that.
+    pub fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
+        self.background.take_thread()
+    }
+
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         #[cfg(feature = "testing")]
@@ -140,6 +146,7 @@ impl Maintainer {
         self.background.hash(reader.view(), reader, revision, hashes);
     }
 
+    /// Whether a compaction's hash is being computed.
     pub fn is_hashing(&self) -> bool {
         self.background.is_hashing()
     }
@@ -204,6 +211,7 @@ impl Maintainer {
         Ok(self.handle_outcome(turn, store, sizes))
     }
 
+    /// The log is durable up to `index`, so a checkpoint may include it.
     pub fn log_durable(&mut self, index: u64) {
         self.log_durable = index;
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 #[derive(Debug, Default)]
 pub struct MemoryPressure(AtomicU8);
 
+/// A proposal's effect on the memory that waits for a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryEffect {
     /// Adds data.

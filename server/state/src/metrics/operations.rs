@@ -2,10 +2,12 @@
 //!
 //! `apply` accumulates a batch, which is reported once; a read is reported by itself.
 
+/// The operations of one store transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations {
     /// Ranges, including reads for a compare or a previous value.
     pub ranges: u64,
+    /// Puts.
     pub puts: u64,
     /// Delete operations, regardless of how many keys each removed.
     pub deletes: u64,
@@ -16,12 +18,14 @@ pub struct Operations {
 /// Operations that are not reported yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Executed {
+    /// The sum over all transactions.
     pub operations: Operations,
     /// Transactions of more than one operation.
     pub txns: u64,
 }
 
 impl Executed {
+    /// Adds one transaction.
     pub fn add(&mut self, one: Operations) {
         let Operations { ranges, puts, deletes, put_bytes } = one;
         self.txns += u64::from(ranges + puts + deletes > 1);
@@ -31,6 +35,7 @@ impl Executed {
         self.operations.put_bytes += put_bytes;
     }
 
+    /// Whether any key was put.
     pub fn has_puts(&self) -> bool {
         self.operations.puts > 0
     }
