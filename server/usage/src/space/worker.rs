@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Mutex, PoisonError, Weak};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb as pb;
@@ -34,7 +35,7 @@ struct Job {
 
 /// The thread starts with the first request, and ends after this is dropped.
 #[derive(Default)]
-pub struct SpaceWorker(Mutex<Option<SyncSender<Job>>>);
+pub struct SpaceWorker(Mutex<Option<(SyncSender<Job>, JoinHandle<()>)>>);
 
 impl SpaceWorker {
     /// Queues a valid request. The work stops, without a call of `respond`, when `caller` is dropped. The summaries that
@@ -50,18 +51,28 @@ impl SpaceWorker {
         respond: Respond,
     ) -> Result<(), Status> {
         let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let jobs = match &mut *jobs {
+        let (jobs, _) = match &mut *jobs {
             Some(jobs) => jobs,
             none => none.insert(start(reader.clone())?),
         };
         jobs.try_send(Job { request, scope, caller, respond }).map_err(|_| grpc::REQUEST_TOO_MANY_REQUESTS)
     }
+
+    /// Waits until the thread has served its queue and ended.
+    pub fn join(&self) {
+        let started = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some((jobs, thread)) = started {
+            drop(jobs);
+            // The thread has already reported its panic.
+            let _ = thread.join();
+        }
+    }
 }
 
-fn start(reader: Reader) -> Result<SyncSender<Job>, Status> {
+fn start(reader: Reader) -> Result<(SyncSender<Job>, JoinHandle<()>), Status> {
     let (jobs, queued) = sync_channel(MAX_QUEUED_REQUESTS);
     match std::thread::Builder::new().name("graven-usage".to_owned()).spawn(move || run(&reader, &queued)) {
-        Ok(_) => Ok(jobs),
+        Ok(thread) => Ok((jobs, thread)),
         Err(error) => {
             Err(Status::new(Code::ResourceExhausted, format!("etcdserver: cannot start a thread: {error}")))
         }
