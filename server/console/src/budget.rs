@@ -1,10 +1,11 @@
 //! Limits the time of a scan, and the CPU time of all scans together.
 //!
-//! Scans take turns. After each short turn all of them pause for three times its length, so together they use at most a
-//! quarter of one core, and another thread never waits long for that core.
+//! Scans take turns. Each short turn includes pauses of three times its work, so all scans together use at most a quarter
+//! of one core. While requests arrive, the pacer spreads these pauses over the turn. Otherwise one pause ends it.
 
 use std::time::{Duration, Instant};
 
+use front::Pacer;
 use tokio::sync::{Mutex, MutexGuard};
 
 const TURN: Duration = Duration::from_micros(400);
@@ -12,7 +13,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// A turn that waited for the disk took longer, but used no more CPU time.
 const MAX_PAUSE: Duration = Duration::from_millis(20);
 /// The clock is read after this much work, in bytes.
-const CHECK_BYTES: usize = 32 << 10;
+const CHECK_BYTES: usize = 4 << 10;
 /// Finding a record costs about as much as searching this many bytes.
 const RECORD_BYTES: usize = 256;
 
@@ -22,16 +23,26 @@ pub(crate) struct Budget {
     deadline: Instant,
     turn: Option<MutexGuard<'static, ()>>,
     turn_start: Instant,
+    pacer: Pacer,
+    slept_before_turn: Duration,
     unchecked_bytes: usize,
     is_spent: bool,
 }
 
 impl Budget {
     /// Waits for the first turn. The wait counts towards `time`.
-    pub(crate) async fn start(time: Duration) -> Budget {
+    pub(crate) async fn start(time: Duration, pacer: Pacer) -> Budget {
         let deadline = Instant::now() + time;
         let turn = Some(TURNS.lock().await);
-        Budget { deadline, turn, turn_start: Instant::now(), unchecked_bytes: 0, is_spent: false }
+        Budget {
+            deadline,
+            turn,
+            turn_start: Instant::now(),
+            pacer,
+            slept_before_turn: Duration::ZERO,
+            unchecked_bytes: 0,
+            is_spent: false,
+        }
     }
 
     /// Counts one record of which `bytes` were read, and pauses if the turn is over.
@@ -41,14 +52,22 @@ impl Budget {
             return;
         }
         self.unchecked_bytes = 0;
-        let worked = self.turn_start.elapsed();
-        if worked >= TURN {
-            tokio::time::sleep((worked * PAUSE_FACTOR).min(MAX_PAUSE)).await;
+        self.pacer.pause();
+        let mut now = Instant::now();
+        if now - self.turn_start >= TURN {
+            let slept = self.pacer.slept() - self.slept_before_turn;
+            let worked = (now - self.turn_start).saturating_sub(slept);
+            match (worked * PAUSE_FACTOR).min(MAX_PAUSE).checked_sub(slept) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                // The other reads of this thread get their slices.
+                None => tokio::task::yield_now().await,
+            }
             self.turn = None;
             self.turn = Some(TURNS.lock().await);
-            self.turn_start = Instant::now();
+            now = Instant::now();
+            (self.turn_start, self.slept_before_turn) = (now, self.pacer.slept());
         }
-        self.is_spent = Instant::now() >= self.deadline;
+        self.is_spent = now >= self.deadline;
     }
 
     /// False until some work was done, so that every request makes progress.
@@ -62,13 +81,14 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+    use crate::test_store::pacer;
 
     #[tokio::test]
     async fn two_scans_together_work_a_quarter_of_the_time_at_most() {
         const TURNS_EACH: u32 = 10;
         let finished_turns = Cell::new(0);
         let scan = async || {
-            let mut budget = Budget::start(Duration::ZERO).await;
+            let mut budget = Budget::start(Duration::ZERO, pacer()).await;
             assert!(!budget.is_spent());
             for _ in 0..TURNS_EACH {
                 std::thread::sleep(5 * TURN);

@@ -3,14 +3,15 @@
 use admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
 use engine::{ChangeKind, Contents, Error, KeyRange, StoredChange};
+use front::Pacer;
 use front::grpc::Status;
 
 use crate::budget::Budget;
 use crate::limits::{self, MAX_CHANGE_PREFIX_BYTES};
 use crate::ranges::narrow;
 
-/// The history can only be read forward, so the scan steps back by this many revisions at a time.
-const WINDOW_REVISIONS: i64 = 128;
+/// The history can only be read forward, so the scan steps back by windows. They double from one revision to this many.
+const MAX_WINDOW_REVISIONS: i64 = 128;
 
 /// Rejects a request that is beyond the limits.
 pub fn check_changes(request: &ChangesRequest) -> Result<(), Status> {
@@ -26,8 +27,9 @@ pub async fn changes(
     contents: Contents<'_>,
     readable: &[KeyRange],
     request: &ChangesRequest,
+    pacer: Pacer,
 ) -> Result<ChangesResponse, Error> {
-    let mut budget = Budget::start(limits::time(request.budget_ms)).await;
+    let mut budget = Budget::start(limits::time(request.budget_ms), pacer).await;
     let ranges = narrow(readable, &request.prefix, &Bytes::new());
     let compact_revision = contents.compact_revision().max(0);
     let first = request.after_revision.max(compact_revision).saturating_add(1);
@@ -37,14 +39,15 @@ pub async fn changes(
     };
     let limit = limits::rows(request.limit);
     let mut changes = Vec::new();
-    let first_end = end;
+    let (first_end, mut window_revisions) = (end, 1);
     'windows: while end > first && changes.len() < limit && !budget.is_spent() {
-        let start = first.max(end - WINDOW_REVISIONS);
+        let start = first.max(end - window_revisions);
+        window_revisions = MAX_WINDOW_REVISIONS.min(2 * window_revisions);
         let mut window = Vec::new();
         for change in contents.changes(start) {
             let change = change?;
             budget.spend(0).await;
-            // The first window is always finished, so that each call makes progress.
+            // The first revision is always finished, so that each call makes progress.
             if budget.is_spent() && end < first_end {
                 break 'windows;
             }
@@ -88,8 +91,10 @@ fn add(revisions: &mut Vec<RevisionChange>, change: &StoredChange<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::test_store::{TestStore, some_ranges};
+    use crate::test_store::{TestStore, pacer, some_ranges};
 
     #[tokio::test]
     async fn pages_of_changes_equal_the_recorded_changes() {
@@ -99,7 +104,7 @@ mod tests {
             let mut request = ChangesRequest { after_revision, limit, ..ChangesRequest::default() };
             let mut found = Vec::new();
             loop {
-                let response = changes(store.contents(), &ranges, &request).await.unwrap();
+                let response = changes(store.contents(), &ranges, &request, pacer()).await.unwrap();
                 assert!(response.changes.len() <= limits::rows(limit));
                 found.extend(response.changes);
                 request.before_revision = response.next;
@@ -128,10 +133,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_spent_budget_ends_the_scan_after_one_revision() {
+        let (mut store, all) = (TestStore::empty(), [KeyRange::all()]);
+        let keys = Vec::from_iter((0..300).map(|number| number.to_string()));
+        (0..5).for_each(|_| store.write(&Vec::from_iter(keys.iter().map(|key| (&key[..], Some("v"))))));
+        let request = ChangesRequest { budget_ms: 1, ..ChangesRequest::default() };
+        // The budget passes while another scan has the turn.
+        let other = Budget::start(Duration::ZERO, pacer()).await;
+        let (found, ()) = tokio::join!(biased; changes(store.contents(), &all, &request, pacer()), async move {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            drop(other);
+        });
+        let found = found.unwrap();
+        assert_eq!((found.changes.len(), found.changes[0].puts, found.next), (1, 300, 6));
+    }
+
+    #[tokio::test]
     async fn a_long_key_is_cut_to_a_prefix() {
         let mut store = TestStore::empty();
         store.write(&[(&"k".repeat(5000), Some("v"))]);
-        let found = changes(store.contents(), &[KeyRange::all()], &ChangesRequest::default()).await.unwrap();
+        let found =
+            changes(store.contents(), &[KeyRange::all()], &ChangesRequest::default(), pacer()).await.unwrap();
         assert_eq!(
             (found.changes[0].prefix.len(), found.changes[0].is_key),
             (MAX_CHANGE_PREFIX_BYTES, false)

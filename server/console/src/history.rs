@@ -2,6 +2,7 @@
 
 use admin_api::gravenpb::{HistoryRequest, HistoryResponse, KeyVersion};
 use engine::{Contents, Error};
+use front::Pacer;
 use front::grpc::{self, Status};
 
 use crate::budget::Budget;
@@ -17,9 +18,13 @@ pub fn check_history(request: &HistoryRequest) -> Result<(), Status> {
 }
 
 /// The key's changes, newest first, back to its state at the compact revision. The response has no header.
-pub async fn history(contents: Contents<'_>, request: &HistoryRequest) -> Result<HistoryResponse, Error> {
+pub async fn history(
+    contents: Contents<'_>,
+    request: &HistoryRequest,
+    pacer: Pacer,
+) -> Result<HistoryResponse, Error> {
     // The limit bounds the time. The budget only adds the pauses.
-    let mut budget = Budget::start(limits::time(0)).await;
+    let mut budget = Budget::start(limits::time(0), pacer).await;
     let compact_revision = contents.compact_revision().max(0);
     let mut response = HistoryResponse {
         compact_revision,
@@ -59,7 +64,7 @@ pub async fn history(contents: Contents<'_>, request: &HistoryRequest) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_store::TestStore;
+    use crate::test_store::{TestStore, pacer};
 
     #[tokio::test]
     async fn pages_of_history_equal_the_recorded_changes() {
@@ -80,7 +85,7 @@ mod tests {
                 let mut request = HistoryRequest { key: key.clone(), before_revision: 0, limit: 4 };
                 let mut found = Vec::new();
                 loop {
-                    let response = history(store.contents(), &request).await.unwrap();
+                    let response = history(store.contents(), &request, pacer()).await.unwrap();
                     assert_eq!(response.compact_revision, compact);
                     let versions = response.versions.iter();
                     found.extend(versions.map(|v| (v.revision, (!v.is_deletion).then_some(v.value_bytes))));

@@ -4,6 +4,7 @@ use admin_api::gravenpb::search_request::Scope;
 use admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange};
+use front::Pacer;
 use front::grpc::Status;
 use memchr::memmem::Finder;
 
@@ -30,8 +31,9 @@ pub async fn search(
     contents: Contents<'_>,
     readable: &[KeyRange],
     request: &SearchRequest,
+    pacer: Pacer,
 ) -> Result<SearchResponse, Error> {
-    let mut budget = Budget::start(limits::time(request.budget_ms)).await;
+    let mut budget = Budget::start(limits::time(request.budget_ms), pacer).await;
     let mut text = Text::new(&request.text);
     let mut response = SearchResponse::default();
     let mut matches_bytes = 0;
@@ -94,7 +96,7 @@ impl Text {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_store::{TestStore, some_ranges};
+    use crate::test_store::{TestStore, pacer, some_ranges};
 
     fn request(text: &'static str) -> SearchRequest {
         SearchRequest { text: text.into(), ..SearchRequest::default() }
@@ -117,7 +119,7 @@ mod tests {
             let mut request = SearchRequest { scope: scope.into(), limit, ..request(text) };
             let (mut found, mut searched) = (Vec::new(), 0);
             loop {
-                let response = search(store.contents(), &ranges, &request).await.unwrap();
+                let response = search(store.contents(), &ranges, &request, pacer()).await.unwrap();
                 assert!(response.matches.len() <= limits::rows(limit));
                 found.extend(response.matches.into_iter().map(|found| found.key));
                 searched += response.searched_keys;
@@ -138,10 +140,10 @@ mod tests {
         (0..200).for_each(|number| store.write(&[(&key(number), Some(&"v".repeat(100_000)))]));
         let all = [KeyRange::all()];
         let in_a_hurry = SearchRequest { budget_ms: 1, ..request("absent") };
-        let response = search(store.contents(), &all, &in_a_hurry).await.unwrap();
+        let response = search(store.contents(), &all, &in_a_hurry, pacer()).await.unwrap();
         assert!(response.searched_keys > 0 && response.remaining_keys > 0);
         let of_keys = SearchRequest { budget_ms: 2000, scope: Scope::Keys.into(), ..request("k") };
-        let response = search(store.contents(), &all, &of_keys).await.unwrap();
+        let response = search(store.contents(), &all, &of_keys, pacer()).await.unwrap();
         assert!((1..=MAX_MATCHES_BYTES / 20_000 + 1).contains(&response.matches.len()));
     }
 
@@ -153,10 +155,10 @@ mod tests {
         let all = [KeyRange::all()];
         let excerpts =
             |response: SearchResponse| Vec::from_iter(response.matches.into_iter().map(|m| m.excerpt));
-        let hidden = search(store.contents(), &all, &request("hunter2")).await.unwrap();
+        let hidden = search(store.contents(), &all, &request("hunter2"), pacer()).await.unwrap();
         assert_eq!((hidden.skipped_secrets, excerpts(hidden)), (2, vec![Bytes::new()]));
         let asked = SearchRequest { include_secrets: true, ..request("hunter2") };
-        let shown = excerpts(search(store.contents(), &all, &asked).await.unwrap());
+        let shown = excerpts(search(store.contents(), &all, &asked, pacer()).await.unwrap());
         assert_eq!(shown, [&long[100 - CONTEXT_BYTES..107 + CONTEXT_BYTES], "hunter2"]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Contents, KeyRange, OsFile, Store};
+use front::{Counters, Pacer};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -19,6 +20,11 @@ pub(crate) struct LoggedChange {
     pub(crate) key: Bytes,
     /// `None` for a deletion.
     pub(crate) value: Option<String>,
+}
+
+/// The pacer of a member without requests.
+pub(crate) fn pacer() -> Pacer {
+    Pacer::new(Arc::new(Counters::new(1)))
 }
 
 /// Some of the keys of [`TestStore::random`], in ranges of each kind.

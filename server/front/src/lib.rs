@@ -27,7 +27,7 @@ pub mod parsers;
 pub mod testing;
 pub mod tls;
 
-pub use call::Counters;
+pub use call::{Counters, Pacer};
 pub use deprecated::root::*;
 pub use listener::IncomingConnection;
 pub use log_limit::LogRateLimiter;

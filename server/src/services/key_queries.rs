@@ -8,6 +8,7 @@ use admin_api::gravenpb::{
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
 use engine::{Contents, KeyRange};
+use front::Pacer;
 use front::grpc::{Call, Frame, Outcome, Status};
 use prost::Message;
 
@@ -31,22 +32,22 @@ impl Decode for KeyHistory {
 impl Member {
     pub(super) fn search(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<SearchRequest>) -> Outcome {
         let Admitted { request, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, readable, header| {
-            Ok(SearchResponse { header, ..console::search(contents, readable, &request).await? })
+        self.query_keys(&call, caller, async move |contents, readable, pacer, header| {
+            Ok(SearchResponse { header, ..console::search(contents, readable, &request, pacer).await? })
         })
     }
 
     pub(super) fn key_history(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<KeyHistory>) -> Outcome {
         let Admitted { request: KeyHistory { request, .. }, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, _, header| {
-            Ok(HistoryResponse { header, ..console::history(contents, &request).await? })
+        self.query_keys(&call, caller, async move |contents, _, pacer, header| {
+            Ok(HistoryResponse { header, ..console::history(contents, &request, pacer).await? })
         })
     }
 
     pub(super) fn changes(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
         let Admitted { request, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, readable, header| {
-            Ok(ChangesResponse { header, ..console::changes(contents, readable, &request).await? })
+        self.query_keys(&call, caller, async move |contents, readable, pacer, header| {
+            Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
         })
     }
 
@@ -54,7 +55,7 @@ impl Member {
     fn query_keys<R, Q>(self: &Arc<Self>, call: &Call<'_>, caller: Caller, query: Q) -> Outcome
     where
         R: Message + 'static,
-        Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Option<ResponseHeader>) -> Result<R, engine::Error>,
+        Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Pacer, Option<ResponseHeader>) -> Result<R, engine::Error>,
         Q: Send + 'static,
     {
         let readable = match self.rights.readable(&caller) {
@@ -63,8 +64,9 @@ impl Member {
         };
         let id = call.id;
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let view = member.reader.view();
-            let response = query(view.contents(), &readable, Some(member.header(view.revision()))).await;
+            let (view, pacer) = (member.reader.view(), Pacer::new(member.metrics.front()));
+            let response =
+                query(view.contents(), &readable, pacer, Some(member.header(view.revision()))).await;
             let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
                 member.rights.confirm(&caller)?;
                 Ok(Frame::encode(&response, &mut BytesMut::new()))

@@ -106,7 +106,8 @@ impl Member {
         // Canceling this task drops `waiting`, which stops the work.
         let ((sender, result), waiting) = (oneshot::channel(), Arc::new(()));
         let respond = Box::new(move |result| _ = sender.send(result));
-        self.peering.space.submit(&self.reader, (request, scope), Arc::downgrade(&waiting), respond)?;
+        let source = (&self.reader, self.metrics.front());
+        self.peering.space.submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
         let result = result.await.map_err(|_| grpc::STOPPED)?;
         let (revision, response) = result.map_err(|error| self.status_of(error.into()))?;
         self.encode_for(caller, &pb::SpaceResponse { header: Some(self.header(revision)), ..response })

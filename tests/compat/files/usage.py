@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from figures import FLAGS, LARGE_FILL_FLAGS, p99
-from harness import GRAVEN, GRAVENCTL, Member, b64, member, run, temp_dir
+from harness import BENCH, GRAVEN, GRAVENCTL, Member, ProcessGroup, b64, member, run, temp_dir
 
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
 ROUNDS = int(os.environ.get("GRAVEN_ROUNDS", "6"))
@@ -26,6 +26,7 @@ VALUE_BYTES = 64
 # Keys such as /registry/pods/namespace-07/pod-9e3779b97f4a7c15.
 KEY_BYTES = 48
 DATA = ["--keys=kubernetes", f"--value-size={VALUE_BYTES}"]
+LOAD = ["--rate=4000", "--connections=8", "--warm-up=500ms", f"--key-space={KEYS}", *DATA]
 
 
 def write(graven: Member, keys: int) -> None:
@@ -57,11 +58,23 @@ def first_screen(graven: Member) -> bool:
     return took < 0.2
 
 
+def du_beside_load(graven: Member) -> None:
+    """The price of giving way to requests. It is reported, but has no goal."""
+    with ProcessGroup() as programs:
+        load = programs.start("load", [BENCH, "mixed", *LOAD, "--duration=10m", f"--endpoints={graven.endpoint}"])
+        before = graven.revision()
+        while graven.revision() == before:
+            assert load.child.poll() is None, load.tail()
+            time.sleep(0.01)
+        started = time.monotonic()
+        du(graven, "--separator=:")
+        print(f"du that reads all keys, beside the load: {time.monotonic() - started:.1f} s")
+
+
 def p99_beside(graven: Member, work: Callable[[], object]) -> list[float]:
     """The p99 of gets and of puts while `work` is repeated."""
-    load = ["--rate=4000", "--connections=8", "--duration=3s", "--warm-up=500ms", f"--key-space={KEYS}", *DATA]
     with ThreadPoolExecutor() as pool:
-        table = pool.submit(graven.bench, "mixed", *load)
+        table = pool.submit(graven.bench, "mixed", *LOAD, "--duration=3s")
         while not table.done():
             work()
     return [p99(table.result(), row) for row in ("range", "put")]
@@ -75,6 +88,8 @@ def effect_on_others(graven: Member) -> bool:
         "du that reads all keys, without a pause": lambda: du(graven, "--separator=:"),
     }
     rounds = [[p99_beside(graven, work) for work in works.values()] for _ in range(ROUNDS)]
+    for name, turns in zip(works, zip(*rounds, strict=True), strict=True):
+        print(f"p99 of gets beside {name}, in each round: {' '.join(f'{gets * 1e3:.2f}' for gets, _ in turns)} ms")
     by_work = zip(*rounds, strict=True)
     alone, *others = ([statistics.median(each) for each in zip(*turns, strict=True)] for turns in by_work)
     print(f"p99 alone: gets {alone[0] * 1e3:.2f} ms, puts {alone[1] * 1e3:.2f} ms")
@@ -94,6 +109,7 @@ def measure_du(work: Path) -> bool:
         met.append(timed_du(graven, "just after a tenth was rewritten", KEYS // 10))
         graven.request("kv/compaction", revision=graven.revision(), physical=True)
         met += [timed_du(graven, "after a compaction", 0), effect_on_others(graven)]
+        du_beside_load(graven)
         write(graven, KEYS)
         graven.request("kv/compaction", revision=graven.revision(), physical=True)
     with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:

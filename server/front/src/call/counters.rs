@@ -65,7 +65,11 @@ impl Counters {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Response bytes that clients have not read yet.
+    /// The bytes of all requests of etcd's API so far.
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.received_bytes.load(Ordering::Relaxed)).sum()
+    }
+
     /// The memory budget of the loops that use these counters.
     #[inline]
     pub fn budget(&self) -> &Arc<MemoryBudget> {

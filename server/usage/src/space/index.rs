@@ -20,13 +20,13 @@ const USUAL_SUMMARIES: u64 = 16 << 10;
 const MAX_SUMMARIES: usize = 48 << 10;
 /// No summary starts or ends at a longer key.
 const MAX_BOUND_BYTES: usize = 256;
-const ITEMS_PER_PAUSE: u32 = if cfg!(test) { 8 } else { 512 };
+const ITEMS_PER_PAUSE: u32 = if cfg!(test) { 8 } else { 64 };
 /// Fewer revisions are always followed. For more, reading the keys again may be cheaper.
 const CHEAP_REVISIONS: i64 = 10_000;
 /// Estimates the number of records in a history.
 const RECORD_BYTES: i64 = 64;
 
-/// Called every few dozen microseconds of work, which it may end.
+/// Called every few microseconds of work, which it may end.
 pub(super) type Pause<'a> = &'a mut dyn FnMut() -> ControlFlow<()>;
 
 /// Receives the keys of a range in order, singly or summed up.

@@ -2,12 +2,13 @@
 
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb as pb;
 use engine::{Error, Reader};
 use front::grpc::{self, Code, Status};
+use front::{Counters, Pacer};
 
 use super::index::SpaceIndex;
 use crate::scope::Scope;
@@ -15,7 +16,6 @@ use crate::scope::Scope;
 const MAX_QUEUED_REQUESTS: usize = 64;
 /// Below the event loops and the read threads.
 const NICENESS: i32 = 10;
-const MAX_YIELD_FACTOR: u32 = 4;
 /// Between requests the summaries follow the store for at most 1% of the time.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const FOLLOW_TIME: Duration = Duration::from_millis(10);
@@ -44,7 +44,7 @@ impl SpaceWorker {
     /// If too many requests are queued, or the thread cannot start.
     pub fn submit(
         &self,
-        reader: &Reader,
+        (reader, counters): (&Reader, Arc<Counters>),
         (request, scope): (pb::SpaceRequest, Scope),
         caller: Weak<()>,
         respond: Respond,
@@ -52,15 +52,18 @@ impl SpaceWorker {
         let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let jobs = match &mut *jobs {
             Some(jobs) => jobs,
-            none => none.insert(start(reader.clone())?),
+            none => none.insert(start(reader.clone(), counters)?),
         };
         jobs.try_send(Job { request, scope, caller, respond }).map_err(|_| grpc::REQUEST_TOO_MANY_REQUESTS)
     }
 }
 
-fn start(reader: Reader) -> Result<SyncSender<Job>, Status> {
+fn start(reader: Reader, counters: Arc<Counters>) -> Result<SyncSender<Job>, Status> {
     let (jobs, queued) = sync_channel(MAX_QUEUED_REQUESTS);
-    match std::thread::Builder::new().name("graven-usage".to_owned()).spawn(move || run(&reader, &queued)) {
+    match std::thread::Builder::new()
+        .name("graven-usage".to_owned())
+        .spawn(move || run(&reader, &counters, &queued))
+    {
         Ok(_) => Ok(jobs),
         Err(error) => {
             Err(Status::new(Code::ResourceExhausted, format!("etcdserver: cannot start a thread: {error}")))
@@ -68,19 +71,19 @@ fn start(reader: Reader) -> Result<SyncSender<Job>, Status> {
     }
 }
 
-fn run(reader: &Reader, queued: &Receiver<Job>) {
-    // A failure is harmless, because the thread also yields.
+fn run(reader: &Reader, counters: &Arc<Counters>, queued: &Receiver<Job>) {
+    // A failure is harmless, because the thread is also paced.
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
     let (mut index, mut used_at) = (SpaceIndex::default(), Instant::now());
     loop {
         match queued.recv_timeout(if index.is_empty() { KEEP_FOR } else { FOLLOW_INTERVAL }) {
             Ok(job) => {
-                serve(&mut index, reader, job);
+                serve(&mut index, reader, counters, job);
                 used_at = Instant::now();
             }
             Err(RecvTimeoutError::Timeout) => {
                 let until = Instant::now() + FOLLOW_TIME;
-                let pause = &mut pause_while(|| Instant::now() < until);
+                let pause = &mut pause_while(counters, |slept| Instant::now() < until + slept);
                 // The next request meets the same error, and reports it.
                 if used_at.elapsed() > KEEP_FOR || index.follow(&reader.view(), pause).is_err() {
                     index = SpaceIndex::default();
@@ -91,9 +94,10 @@ fn run(reader: &Reader, queued: &Receiver<Job>) {
     }
 }
 
-fn serve(index: &mut SpaceIndex, reader: &Reader, Job { request, scope, caller, respond }: Job) {
-    let view = reader.view();
-    match super::report(index, &view, (&request, &scope), &mut pause_while(|| caller.strong_count() > 0)) {
+fn serve(index: &mut SpaceIndex, reader: &Reader, counters: &Arc<Counters>, job: Job) {
+    let (view, Job { request, scope, caller, respond }) = (reader.view(), job);
+    let pause = &mut pause_while(counters, |_| caller.strong_count() > 0);
+    match super::report(index, &view, (&request, &scope), pause) {
         Ok(None) => {}
         Ok(Some(response)) => respond(Ok((view.revision(), response))),
         Err(error) => {
@@ -103,18 +107,14 @@ fn serve(index: &mut SpaceIndex, reader: &Reader, Job { request, scope, caller, 
     }
 }
 
-/// The pauses of work that ends when `goes_on` is false.
-///
-/// Niceness limits a thread's share of a core, but a woken thread may still wait for the rest of its time slice. So each
-/// pause yields. On busy cores that would starve the work, so it yields only for a multiple of the time that it has run.
-fn pause_while(goes_on: impl Fn() -> bool) -> impl FnMut() -> ControlFlow<()> {
-    let (started, mut yielded) = (Instant::now(), Duration::ZERO);
+/// The pauses of work that ends when `goes_on` is false. That gets the time of the pauses so far.
+fn pause_while(
+    counters: &Arc<Counters>,
+    goes_on: impl Fn(Duration) -> bool,
+) -> impl FnMut() -> ControlFlow<()> {
+    let mut pacer = Pacer::new(Arc::clone(counters));
     move || {
-        let now = Instant::now();
-        if yielded <= (now - started).saturating_sub(yielded) * MAX_YIELD_FACTOR {
-            std::thread::yield_now();
-            yielded += now.elapsed();
-        }
-        if goes_on() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        pacer.pause();
+        if goes_on(pacer.slept()) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }
