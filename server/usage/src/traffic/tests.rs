@@ -37,7 +37,7 @@ fn finds_heavy_hitters_among_a_million_prefixes_and_20000_clients() {
             sampled += 1;
         }
     }
-    assert!(sampled < 20 * RATE / 100);
+    assert!(sampled < 20 * RATE / 200);
     for seconds in [20, 3600] {
         let request = pb::TrafficRequest { seconds, ..pb::TrafficRequest::default() };
         let rows = traffic.report(&request, &Scope::ROOT, 19_999).rows;
@@ -49,6 +49,21 @@ fn finds_heavy_hitters_among_a_million_prefixes_and_20000_clients() {
         }
         assert_eq!(rows[1].top_client.as_ref().unwrap().address, "7");
     }
+}
+
+#[test]
+fn a_sampler_is_exact_up_to_128_requests_a_second_and_unbiased_above() {
+    let (sampler, start) = (Sampler::new(), Instant::now());
+    let estimate = |second: u64, requests: u32| -> u32 {
+        let now = start + Duration::from_secs(second);
+        (0..requests).filter_map(|_| sampler.sample(now)).sum()
+    };
+    let mut busy = 0;
+    for second in 0..200 {
+        busy += estimate(2 * second, 10_000);
+        assert_eq!(estimate(2 * second + 1, 128), 128);
+    }
+    assert!(busy.abs_diff(2_000_000) < 40_000, "{busy}");
 }
 
 #[test]
