@@ -21,6 +21,9 @@ pub struct Verified {
     pub ranges: Vec<(Point, Point)>,
     /// Whether a restore without a target would succeed.
     pub is_newest_restorable: bool,
+    /// The history needs a different key, a key where none was given, or no key. Nothing was checked, and the only fault
+    /// says which key is needed.
+    pub is_locked: bool,
     /// Each names an object and what is wrong with it.
     pub faults: Vec<String>,
     /// Times within the ranges that a restore may reject, though it accepts their revisions.
@@ -66,7 +69,7 @@ fn verify_as_listed(
     let mut verified = Verified { history: history.name().to_owned(), ..Verified::default() };
     verified.faults.extend(history.head.clone().err());
     if history.is_locked {
-        return Ok(verified);
+        return Ok(Verified { is_locked: true, ..verified });
     }
     let segments = segments(history);
     // A checkpoint without its last part is still being written, or was abandoned.

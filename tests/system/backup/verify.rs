@@ -29,7 +29,8 @@ async fn tells_a_sound_backup_from_a_faulty_and_an_unreadable_one() {
     server.terminate().unwrap();
 
     let (text, code) = verify(&[&url]);
-    assert!(code == 1 && text.contains("is encrypted") && !text.contains("restorable:"), "{text}");
+    assert!(code == 2 && text.contains(": not checked") && text.contains("is encrypted: name"), "{text}");
+    assert!(!text.contains("FAULTY") && !text.contains("restorable:"), "{text}");
     assert_eq!(verify(&[&url, &key, "--history=other"]).1, 2);
     assert_eq!(verify(&[&key]).1, 128);
 

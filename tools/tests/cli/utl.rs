@@ -66,8 +66,28 @@ fn recognizes_empty_and_foreign_directories() {
     fs::write(dir.path().join("member/snap/db"), "bolt").unwrap();
     let (out, _, code) = run(&[Path::new("check"), dir.path()]);
     assert!(code == 1 && out.contains("belongs to etcd"), "{out}");
+    assert!(out.ends_with(": an etcd data directory, not checked\n"), "{out}");
     let (out, _, code) = run(&[Path::new("check"), &dir.path().join("letter.txt")]);
     assert!(code == 1 && out.contains("not a graven database"), "{out}");
+}
+
+#[test]
+fn names_the_files_of_etcd_instead_of_calling_them_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let saved = fs::read(dir.path().join("saved")).unwrap();
+    for (name, bytes, text) in [
+        ("whole", &saved[..], "a snapshot or an etcd database"),
+        ("half", &saved[..saved.len() / 2], "`gravenutl snapshot status` checks it"),
+        ("0000000000000001-00000000000003e8.wal", b"log", "a file of etcd's log"),
+        ("0000000000000002-00000000000003e8.snap", b"state", "`gravenutl import`"),
+    ] {
+        fs::write(dir.path().join(name), bytes).unwrap();
+        for command in ["check", "inspect"] {
+            let (out, err, code) = run(&[Path::new(command), &dir.path().join(name)]);
+            assert!(code == 2 && out.is_empty() && err.contains(text), "{command} {name}: {out}{err}");
+        }
+    }
 }
 
 fn two_hundred_keys(path: &Path) -> engine::Store {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::finding::{Finding, Severity, Verdict};
+use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report, SegmentState, Tree};
 use crate::cli::table::draw;
 use text::byte_size;
@@ -80,6 +80,9 @@ fn findings(report: &Report) -> String {
     }
     let verdict = match report.verdict {
         Verdict::Sound => "sound",
+        Verdict::Damaged if report.findings.iter().any(|finding| finding.remedy == remedy::IMPORT) => {
+            "an etcd data directory, not checked"
+        }
         Verdict::Damaged => "damaged",
         Verdict::Unknown => "could not tell",
     };

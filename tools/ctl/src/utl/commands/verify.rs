@@ -45,14 +45,22 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     progress.erase();
     let histories = histories.map_err(|error| Exit::new(Code::Undecided, error))?;
     write_out(render(&histories).as_bytes());
-    match histories.iter().all(|history| history.faults.is_empty()) {
-        true => Ok(()),
-        false => Err(Exit::silent(Code::Error)),
+    if histories.iter().any(|history| !history.is_locked && !history.faults.is_empty()) {
+        return Err(Exit::silent(Code::Error));
+    }
+    match histories.iter().filter(|history| history.is_locked).find_map(|locked| locked.faults.first()) {
+        Some(reason) => Err(Exit::new(Code::Undecided, printable(reason))),
+        None => Ok(()),
     }
 }
 
 fn as_text(verified: &Verified) -> String {
     let Verified { history, ranges, faults, notes, objects, bytes, .. } = verified;
+    if verified.is_locked {
+        return format!(
+            "history {history}: not checked, because it was written with another --backup-key-file\n"
+        );
+    }
     let verdict = match (faults.is_empty(), verified.is_newest_restorable) {
         (true, _) => "sound",
         (false, true) => "FAULTY, but its newest state can be restored",
@@ -78,6 +86,7 @@ fn as_json(verified: &Verified) -> Value {
         "history": verified.history,
         "restorable": ranges.collect::<Value>(),
         "newest_restorable": verified.is_newest_restorable,
+        "locked": verified.is_locked,
         "faults": verified.faults,
         "notes": verified.notes,
         "objects": verified.objects,

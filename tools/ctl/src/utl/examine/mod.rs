@@ -12,7 +12,7 @@ use engine::SystemBucket;
 use replication::{LogRange, Marker};
 use wal::Summary;
 
-use super::data_dir::{DataDir, path_error};
+use super::data_dir::{DataDir, open_regular, path_error};
 use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report};
 use database::OpenDatabase;
@@ -31,6 +31,8 @@ pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, Str
         member(path, wal_dir, &mut report)?;
     } else if wal_dir.is_some() {
         return Err(format!("{} is a file: --wal-dir goes with a data directory", path.display()));
+    } else if let Some(description) = describe_etcd_file(path) {
+        return Err(format!("{} is {description}", path.display()));
     } else if path.extension().is_some_and(|ending| ending == "wal") {
         let segment = log::examine_segment(path, &mut report.findings)
             .ok_or_else(|| format!("{} is not the name of a segment", path.display()))?;
@@ -42,6 +44,24 @@ pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, Str
     }
     report.verdict = Verdict::of(&report.findings);
     Ok(report)
+}
+
+/// What a file in one of etcd's formats is, and which command reads it.
+fn describe_etcd_file(path: &Path) -> Option<&'static str> {
+    let name = path.file_name()?.to_string_lossy();
+    let is_number = |digits: &str| digits.len() == 16 && u64::from_str_radix(digits, 16).is_ok();
+    let is_numbered = |ending: &str| {
+        let numbers = name.strip_suffix(ending).and_then(|stem| stem.split_once('-'));
+        numbers.is_some_and(|(first, second)| is_number(first) && is_number(second))
+    };
+    if is_numbered(".wal") || is_numbered(".snap") {
+        return Some("a file of etcd's log, not of Graven's: `gravenutl import` converts its data directory");
+    }
+    // A truncated file still has its meta pages.
+    let opened = bolt::Reader::open(open_regular(path).ok()?);
+    matches!(opened, Ok(_) | Err(bolt::Error::Damaged { .. })).then_some(
+        "a snapshot or an etcd database, not a member's file: `gravenutl snapshot status` checks it",
+    )
 }
 
 /// An empty database is normal for a new member. As a standalone file, it was most likely copied to a full disk.
