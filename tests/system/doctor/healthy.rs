@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{CompactionRequest, RangeRequest, WatchCreateRequest, WatchRequest};
+use api::etcdserverpb::{AlarmRequest, CompactionRequest, RangeRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, eventually};
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
@@ -68,8 +68,14 @@ async fn a_cluster_under_load_has_no_findings() -> Result<()> {
     eventually("no findings for longer than any rule waits", async || {
         stays_quiet(&fixture.cluster, Duration::from_secs(7)).await
     })
-    .await
-    .map(drop)
+    .await?;
+
+    // The canary: the same check fails on a finding.
+    let cluster = &fixture.cluster;
+    let alarm = AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 1 };
+    eventually("an alarm", async || Ok(cluster[0].client().maintenance().alarm(alarm).await?)).await?;
+    ensure!(stays_quiet(cluster, Duration::from_secs(7)).await.is_err());
+    Ok(())
 }
 
 #[tokio::test]
@@ -93,7 +99,7 @@ async fn control_characters_are_escaped_and_bad_flags_rejected() -> Result<()> {
     let list = format!("--initial-cluster={NAME}={}", cluster[0].peer_url());
     [list, format!("--name={NAME}")].iter().for_each(|flag| cluster[0].set_flag(flag));
     cluster.start().await?;
-    let alarm = api::etcdserverpb::AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 2 };
+    let alarm = AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 2 };
     cluster[0].client().maintenance().alarm(alarm).await?;
     for format in ["-w=simple", "-w=json"] {
         let output = doctor(cluster, &[0], &[format, "--command-timeout=2m"]).await?;

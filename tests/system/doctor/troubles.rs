@@ -189,6 +189,10 @@ async fn clock_drift() -> Result<()> {
     let mut fixture = Fixture::prepare(graven(3))?;
     let library = std::env::var("GRAVEN_FAKETIME").context("GRAVEN_FAKETIME must name libfaketimeMT.so.1")?;
     let variables = [("LD_PRELOAD", &*library), ("FAKETIME", "+30"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    // A static program loads no library.
+    if let Some(program) = std::env::var_os("GRAVEN_FAKETIME_PROGRAM") {
+        fixture.cluster[1].program = program.into();
+    }
     fixture.cluster[1].environment = variables.map(|(name, value)| (name.into(), value.into())).into();
     fixture.cluster.start().await?;
     let report = expect_first(
