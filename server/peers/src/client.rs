@@ -132,6 +132,9 @@ impl Response {
     }
 }
 
+/// How long [`Client::stop`] waits for blocking work, such as the lookup of a host name.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Sends requests to peers. Cheap to clone; its thread stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Client(Arc<Inner>);
@@ -140,7 +143,8 @@ struct Inner {
     runtime: Handle,
     dialer: Dialer,
     pools: Mutex<HashMap<Url, Arc<Pool>>>,
-    _running: oneshot::Sender<()>,
+    /// A message stops the thread, and so does dropping the sender.
+    thread: Mutex<Option<(oneshot::Sender<()>, thread::JoinHandle<()>)>>,
 }
 
 struct Pool {
@@ -162,13 +166,23 @@ impl Client {
     pub fn start(options: DialOptions) -> io::Result<Client> {
         let runtime =
             Builder::new_current_thread().enable_io().enable_time().thread_name("graven-peer-io").build()?;
-        let (handle, (_running, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
-        thread::Builder::new().name("graven-peers".to_owned()).spawn(move || {
-            let _ = runtime.block_on(ended);
-            runtime.shutdown_background();
+        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
+        let thread = thread::Builder::new().name("graven-peers".to_owned()).spawn(move || {
+            match runtime.block_on(stopped) {
+                Ok(()) => runtime.shutdown_timeout(STOP_TIMEOUT),
+                Err(_) => runtime.shutdown_background(),
+            }
         })?;
-        let dialer = Dialer::new(options);
-        Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), _running })))
+        let (dialer, thread) = (Dialer::new(options), Mutex::new(Some((stop, thread))));
+        Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), thread })))
+    }
+
+    /// Cancels the tasks of all clones, and joins the threads. Later requests fail. Do not call it from such a task.
+    pub fn stop(&self) {
+        let Some((stop, thread)) = lock(&self.0.thread).take() else { return };
+        // Both fail only if the thread has panicked, which it has reported.
+        let _ = stop.send(());
+        let _ = thread.join();
     }
 
     /// Sends one request, from any runtime, without retries. `timeout` includes dialing.

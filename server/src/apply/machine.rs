@@ -149,6 +149,10 @@ impl Applier {
         self.machine.open_learner_limits(file)
     }
 
+    pub(crate) fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
+        self.machine.maintainer_mut().take_background_thread()
+    }
+
     /// The store, for tests and for shutdown.
     pub fn store(&self) -> &Store {
         self.machine.store()

@@ -104,6 +104,12 @@ impl Passwords {
         self.threads.run(job)
     }
 
+    /// Drops the queued jobs, and waits for the running ones.
+    pub(crate) fn join_threads(&self) {
+        self.threads.join();
+        self.signers.join();
+    }
+
     /// Like `run`, on a separate pool, so that signing a token does not wait behind hashes.
     pub(crate) fn run_signing(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.signers.run(job)

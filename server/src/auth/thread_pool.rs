@@ -39,7 +39,7 @@ struct Queue {
 #[derive(Default)]
 struct QueueState {
     jobs: VecDeque<Job>,
-    threads: usize,
+    threads: Vec<thread::JoinHandle<()>>,
     idle: usize,
     closed: bool,
 }
@@ -53,12 +53,12 @@ impl ThreadPool {
         if before >= MAX_WAITING || took * (before / self.max) as u32 > MAX_WAIT {
             return false;
         }
-        if state.idle <= before && state.threads < self.max {
+        if state.idle <= before && state.threads.len() < self.max {
             let queue = Arc::clone(&self.queue);
             let spawned = thread::Builder::new().name("graven-password".into()).spawn(move || queue.work());
             match spawned {
-                Ok(_) => state.threads += 1,
-                Err(error) if state.threads == 0 => {
+                Ok(thread) => state.threads.push(thread),
+                Err(error) if state.threads.is_empty() => {
                     tracing::error!(%error, "no thread to check passwords on");
                     return false;
                 }
@@ -69,6 +69,22 @@ impl ThreadPool {
         drop(state);
         self.queue.wakeup.notify_one();
         true
+    }
+
+    /// Stops the threads and waits for them. A job must not call this.
+    pub(super) fn join(&self) {
+        // A thread has already reported its panic.
+        self.close().into_iter().for_each(|thread| _ = thread.join());
+    }
+
+    fn close(&self) -> Vec<thread::JoinHandle<()>> {
+        let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.closed = true;
+        let (jobs, threads) = (std::mem::take(&mut state.jobs), std::mem::take(&mut state.threads));
+        drop(state);
+        drop(jobs);
+        self.queue.wakeup.notify_all();
+        threads
     }
 }
 
@@ -94,12 +110,7 @@ impl Queue {
 /// Stops the threads without joining them, because a job may own this pool.
 impl Drop for ThreadPool {
     fn drop(&mut self) {
-        let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.closed = true;
-        let jobs = std::mem::take(&mut state.jobs);
-        drop(state);
-        drop(jobs);
-        self.queue.wakeup.notify_all();
+        self.close();
     }
 }
 

@@ -1,6 +1,6 @@
 //! Proposes membership changes: add, remove, update and promote.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use replication::{MembershipChange, MembershipKind};
 
 use super::Member;
 use crate::cluster::{
-    Connections, encode_member, is_caught_up, learner_context, members_from_json, promotion_context, validate,
+    Connections, encode_member, is_caught_up, learner_context, member_id, members_from_json,
+    promotion_context, validate,
 };
 use crate::logging::events;
 use crate::metrics;
@@ -36,6 +37,14 @@ pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
 ];
 
 impl Member {
+    /// The id for a member that is added now.
+    pub(crate) fn unused_member_id(&self, peer_urls: &[String]) -> u64 {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        // A member that is replaced in the same second in which it was added would get the removed id.
+        let mut ids = (now..).map(|second| member_id(peer_urls, "", Some(second)));
+        ids.find(|id| !self.members.get().removed.contains(id)).expect("the timestamp is in range")
+    }
+
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
         self.check_strict_reconfig("add", new.id, self.members.get().may_add(new, &self.connections()))?;
         if !new.is_learner {

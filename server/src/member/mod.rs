@@ -161,6 +161,13 @@ impl Member {
         }
     }
 
+    /// Ends the threads that were started on demand. Call it after the event loops have stopped.
+    pub(crate) fn join_threads(&self) {
+        self.join_read_threads();
+        self.peering.space.join();
+        self.rights.passwords.join_threads();
+    }
+
     /// The timeout of a call that waits for the log or for other members.
     pub(crate) fn request_timeout(&self) -> Timeout {
         Timeout { limit: self.limits.request_timeout, late: grpc::TIMEOUT }

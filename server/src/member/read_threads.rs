@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread::JoinHandle;
 
 use bytes::BytesMut;
 use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
@@ -50,13 +51,14 @@ struct Thread {
     jobs: mpsc::UnboundedSender<Job>,
     /// Each of the thread's reads has a clone.
     load: Arc<()>,
+    handle: JoinHandle<()>,
 }
 
 impl Thread {
     fn start() -> io::Result<Thread> {
         let (jobs, mut queued) = mpsc::unbounded_channel::<Job>();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
+        let handle = std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
             priority::lower(NICENESS);
             LocalSet::new().block_on(&runtime, async {
                 while let Some(job) = queued.recv().await {
@@ -64,7 +66,7 @@ impl Thread {
                 }
             });
         })?;
-        Ok(Thread { jobs, load: Arc::default() })
+        Ok(Thread { jobs, load: Arc::default(), handle })
     }
 
     fn reads(&self) -> usize {
@@ -192,6 +194,14 @@ impl Member {
         let proposed_at = self.metrics.budget().held_since(id);
         proposed_at.is_some_and(|at| at.elapsed() < self.limits.request_timeout / 2)
             || self.read_threads().calls.contains_key(&id)
+    }
+
+    /// Cancels the long reads, and waits for their threads.
+    pub(super) fn join_read_threads(&self) {
+        let threads = std::mem::take(&mut self.read_threads().threads);
+        let handles: Vec<_> = threads.into_iter().map(|thread| thread.handle).collect();
+        // A thread has already reported its panic.
+        handles.into_iter().for_each(|handle| _ = handle.join());
     }
 
     fn read_threads(&self) -> MutexGuard<'_, State> {

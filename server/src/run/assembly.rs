@@ -12,9 +12,10 @@ use replication::{Apply as _, Driver, Identity, LogOpener};
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
+use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
-use super::storage::{Opened, add_paths, fail, since_epoch};
+use super::storage::{Opened, add_paths, since_epoch};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
 use crate::apply::{Applier, FailStop, Parts, TaskNotifier};
@@ -47,7 +48,7 @@ pub(super) struct Assembled {
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
     _accounts: usage::Recorder,
-    data_dir: DataDir,
+    data_dir: Arc<DataDir>,
 }
 
 impl Assembled {
@@ -80,16 +81,22 @@ pub(super) fn assemble(
     client: peers::Client,
     authorizer: Arc<Authorizer>,
     metrics: Arc<Metrics>,
+    hosting: &Hosting,
 ) -> Result<(Assembled, PreparedLoops)> {
     let Opened { data_dir, io, replication, store, opener, first } = opened;
-    let links = PeerLinks::new(config, options, first, client, &metrics);
+    let data_dir = Arc::new(data_dir);
+    hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
+    let links = PeerLinks::new(config, options, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
     let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
-    let (identity, hooks) = (opener.identity(), Hooks::production(config));
-    crate::logging::events::set_member(identity, &data_dir.engine_file());
+    let (identity, hooks) = (opener.identity(), Hooks::production(config, hosting));
+    // Another program may run several members, and lines must not name the wrong one.
+    if !hosting.is_embedded() {
+        crate::logging::events::set_member(identity, &data_dir.engine_file());
+    }
     let components =
         Components::new(config, identity, store.reader(), (quota, sizes), (authorizer, metrics), hooks);
     if options.allow_outdated_etcd {
@@ -97,14 +104,15 @@ pub(super) fn assemble(
     }
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
     let (mut machine, database_watch) = components.machine(config, store, scrub)?;
+    hosting.register(|resources| resources.background_thread = machine.take_background_thread());
     let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
     links.follow(&components.members);
-    links.removal.check()?;
+    links.check()?;
     // The driver writes to the log.
     data_dir.raise_format()?;
     decision.keep();
     let _peers_file = PeersFileWriter::start(&data_dir, components.identity, &components.members)?;
-    let transport = components.transport(config, &links, &data_dir);
+    let transport = components.transport(config, &links, &data_dir, hosting);
     let driver = replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
         .map_err(|error| add_paths(error, &data_dir))?;
     transport.connect(driver.peers().clone(), components.reader.clone());
@@ -113,6 +121,7 @@ pub(super) fn assemble(
     let member = Arc::new(member);
     member.peering.connect(links.peers.clone());
     links.removal.attach(&member);
+    hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
     let _accounts = super::accounts::start(config, options, &member)?;
     let attributes =
@@ -147,11 +156,11 @@ pub struct Hooks {
 }
 
 impl Hooks {
-    fn production(config: &Config) -> Hooks {
+    fn production(config: &Config, hosting: &Hosting) -> Hooks {
         let (dirty_bytes, entries) = (config.storage.checkpoint_bytes, config.storage.snapshot_count);
         Hooks {
             clock: Arc::new(Instant::now),
-            fail_stop: Arc::new(|error| fail(error)),
+            fail_stop: hosting.fail_stop(),
             checkpoints: CheckpointPolicy { dirty_bytes, entries, ..CheckpointPolicy::default() },
             long_view: LONG_VIEW_THRESHOLD,
             events: Arc::new(|_| {}),
@@ -287,12 +296,18 @@ impl Components {
         Ok((machine, database_watch))
     }
 
-    fn transport(&self, config: &Config, links: &PeerLinks, data_dir: &DataDir) -> RaftTransport {
+    fn transport(
+        &self,
+        config: &Config,
+        links: &PeerLinks,
+        data_dir: &DataDir,
+        hosting: &Hosting,
+    ) -> RaftTransport {
         let (metrics, fail_stop) = (Arc::clone(&self.metrics), Arc::clone(&self.hooks.fail_stop));
         RaftTransport::new(
             links.peers.clone(),
             data_dir.engine_file(),
-            config.storage.lock_memory,
+            hosting.file_setup(config),
             metrics,
             fail_stop,
         )

@@ -5,6 +5,8 @@ mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
+mod embedded;
+mod hosting;
 mod listener_tls;
 mod peer_links;
 mod quota;
@@ -38,7 +40,10 @@ use crate::systemd::LivenessProbe;
 use assembly::Assembled;
 pub use assembly::{Components, Hooks};
 use auto_join::AutoJoin;
+use bootstrap::InitialPeers;
 use continuous_backup::BackupSetup;
+pub use embedded::{EmbeddedError, EmbeddedServer};
+use hosting::Hosting;
 use listener_tls::ListenerTls;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
@@ -70,44 +75,56 @@ impl Server {
     /// Like [`Server::start`], with further settings.
     pub fn start_with(config: &Config, options: StartOptions) -> Result<Server> {
         let join = AutoJoin::new(config, options)?;
-        Server::try_start(config, options, join.as_ref()).inspect_err(|error| match &join {
-            Some(join) if error.is::<Removed>() => join.restart_after_removal(),
-            _ => repair::attempt(error.as_ref()),
-        })
+        // Bind first, so that an address in use fails before any file is touched.
+        let sockets = Sockets::bind(config)?;
+        Server::try_start(config, options, join.as_ref(), (sockets, None), &Hosting::Standalone).inspect_err(
+            |error| match &join {
+                Some(join) if error.is::<Removed>() => join.restart_after_removal(),
+                _ => repair::attempt(error.as_ref()),
+            },
+        )
     }
 
-    fn try_start(config: &Config, options: StartOptions, join: Option<&Arc<AutoJoin>>) -> Result<Server> {
-        // Bind first, so that an address in use fails before any file is touched.
-        let mut sockets = Sockets::bind(config)?;
+    /// `admitted` is the cluster of a new member that needs no bootstrap.
+    fn try_start(
+        config: &Config,
+        options: StartOptions,
+        join: Option<&Arc<AutoJoin>>,
+        (mut sockets, admitted): (Sockets, Option<InitialPeers>),
+        hosting: &Hosting,
+    ) -> Result<Server> {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = UsersFile::read(options)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
-        let config = &*takeover::prepare(config, options, &client, &sockets, &listener_tls)?;
+        hosting.register(|resources| resources.client = Some(client.clone()));
+        let config = &*takeover::prepare(config, options, &client, (&sockets, &listener_tls), hosting)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
-        let _watchdog_pings = repair::run_pending(config, &client, &metrics)?;
-        let entered =
-            join.map_or(Ok(None), |join| join.enter(config, options, &client, (&sockets, &listener_tls)))?;
-        let mut opened = storage::open(config, options, &client, &metrics, entered)?;
+        let _watchdog_pings = repair::run_pending(config, &client, &metrics, hosting)?;
+        let entered = match join.filter(|_| admitted.is_none()) {
+            Some(join) => join.enter(config, options, &client, (&sockets, &listener_tls), hosting)?,
+            None => admitted,
+        };
+        let mut opened = storage::open(config, options, &client, &metrics, entered, hosting)?;
         join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity))?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         listener_tls.export_expiries(&metrics);
         let (assembled, loops) =
-            assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics)?;
+            assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics, hosting)?;
         let mut server = Server::run_loops(config, options, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
         server.assembled.wait_until_ready(config)?;
         if let Some(users) = users {
-            users.apply(&server.assembled.member);
-            server.assembled.links.removal.check()?;
+            users.apply(&server.assembled.member, hosting);
+            server.assembled.links.check()?;
         }
         server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();
         repair::remove_old_quarantines(config);
@@ -185,5 +202,12 @@ impl Server {
         drop(self.exporter);
         info!("closed etcd server");
         Ok(())
+    }
+
+    /// Stops as if the process had ended: without responses or a checkpoint. Calls `on_closed` once no client is
+    /// connected, before it waits for storage.
+    fn abandon(self, on_closed: impl FnOnce()) {
+        drop(self.loops);
+        on_closed();
     }
 }

@@ -10,6 +10,7 @@ use peers::{Client, DialOptions, Peers};
 use replication::{Message, Snapshot, Transport};
 
 use super::bootstrap::{self, InitialPeers, Origin};
+use super::hosting::Hosting;
 use super::removal::Removal;
 use crate::cluster::{Members, Membership};
 use crate::config::StartOptions;
@@ -57,6 +58,7 @@ pub(super) struct PeerLinks {
     pub(super) removal: Removal,
     first: InitialPeers,
     start_options: StartOptions,
+    hosting: Hosting,
     may_send: Arc<AtomicBool>,
 }
 
@@ -67,6 +69,7 @@ impl PeerLinks {
         first: InitialPeers,
         client: Client,
         metrics: &Metrics,
+        hosting: &Hosting,
     ) -> PeerLinks {
         let cluster = &config.cluster;
         let options = peers::Options {
@@ -82,12 +85,20 @@ impl PeerLinks {
         };
         let peers = Peers::new(client, options, crate::transport::meters(metrics));
         peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
-        let removal = Removal::default();
+        let removal = Removal::new(hosting);
         let reported = removal.clone();
         peers.on_removed(move || reported.announce());
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
-        PeerLinks { peers, removal, first, start_options, may_send }
+        PeerLinks { peers, removal, first, start_options, hosting: hosting.clone(), may_send }
+    }
+
+    /// Fails if the member must give up its start.
+    pub(super) fn check(&self) -> Result<()> {
+        // A removal interrupts too, and is the more exact reason.
+        let interrupted = self.hosting.check();
+        self.removal.check()?;
+        Ok(interrupted?)
     }
 
     /// Keeps the transport's list of members up to date.
@@ -108,7 +119,7 @@ impl PeerLinks {
 
     /// Wraps `transport` so that it sends nothing until this member is [confirmed](PeerLinks::confirm).
     pub(super) fn guard<T>(&self, transport: T) -> GatedTransport<T> {
-        GatedTransport { transport, may_send: Arc::clone(&self.may_send) }
+        GatedTransport { transport, may_send: Arc::clone(&self.may_send), hosting: self.hosting.clone() }
     }
 
     /// Lets raft send if the member is confirmed, and returns whether it is. If it is not, queries the peers again and
@@ -132,21 +143,24 @@ impl Drop for PeerLinks {
     }
 }
 
-/// Drops the votes and acknowledgments of a member that may have been wiped, or has not compared its hash yet.
+/// Drops the votes and acknowledgments of a member that may have been wiped, has not compared its hash yet, or has failed.
 pub(super) struct GatedTransport<T> {
     transport: T,
     may_send: Arc<AtomicBool>,
+    hosting: Hosting,
 }
 
 impl<V, T: Transport<V>> Transport<V> for GatedTransport<T> {
     fn send(&mut self, messages: Vec<Message>) {
-        if self.may_send.load(Ordering::Acquire) {
+        if self.may_send.load(Ordering::Acquire) && !self.hosting.has_failed() {
             self.transport.send(messages);
         }
     }
 
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>) {
-        self.transport.send_snapshot(to, term, snapshot);
+        if !self.hosting.has_failed() {
+            self.transport.send_snapshot(to, term, snapshot);
+        }
     }
 
     fn members(&mut self, ids: &[u64]) {

@@ -42,7 +42,7 @@ pub(super) fn wait(
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
     let (mut warned, mut has_compared_urls) = (started, false);
     loop {
-        links.removal.check()?;
+        links.check()?;
         // A member that has moved may never get ready, so this does not wait until then.
         has_compared_urls = has_compared_urls || compare_peer_urls(config, member);
         let not_ready_reason = match links.confirm(first_peers)? {

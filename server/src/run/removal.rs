@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tracing::warn;
 
+use super::hosting::Hosting;
 use crate::member::Member;
 
 /// Time to respond to the removal request, and for the peers to learn that it is committed.
@@ -20,13 +21,18 @@ pub struct Removed;
 pub struct Removal {
     removed: Arc<OnceLock<Removed>>,
     member: Arc<OnceLock<Weak<Member>>>,
+    hosting: Hosting,
 }
 
-// Both fields are set once, so a panic cannot leave them half changed.
+// Each value in the fields is set once, so a panic cannot leave them half changed.
 impl std::panic::UnwindSafe for Removal {}
 impl std::panic::RefUnwindSafe for Removal {}
 
 impl Removal {
+    pub(super) fn new(hosting: &Hosting) -> Removal {
+        Removal { hosting: hosting.clone(), ..Removal::default() }
+    }
+
     /// Blocks until the member is removed and should stop.
     pub fn wait(&self) {
         self.removed.wait();
@@ -42,6 +48,7 @@ impl Removal {
         if let Some(member) = self.member.get().and_then(Weak::upgrade) {
             member.on_removed();
         }
+        self.hosting.on_removed();
     }
 
     /// Lets `member` reject its clients once it is removed. A member that is removed before this call never serves any.

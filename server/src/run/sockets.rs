@@ -1,7 +1,7 @@
 //! Binds the listening sockets, and records what each one serves.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -27,6 +27,8 @@ pub(super) struct Sockets(Vec<BoundListener>);
 
 struct BoundListener {
     socket: BoundSocket,
+    /// As given.
+    url: String,
     /// With the port actually bound.
     address: Address,
     security: Security,
@@ -54,13 +56,20 @@ impl Sockets {
             (&clients.metrics_listeners, Audience::Metrics, METRICS),
             (&config.cluster.listeners, Audience::Peers, Protocols::HTTP),
         ] {
-            for Listener { address, security, .. } in listeners {
+            for Listener { url, address, security } in listeners {
                 let socket = bind(address, &configured, config.reuse_port)?;
                 let address = match &socket {
                     BoundSocket::Tcp(socket) => Address::Tcp(socket.local_addr()?),
                     BoundSocket::Unix(_) => address.clone(),
                 };
-                sockets.push(BoundListener { socket, address, security: *security, audience, serves });
+                sockets.push(BoundListener {
+                    socket,
+                    url: url.clone(),
+                    address,
+                    security: *security,
+                    audience,
+                    serves,
+                });
             }
         }
         Ok(Sockets(sockets))
@@ -70,6 +79,14 @@ impl Sockets {
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
         let of_clients = self.0.iter().filter(|bound| bound.audience == Audience::Clients);
         of_clients.filter_map(|bound| bound.address.tcp()).collect()
+    }
+
+    /// The URLs at which this machine reaches the sockets of one audience. Those for clients serve gRPC.
+    pub(super) fn urls(&self, audience: Audience) -> Vec<String> {
+        let is_wanted = |bound: &&BoundListener| {
+            bound.audience == audience && (audience != Audience::Clients || bound.serves.grpc)
+        };
+        self.0.iter().filter(is_wanted).map(BoundListener::local_url).collect()
     }
 
     /// Second handles of the sockets that serve probes, for HTTP/1.1 only. A gRPC client's connection is closed, so it
@@ -97,12 +114,25 @@ impl Sockets {
 }
 
 impl BoundListener {
+    fn local_url(&self) -> String {
+        let Some(mut address) = self.address.tcp() else { return self.url.clone() };
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                Ipv6Addr::LOCALHOST.into()
+            });
+        }
+        format!("{}://{address}", if self.security == Security::Plain { "http" } else { "https" })
+    }
+
     fn duplicate(&self, serves: Protocols, tls: &ListenerTls) -> io::Result<loops::Listener> {
         let socket = match &self.socket {
             BoundSocket::Tcp(socket) => BoundSocket::Tcp(socket.try_clone()?),
             BoundSocket::Unix(socket) => BoundSocket::Unix(socket.try_clone()?),
         };
-        Ok(BoundListener { socket, address: self.address.clone(), serves, ..*self }.open(tls))
+        Ok(BoundListener { socket, url: self.url.clone(), address: self.address.clone(), serves, ..*self }
+            .open(tls))
     }
 
     fn open(self, listener_tls: &ListenerTls) -> loops::Listener {

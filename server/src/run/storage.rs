@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use engine::OsFile;
 use replication::{Identity, Limits, LogOpener};
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
+use super::hosting::Hosting;
 use super::repair;
 use super::start_log;
 use crate::config::{Config, MemberSource, StartOptions};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
-use crate::logging;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::wal_method;
@@ -37,14 +36,14 @@ pub(super) fn open(
     client: &peers::Client,
     metrics: &Metrics,
     entered: Option<InitialPeers>,
+    hosting: &Hosting,
 ) -> Result<Opened> {
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
-    let (data_dir, mut first) = lock_directory(config, options, client, entered)?;
+    let (data_dir, mut first) = lock_directory(config, options, client, entered, hosting)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
-    let mut replication = replication_config(config, &first, &data_dir);
-    let file =
-        DatabaseFile::InDirectory(if config.storage.lock_memory { OsFile::locked } else { |file| file });
+    let mut replication = replication_config(config, &first, &data_dir, hosting);
+    let file = DatabaseFile::InDirectory(hosting.file_setup(config));
     // Before the disk is measured, which creates a file.
     let stored = Stored::find(&data_dir, Arc::clone(&io), file)?;
     replication.wal.method = wal_method::choose(
@@ -93,6 +92,7 @@ fn lock_directory(
     options: StartOptions,
     client: &peers::Client,
     entered: Option<InitialPeers>,
+    hosting: &Hosting,
 ) -> Result<(DataDir, InitialPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
@@ -110,7 +110,7 @@ fn lock_directory(
         .as_ref()
         .and_then(repair::in_progress)
         .or(entered)
-        .map_or_else(|| bootstrap::begin(config, options, client), Ok)?;
+        .map_or_else(|| bootstrap::begin(config, options, client, hosting), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;
@@ -124,20 +124,19 @@ pub(super) fn add_paths(error: replication::Error, data_dir: &DataDir) -> anyhow
     StorageError::of_log(error, data_dir).into()
 }
 
-/// Exits the process after a storage failure, because nothing more may be acknowledged.
-pub(super) fn fail(error: &(dyn std::error::Error + 'static)) -> ! {
-    repair::attempt(error);
-    error!(error = logging::error_chain(error), "storage failed; the member stops");
-    std::process::exit(1);
-}
-
 pub(super) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-fn replication_config(config: &Config, first: &InitialPeers, data_dir: &DataDir) -> replication::Config {
+fn replication_config(
+    config: &Config,
+    first: &InitialPeers,
+    data_dir: &DataDir,
+    hosting: &Hosting,
+) -> replication::Config {
     let (cluster, storage) = (&config.cluster, &config.storage);
-    let log_failed: replication::FailStop = Arc::new(|error| fail(error));
+    let fail_stop = hosting.fail_stop();
+    let log_failed: replication::FailStop = Arc::new(move |error| fail_stop(error));
     let mut replicated = replication::Config::new(
         first.identity,
         first.bootstrap(),

@@ -17,6 +17,7 @@ use front::loops::Loops;
 use tracing::{info, warn};
 
 use super::bootstrap;
+use super::hosting::Hosting;
 use super::listener_tls::ListenerTls;
 use super::sockets::{self, Sockets};
 use crate::config::{self, Config, StartOptions};
@@ -31,8 +32,8 @@ pub(super) fn prepare<'c>(
     config: &'c Config,
     options: StartOptions,
     client: &peers::Client,
-    sockets: &Sockets,
-    listener_tls: &ListenerTls,
+    (sockets, listener_tls): (&Sockets, &ListenerTls),
+    hosting: &Hosting,
 ) -> Result<Cow<'c, Config>> {
     let (data_dir, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let dirs = Directories::new(data_dir, wal_dir);
@@ -48,7 +49,7 @@ pub(super) fn prepare<'c>(
             Arc::new(ConversionProbes),
             counters,
         )?;
-        adopt(config, options, client, &dirs)
+        adopt(config, options, client, &dirs, hosting)
             .with_context(|| format!("cannot take over etcd's data in {}", data_dir.display()))?;
     } else if let replaced @ [_, ..] = &dirs.replaced()[..] {
         info!(
@@ -59,9 +60,16 @@ pub(super) fn prepare<'c>(
     with_kept_version(config, options)
 }
 
-fn adopt(config: &Config, options: StartOptions, client: &peers::Client, dirs: &Directories) -> Result<()> {
+fn adopt(
+    config: &Config,
+    options: StartOptions,
+    client: &peers::Client,
+    dirs: &Directories,
+    hosting: &Hosting,
+) -> Result<()> {
     let started = Instant::now();
     let takeover = Takeover::open(dirs)?;
+    let takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
     let (identity, state, total_bytes) = (takeover.identity(), takeover.state(), takeover.database_bytes());
     let others = state.members.iter().filter(|member| member.id != identity.member_id);
     let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();

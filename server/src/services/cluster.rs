@@ -1,7 +1,6 @@
 //! The Cluster service. Its response headers have no revision.
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -14,7 +13,7 @@ use discovery::Url;
 use front::grpc::{self, Call, Frame, Outcome, Status};
 
 use super::admission::Admitted;
-use crate::cluster::{listed, member_id};
+use crate::cluster::listed;
 use crate::member::Member;
 
 /// etcd validates the URLs before it authorizes the caller.
@@ -42,11 +41,7 @@ impl Member {
         self.respond_from_task(call.id, async move |member| {
             let (peer_urls, is_learner) =
                 (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-            // A member that is replaced in the same second in which it was added would get the removed id.
-            let mut ids = (now..).map(|second| member_id(&peer_urls, "", Some(second)));
-            let id =
-                ids.find(|id| !member.members.get().removed.contains(id)).expect("the timestamp is in range");
+            let id = member.unused_member_id(&peer_urls);
             let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
             member.add_member(&new).await?;
             let members = member.members.get().listed();

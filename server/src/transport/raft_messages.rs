@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use engine::{Reader, View};
+use engine::{OsFile, Reader, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{Message, Snapshot, SnapshotDelivery, Transport};
 use tracing::warn;
@@ -35,11 +35,11 @@ impl RaftTransport {
     pub(crate) fn new(
         peers: Peers,
         database: PathBuf,
-        lock_memory: bool,
+        file_setup: fn(OsFile) -> OsFile,
         metrics: Arc<Metrics>,
         fail_stop: FailStop,
     ) -> RaftTransport {
-        let staging = StagingDir::clear(database, lock_memory);
+        let staging = StagingDir::clear(database, file_setup);
         RaftTransport(Arc::new(Inner { peers, staging, metrics, fail_stop, member: OnceLock::new() }))
     }
 

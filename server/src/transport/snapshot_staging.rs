@@ -48,8 +48,8 @@ struct StagedFile {
 
 impl StagingDir {
     /// Like [`StagingDir::clear_on`], with the files of the operating system.
-    pub(super) fn clear(database: PathBuf, lock_memory: bool) -> StagingDir {
-        StagingDir::clear_on(Arc::new(OsDisk { io: wal::OsIo::new(), lock_memory }), database)
+    pub(super) fn clear(database: PathBuf, file_setup: fn(OsFile) -> OsFile) -> StagingDir {
+        StagingDir::clear_on(Arc::new(OsDisk { io: wal::OsIo::new(), file_setup }), database)
     }
 
     /// Removes the files of an earlier run.
@@ -99,7 +99,7 @@ impl Drop for StagedFile {
 
 struct OsDisk {
     io: wal::OsIo,
-    lock_memory: bool,
+    file_setup: fn(OsFile) -> OsFile,
 }
 
 impl OsDisk {
@@ -120,8 +120,7 @@ impl StagingDisk for OsDisk {
 
     fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error> {
         OsDisk::prepare(path)?;
-        let file = OsFile::open(path)?.named(database);
-        let file = if self.lock_memory { file.locked() } else { file };
+        let file = (self.file_setup)(OsFile::open(path)?.named(database));
         Ok(Store::open(Arc::new(file), engine::Options::default())?)
     }
 

@@ -68,7 +68,7 @@ fn a_restart_finds_the_old_state_until_the_rename() {
     let dir = tempfile::tempdir().unwrap();
     let database = dir.path().join("db");
     let (leader, own) = (store(&dir.path().join("leader"), 9), store(&database, 3));
-    let (staging, (head, file)) = (StagingDir::clear(database.clone(), false), sent(&leader));
+    let (staging, (head, file)) = (StagingDir::clear(database.clone(), |file| file), sent(&leader));
     let membership = |store: &Store| Membership::load(store.contents()).unwrap();
     let received = |head| receive(&staging, &head, &mut &file[..], &own.reader()).unwrap().state;
 
@@ -144,7 +144,7 @@ fn a_power_cut_leaves_the_old_state_or_the_installed_one() {
 fn rejects_an_invalid_snapshot_and_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let own = store(&dir.path().join("db"), 5);
-    let staging = StagingDir::clear(dir.path().join("db"), false);
+    let staging = StagingDir::clear(dir.path().join("db"), |file| file);
     let [(head, file), (_, older)] =
         [9, 2].map(|puts| sent(&store(&dir.path().join(puts.to_string()), puts)));
     let unknown_members = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
@@ -181,7 +181,7 @@ fn history_streams_into_the_store_without_spooling() {
 fn rejects_truncated_or_misplaced_history() {
     let dir = tempfile::tempdir().unwrap();
     let own = store(&dir.path().join("db"), 5);
-    let staging = StagingDir::clear(dir.path().join("db"), false);
+    let staging = StagingDir::clear(dir.path().join("db"), |file| file);
     let (head, file) = sent(&store(&dir.path().join("leader"), 300));
     let (start, end) = (head.history.start, head.history.end);
     for (history, mut file, why) in [

@@ -47,6 +47,7 @@ pub struct Takeover {
     state: RaftState,
     membership: Membership,
     release: Option<Release>,
+    handles_signals: bool,
 }
 
 impl Takeover {
@@ -68,7 +69,20 @@ impl Takeover {
                 format!("the cluster version is {release}, and a takeover needs {oldest} to {newest}");
             return Err(Error::unusable(directory.database(), reason));
         }
-        Ok(Takeover { dirs: dirs.clone(), directory, database, state, membership, release })
+        Ok(Takeover {
+            dirs: dirs.clone(),
+            directory,
+            database,
+            state,
+            membership,
+            release,
+            handles_signals: true,
+        })
+    }
+
+    /// Installs no handler for SIGBUS; see [`OsFile::without_signal_handler`].
+    pub fn without_signal_handler(self) -> Takeover {
+        Takeover { handles_signals: false, ..self }
     }
 
     /// The member and its cluster.
@@ -155,6 +169,7 @@ impl Takeover {
         // Writes through the page cache, where the member will find the pages.
         let file = File::options().read(true).write(true).open(path);
         let file = OsFile::new(file.map_err(Error::io("open", path))?).named(path);
+        let file = if self.handles_signals { file } else { file.without_signal_handler() };
         let mut store = Store::open(Arc::new(file), engine::Options::default()).map_err(Error::at(path))?;
         self.database.restore_into(&mut store, progress)?;
         let etcd::Position { index, term } = self.state.applied;

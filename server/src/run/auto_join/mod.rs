@@ -125,13 +125,23 @@ impl AutoJoin {
 
     /// Marks the data as a removed member's, and restarts the process to join again. Returns only if that fails.
     pub(super) fn restart_after_removal(&self) {
-        let Some(cluster_id) = self.cluster_id.get() else { return };
-        if let Err(error) = self.local.mark_removed(*cluster_id) {
-            return error!(error = error_chain(error.as_ref()), "cannot prepare to join the cluster again");
+        if !self.mark_removed() {
+            return;
         }
         warn!("the member was removed, and restarts to join the cluster again under a new id");
         let error = super::repair::exec();
         error!(%error, "cannot restart; the next start joins the cluster");
+    }
+
+    /// Makes the next start join again. Returns false if that fails.
+    pub(super) fn mark_removed(&self) -> bool {
+        let Some(cluster_id) = self.cluster_id.get() else { return false };
+        let marked = self.local.mark_removed(*cluster_id);
+        marked
+            .inspect_err(|error| {
+                error!(error = error_chain(error.as_ref()), "cannot prepare to join the cluster again")
+            })
+            .is_ok()
     }
 
     /// How many of the listed members are wanted now, from the first on.

@@ -19,6 +19,7 @@ use crate::config::{Config, InitialMember, StartOptions};
 use crate::data_dir::{DataDir, DataDirError, has_wal};
 use crate::logging::error_chain;
 use crate::run::bootstrap::{self, InitialPeers, Origin, peer_queries};
+use crate::run::hosting::{Hosting, Interrupted};
 use crate::run::listener_tls::ListenerTls;
 use crate::run::repair;
 use crate::run::sockets::{Audience, Sockets};
@@ -71,6 +72,7 @@ impl AutoJoin {
         options: StartOptions,
         client: &Client,
         (sockets, tls): (&Sockets, &ListenerTls),
+        hosting: &Hosting,
     ) -> Result<Option<InitialPeers>> {
         let path = &config.storage.data_dir;
         let removed_from = self.local.removed_from()?;
@@ -101,18 +103,19 @@ impl AutoJoin {
         let runtime = runtime::Builder::new_current_thread().build()?;
         let mut waiting =
             Waiting { join: self, config, options, client, runtime, published, removed_from, data_dir };
-        let first = waiting.run();
+        let first = waiting.run(hosting)?;
         self.local.delete_removed_data()?;
         Ok(Some(first))
     }
 }
 
 impl Waiting<'_> {
-    fn run(&mut self) -> InitialPeers {
+    fn run(&mut self, hosting: &Hosting) -> Result<InitialPeers, Interrupted> {
         let (started, mut logged) = (Instant::now(), Instant::now());
         loop {
+            hosting.check()?;
             let reason = match self.attempt() {
-                Ok(first) => return first,
+                Ok(first) => return Ok(first),
                 Err(error) => error_chain(error.as_ref()),
             };
             let previous = std::mem::replace(&mut lock(&self.published).reason, reason.clone());

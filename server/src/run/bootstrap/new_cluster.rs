@@ -12,6 +12,7 @@ use super::{
 };
 use crate::cluster::{cluster_id, member_id};
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
+use crate::run::hosting::{Hosting, Interrupted};
 
 /// Short, because founders that start together already listen, but respond only after their own queries.
 const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,6 +22,7 @@ pub(super) fn found(
     options: StartOptions,
     mut listed: InitialCluster,
     client: &peers::Client,
+    hosting: &Hosting,
 ) -> Result<InitialPeers> {
     let bootstrap = &config.cluster.bootstrap;
     let own = own(&listed, &config.name)?;
@@ -29,7 +31,7 @@ pub(super) fn found(
     reject_duplicate_urls(&listed)?;
     let id = member_id(&own.peer_urls, &bootstrap.token, None);
     if let MemberSource::Service(service) = &bootstrap.source {
-        listed = discover(service, id, &listed)?;
+        listed = discover(service, id, &listed, hosting)?;
     }
     let mut first = founders(&listed, id, &bootstrap.token);
     ensure!(
@@ -104,15 +106,22 @@ fn founders(listed: &InitialCluster, own_id: u64, token: &str) -> InitialPeers {
     InitialPeers { identity, origin: Origin::Founder, members }
 }
 
-fn discover(service: &discovery::Service, id: u64, own: &InitialCluster) -> Result<InitialCluster> {
+fn discover(
+    service: &discovery::Service,
+    id: u64,
+    own: &InitialCluster,
+    hosting: &Hosting,
+) -> Result<InitialCluster> {
     let failed = |why: &dyn std::fmt::Display| anyhow!("failed to join discovery cluster ({why})");
-    let found = discovery::register(service, id, &own.to_string()).map_err(|error| {
-        if error == discovery::Error::Full {
-            warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
-        }
-        failed(&error)
-    })?;
-    let listed = InitialCluster::parse(&found).map_err(|_| failed(&"discovery: invalid peer URL"))?;
+    let found = discovery::register_while(service, id, &own.to_string(), &|| hosting.check().is_ok())
+        .map_err(|error| {
+            if error == discovery::Error::Full {
+                warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+            }
+            failed(&error)
+        })?;
+    let listed = InitialCluster::parse(&found.ok_or(Interrupted)?)
+        .map_err(|_| failed(&"discovery: invalid peer URL"))?;
     ensure!(!listed.has_duplicate_url(), "discovery cluster {listed} has duplicate url");
     Ok(listed)
 }

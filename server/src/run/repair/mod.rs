@@ -11,7 +11,8 @@
 //! The thread that finds the corruption, at startup or later, writes `repair` and re-executes the process: its memory
 //! cannot be trusted, and it must not acknowledge anything more. The next start moves the files, copies `peers` to the
 //! initial peers, and removes `repair`. Each step can be repeated after a crash. The member then has no log, and
-//! `replication` keeps it from voting until it has every entry that it may have acknowledged.
+//! `replication` keeps it from voting until it has every entry that it may have acknowledged. A member inside another
+//! program stops instead of re-executing it, and does not delete quarantined files to make space.
 //!
 //! A member that the quorum depends on is not repaired, because it may have the only copy of an entry.
 
@@ -33,6 +34,7 @@ use files::{Disk, OsDisk};
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
+use super::hosting::Hosting;
 use super::storage::since_epoch;
 use crate::config::Config;
 use crate::data_dir::{DataDir, has_wal};
@@ -54,28 +56,39 @@ static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 /// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
     restart::restore_process_name();
-    // With `--force-new-cluster` there is no other copy of the data.
-    let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
-    *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = dir;
+    *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = directory(config);
+}
+
+/// The `member` directory, if the member may be repaired. With `--force-new-cluster` there is no other copy of the data.
+pub(super) fn directory(config: &Config) -> Option<PathBuf> {
+    (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"))
 }
 
 /// Re-executes the process for a repair. Returns only if the failure is not corruption, or the cluster cannot repair
 /// it.
 pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(dir) = process.as_deref().filter(|_| corruption::is_corruption(failure)) else { return };
-    let reason = logging::error_chain(failure);
-    match decide(dir, &reason, since_epoch().as_secs()) {
+    if process.as_deref().is_some_and(|dir| schedule(dir, failure)) {
+        let reason = logging::error_chain(failure);
+        error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
+        let error = restart::exec();
+        error!(%error, "cannot restart; the next start repairs the member");
+    }
+}
+
+/// Makes the next start repair the member. False if the failure is not corruption, or the cluster cannot repair it.
+pub(super) fn schedule(dir: &Path, failure: &(dyn Error + 'static)) -> bool {
+    if !corruption::is_corruption(failure) {
+        return false;
+    }
+    match decide(dir, &logging::error_chain(failure), since_epoch().as_secs()) {
+        Ok(true) => return true,
         Ok(false) => {
             error!("there is no peer to repair from: see `gravenutl check`, and restore from a backup")
         }
-        Ok(true) => {
-            error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
-            let error = restart::exec();
-            error!(%error, "cannot restart; the next start repairs the member");
-        }
         Err(why) => error!(error = logging::error_chain(why.as_ref()), "the member cannot repair itself"),
     }
+    false
 }
 
 /// Records the decision to repair. False for a single-member cluster.
@@ -101,9 +114,12 @@ pub(super) fn run_pending(
     config: &Config,
     client: &::peers::Client,
     metrics: &Metrics,
+    hosting: &Hosting,
 ) -> Result<Option<WatchdogPings>> {
     let storage = &config.storage;
-    let Some(dir) = PROCESS.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
+    let Some(dir) =
+        PROCESS.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| !hosting.is_embedded())
+    else {
         return quarantine_if_decided(config, metrics).map(|()| None);
     };
     // systemd's watchdog keeps running when a member that was ready re-executes itself.

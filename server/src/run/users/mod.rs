@@ -19,6 +19,7 @@ use front::grpc::{self, Status};
 use prost::Message;
 use tracing::{error, warn};
 
+use super::hosting::Hosting;
 use crate::auth::AuthPolicy;
 use crate::config::StartOptions;
 use crate::kv::Operation;
@@ -41,12 +42,12 @@ impl UsersFile {
         Ok(options.users_file.map(read).transpose()?.map(UsersFile))
     }
 
-    /// Blocks at least until authentication is enabled, or the member is removed.
-    pub(super) fn apply(self, member: &Arc<Member>) {
+    /// Blocks at least until authentication is enabled, or the member must stop.
+    pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) {
         let mut failures = 0;
         while let Err(status) = Editor(member).apply(&self.0) {
             failures += 1;
-            if member.peering.availability.is_removed() {
+            if member.peering.availability.is_removed() || hosting.check().is_err() {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {

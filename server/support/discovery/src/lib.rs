@@ -22,7 +22,7 @@ pub use deprecated::*;
 pub use dns::Resolver;
 pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
-pub use registry::register;
+pub use registry::{register, register_while};
 pub use reverse::reverse_lookup;
 pub use service::{Credentials, Service};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};

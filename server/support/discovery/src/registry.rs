@@ -19,12 +19,24 @@ use crate::service::{Service, Session};
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(256);
+const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Registers a member as `name=url,...` and waits for the others without a timeout. Returns all members in the format
 /// of `--initial-cluster`.
 pub fn register(service: &Service, member_id: u64, member: &str) -> Result<String, Error> {
+    register_while(service, member_id, member, &|| true).map(|members| members.expect("it never gives up"))
+}
+
+/// Like [`register`], but returns `None` soon after `is_wanted` has become false.
+pub fn register_while(
+    service: &Service,
+    member_id: u64,
+    member: &str,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<Option<String>, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Error::Unusable(error.to_string()))?.block_on(async {
+    let runtime = runtime.map_err(|error| Error::Unusable(error.to_string()))?;
+    let mut registration = std::pin::pin!(async {
         let channels = service.endpoints.iter().map(|endpoint| service.channel(endpoint));
         let channels = channels.collect::<Result<Vec<_>, Error>>()?;
         let mut backoff = INITIAL_BACKOFF;
@@ -46,6 +58,14 @@ pub fn register(service: &Service, member_id: u64, member: &str) -> Result<Strin
             tokio::time::sleep(backoff).await;
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
+    });
+    runtime.block_on(async {
+        while is_wanted() {
+            if let Ok(result) = tokio::time::timeout(CANCEL_INTERVAL, &mut registration).await {
+                return result.map(Some);
+            }
+        }
+        Ok(None)
     })
 }
 

@@ -1,0 +1,142 @@
+//! A whole member inside another program. The package `graven` exports it as `Server`.
+
+mod add_member;
+mod error;
+mod setup;
+mod supervisor;
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::sockets::Audience;
+use crate::member::Member;
+pub use error::EmbeddedError;
+use setup::Setup;
+use supervisor::{Phase, Supervisor};
+
+/// A member that runs on threads of this process, and serves etcd's API. Dropping it stops it.
+///
+/// It takes the flags of the program `graven`, and ignores `ETCD_*` variables. These defaults differ:
+///
+/// | flag | default |
+/// |---|---|
+/// | `--data-dir` | a private temporary directory, which is removed when the member stops |
+/// | `--listen-client-urls`, `--listen-peer-urls` | a free port of 127.0.0.1 |
+/// | `--advertise-client-urls`, `--initial-advertise-peer-urls` | the addresses that it listens on |
+/// | `--wal-segment-bytes` | 4 MiB, unless `--max-request-bytes` needs more |
+/// | `--wal-sync-method` | `direct-dsync`, so that no start measures the disk |
+///
+/// It does not end or re-execute the process, print, handle signals, or change resource limits. It logs through
+/// `tracing` to the program's global subscriber, if there is one, so the `--log-*` flags are rejected. After a storage
+/// failure it acknowledges nothing more and stops, and [`check`](Self::check), [`wait`](Self::wait) and
+/// [`stop`](Self::stop) return the error.
+///
+/// The methods block the calling thread. They may be called inside an async runtime.
+pub struct EmbeddedServer {
+    supervisor: Supervisor,
+    endpoint: String,
+    peer_urls: Vec<String>,
+    data_dir: PathBuf,
+}
+
+impl EmbeddedServer {
+    /// Starts a cluster of one member in a temporary directory, and returns when it serves clients.
+    pub fn start() -> Result<Self, EmbeddedError> {
+        Self::start_with([""; 0])
+    }
+
+    /// Like [`start`](Self::start), with flags. A member of a larger cluster waits for a quorum, without a timeout.
+    pub fn start_with(flags: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Self, EmbeddedError> {
+        let server = Self::spawn(flags)?;
+        server.wait_until_ready(Duration::MAX)?;
+        Ok(server)
+    }
+
+    /// Validates the flags and binds the ports, and continues the start in the background. So one thread can start
+    /// several members that need each other for a quorum.
+    pub fn spawn(flags: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Self, EmbeddedError> {
+        Self::run(Setup::new(flags, "default")?)
+    }
+
+    fn run(setup: Setup) -> Result<Self, EmbeddedError> {
+        let endpoint = setup.sockets.urls(Audience::Clients).swap_remove(0);
+        let (peer_urls, data_dir) =
+            (setup.config.cluster.peer_urls.clone(), setup.config.storage.data_dir.clone());
+        Ok(EmbeddedServer { supervisor: Supervisor::spawn(setup)?, endpoint, peer_urls, data_dir })
+    }
+
+    /// Waits until the member serves clients. Returns `NotReady` after `timeout`, or the error that has stopped it.
+    pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), EmbeddedError> {
+        result_of(self.supervisor.wait_while(timeout, |phase| *phase == Phase::Starting))
+    }
+
+    /// Starts another member in this process, and returns when it is a voter of this member's cluster.
+    ///
+    /// The new member needs no flags. It joins as a learner, and is removed again if its start fails. The call needs no
+    /// user, even if authentication is enabled. Unless this member has `--strict-reconfig-check=false`, the call waits
+    /// until a quorum has been connected for five seconds.
+    pub fn add_member(
+        &self,
+        flags: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    ) -> Result<Self, EmbeddedError> {
+        add_member::add(self, flags)
+    }
+
+    /// The URL for clients, such as `http://127.0.0.1:41207`. If there are several, this is the first.
+    pub fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// The data directory.
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    /// Succeeds while the member serves clients. Returns `NotReady` before, and afterward the error that has stopped it.
+    pub fn check(&self) -> Result<(), EmbeddedError> {
+        if self.supervisor.state.has_failed() { Err(self.wait()) } else { result_of(self.supervisor.phase()) }
+    }
+
+    /// Blocks until the member stops by itself, because it has failed or was removed, and returns the reason.
+    pub fn wait(&self) -> EmbeddedError {
+        loop {
+            if let Phase::Ended(Err(error)) =
+                self.supervisor.wait_while(Duration::MAX, |phase| !matches!(phase, Phase::Ended(Err(_))))
+            {
+                return error;
+            }
+        }
+    }
+
+    /// Stops the member, or cancels its start. A leader transfers its leadership, and requests in progress get a quarter
+    /// of a second. When this returns, the threads have ended, and the ports and the directory are free.
+    ///
+    /// Returns the error that had stopped the member, or that of its last checkpoint.
+    pub fn stop(mut self) -> Result<(), EmbeddedError> {
+        self.supervisor.stop();
+        self.check()
+    }
+
+    fn member(&self) -> Result<Arc<Member>, EmbeddedError> {
+        self.check()?;
+        self.supervisor.state.member().ok_or_else(|| self.wait())
+    }
+}
+
+fn result_of(phase: Phase) -> Result<(), EmbeddedError> {
+    match phase {
+        Phase::Starting => Err(EmbeddedError::NotReady),
+        Phase::Serving => Ok(()),
+        Phase::Ended(result) => result,
+    }
+}
+
+impl fmt::Debug for EmbeddedServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Server");
+        fields.field("endpoint", &self.endpoint).field("data_dir", &self.data_dir).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,58 @@
+//! Turns flags into a configuration with bound sockets and a data directory.
+
+use std::ffi::OsStr;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::Context as _;
+use tempfile::TempDir;
+
+use super::EmbeddedError;
+use crate::config::{Config, EmbeddedFlags, Flags};
+use crate::run::bootstrap::InitialPeers;
+use crate::run::sockets::{Audience, Sockets};
+
+/// A member that has its ports, and has not touched its data yet.
+pub(super) struct Setup {
+    pub(super) flags: Flags,
+    pub(super) config: Config,
+    pub(super) sockets: Sockets,
+    /// The data directory, unless the flags name one.
+    pub(super) temporary: Option<TempDir>,
+    /// Set if a member of the same program has added this one to its cluster.
+    pub(super) admitted: Option<InitialPeers>,
+}
+
+impl Setup {
+    pub(super) fn new(
+        words: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        default_name: &str,
+    ) -> Result<Setup, EmbeddedError> {
+        let words = words.into_iter().map(|word| utf8(word.as_ref()).map(str::to_owned));
+        let mut flags =
+            EmbeddedFlags::parse(words.collect::<Result<_, _>>()?).map_err(EmbeddedError::flags)?;
+        flags.set_default("name", default_name);
+        let temporary =
+            (!flags.has("data-dir")).then(private_dir).transpose().map_err(EmbeddedError::start)?;
+        if let Some(dir) = &temporary {
+            flags.set_default("data-dir", utf8(dir.path().as_os_str())?);
+        }
+        let config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        let sockets = Sockets::bind(&config).map_err(EmbeddedError::start)?;
+        flags.set_default("advertise-client-urls", &sockets.urls(Audience::Clients).join(","));
+        flags.set_default("initial-advertise-peer-urls", &sockets.urls(Audience::Peers).join(","));
+        let flags = flags.into_flags();
+        let config = Config::from_flags(&flags).map_err(EmbeddedError::flags)?;
+        Ok(Setup { flags, config, sockets, temporary, admitted: None })
+    }
+}
+
+fn utf8(word: &OsStr) -> Result<&str, EmbeddedError> {
+    word.to_str().ok_or_else(|| EmbeddedError::Flags(format!("{word:?} is not valid UTF-8")))
+}
+
+fn private_dir() -> anyhow::Result<TempDir> {
+    let created =
+        tempfile::Builder::new().prefix("graven-").permissions(Permissions::from_mode(0o700)).tempdir();
+    created.context("cannot create a temporary directory")
+}

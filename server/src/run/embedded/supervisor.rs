@@ -1,0 +1,157 @@
+//! The thread `graven-embedded`, which starts a member, waits, and stops it.
+//!
+//! Runtimes are created and dropped only there, so the program may call from inside a runtime of its own.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tracing::warn;
+
+use super::EmbeddedError;
+use super::setup::Setup;
+use crate::config::{Config, ConfigNote, StartOptions};
+use crate::logging::error_chain;
+use crate::run::auto_join::AutoJoin;
+use crate::run::bootstrap::InitialPeers;
+use crate::run::hosting::{EmbeddedState, Hosting, Interrupted};
+use crate::run::sockets::Sockets;
+use crate::run::{Removed, Server, log_settings, repair};
+
+/// How long a stop waits for requests and clients. It is short, because a client on the thread that stops the member
+/// cannot respond meanwhile.
+const STOP_GRACE: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Starting,
+    Serving,
+    /// It has no client connections any more.
+    Ended(Result<(), EmbeddedError>),
+}
+
+#[derive(Default)]
+struct Progress {
+    phase: Mutex<Phase>,
+    changed: Condvar,
+}
+
+impl Progress {
+    fn lock(&self) -> MutexGuard<'_, Phase> {
+        self.phase.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `Ended` is final.
+    fn advance(&self, next: Phase) {
+        let mut phase = self.lock();
+        if !matches!(*phase, Phase::Ended(_)) {
+            *phase = next;
+        }
+        self.changed.notify_all();
+    }
+}
+
+/// Releases the member's resources and wakes the callers that wait, also after a panic.
+struct Finish(Arc<EmbeddedState>, Arc<Progress>);
+
+impl Drop for Finish {
+    fn drop(&mut self) {
+        self.0.release();
+        self.1.advance(Phase::Ended(Err(EmbeddedError::Panicked)));
+    }
+}
+
+/// Dropping this stops the member.
+pub(super) struct Supervisor {
+    pub(super) state: Arc<EmbeddedState>,
+    progress: Arc<Progress>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Supervisor {
+    pub(super) fn spawn(setup: Setup) -> Result<Supervisor, EmbeddedError> {
+        let Setup { flags, config, sockets, temporary, admitted } = setup;
+        let (state, progress) = (Arc::new(EmbeddedState::new(repair::directory(&config))), Arc::default());
+        let finish = Finish(Arc::clone(&state), Arc::clone(&progress));
+        let run = move || {
+            // Declared first, so that it is removed last.
+            let _temporary = temporary;
+            let finish = finish;
+            config.remarks.iter().for_each(ConfigNote::log);
+            config.notices.iter().for_each(|notice| warn!("{notice}"));
+            log_settings(&flags, &config);
+            let Finish(state, progress) = &finish;
+            let result = start(&config, StartOptions::from_flags(&flags), (sockets, admitted), state)
+                .and_then(|server| server.map_or(Ok(()), |server| serve(server, state, progress)));
+            progress.advance(Phase::Ended(state.failure().map_or(result, Err)));
+        };
+        let thread = thread::Builder::new().name("graven-embedded".into()).spawn(run);
+        let thread = thread.context("cannot start a thread").map_err(EmbeddedError::start)?;
+        Ok(Supervisor { state, progress, thread: Some(thread) })
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.progress.lock().clone()
+    }
+
+    /// Returns the phase once `is_waiting` is false for it, or after `timeout`.
+    pub(super) fn wait_while(&self, timeout: Duration, is_waiting: fn(&Phase) -> bool) -> Phase {
+        let waited =
+            self.progress.changed.wait_timeout_while(self.progress.lock(), timeout, |at| is_waiting(at));
+        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.state.request_stop();
+        // `Finish` has recorded a panic.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// `None` if the start is interrupted, or has a failure that `state` records.
+fn start(
+    config: &Config,
+    options: StartOptions,
+    (sockets, admitted): (Sockets, Option<InitialPeers>),
+    state: &Arc<EmbeddedState>,
+) -> Result<Option<Server>, EmbeddedError> {
+    let join = AutoJoin::new(config, options).map_err(EmbeddedError::start)?;
+    let hosting = Hosting::Embedded(Arc::clone(state));
+    match Server::try_start(config, options, join.as_ref(), (sockets, admitted), &hosting) {
+        Ok(server) => Ok(Some(server)),
+        Err(error) if error.is::<Interrupted>() => Ok(None),
+        Err(error) if error.is::<Removed>() => {
+            join.inspect(|join| _ = join.mark_removed());
+            Err(EmbeddedError::Removed)
+        }
+        Err(error) => {
+            state.fail(error.as_ref(), EmbeddedError::Start);
+            Ok(None)
+        }
+    }
+}
+
+fn serve(mut server: Server, state: &EmbeddedState, progress: &Progress) -> Result<(), EmbeddedError> {
+    progress.advance(Phase::Serving);
+    state.wait();
+    let removal = server.removal();
+    if removal.check().is_err() {
+        removal.wait();
+    }
+    if let Some(failure) = state.failure() {
+        // Report before the storage threads are joined, because a write to a failed disk may hang.
+        server.abandon(|| progress.advance(Phase::Ended(Err(failure))));
+        return Ok(());
+    }
+    server.grace = STOP_GRACE;
+    server.stop().map_err(|error| EmbeddedError::Storage(error_chain(error.as_ref())))?;
+    removal.check().map_err(|Removed| EmbeddedError::Removed)
+}
