@@ -77,6 +77,7 @@ impl Map {
     }
 
     /// `bytes` bytes at `offset`. The caller has checked that the *file* is that long; this checks the map.
+    #[inline]
     pub(crate) fn bytes(&self, offset: u64, bytes: usize) -> &[u8] {
         let end = offset.checked_add(bytes as u64).expect("offsets in a file are below 2^63");
         assert!(end <= self.reserved(), "the file never grows beyond its map");
@@ -538,21 +539,30 @@ impl ArenaWriter {
 
 const LINE_BYTES: usize = 64;
 
-/// Prefetches bytes into the CPU cache. Does nothing on other architectures than x86-64.
+/// Prefetches bytes into the CPU cache.
 #[inline]
 pub(crate) fn prefetch(bytes: &[u8]) {
+    if bytes.is_empty() {
+        return;
+    }
+    let Range { start, end } = bytes.as_ptr_range();
+    let mut line = start.wrapping_sub(start.addr() % LINE_BYTES);
+    while line < end {
+        prefetch_line(line);
+        line = line.wrapping_add(LINE_BYTES);
+    }
+}
+
+/// Prefetches the cache line of any address. Does nothing on other architectures than x86-64.
+#[inline]
+pub(crate) fn prefetch_line(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
-    {
-        let mut address = bytes.as_ptr();
-        let end = address.wrapping_add(bytes.len());
-        while address < end {
-            // SAFETY: a prefetch is a hint. It neither reads nor writes memory, and it never faults.
-            unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast()) };
-            address = address.wrapping_add(LINE_BYTES);
-        }
+    // SAFETY: a prefetch is a hint. It neither reads nor writes memory, and it never faults.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
     }
     #[cfg(not(target_arch = "x86_64"))]
-    let _ = (bytes, LINE_BYTES);
+    let _ = address;
 }
 
 #[cfg(test)]

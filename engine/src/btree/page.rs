@@ -1,6 +1,7 @@
 //! Page reading. The format is described in [`super`].
 
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
 
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::PageBytes;
@@ -82,12 +83,14 @@ pub(crate) struct RunRef {
 }
 
 impl RunRef {
+    #[inline]
     pub(crate) fn pages(self) -> u32 {
         run_pages(self.len as usize)
     }
 }
 
 /// The number of pages in a run whose value has `len` bytes.
+#[inline]
 pub(crate) fn run_pages(len: usize) -> u32 {
     u32::try_from((len + RUN_HEADER_BYTES).div_ceil(PAGE_BYTES)).expect("values are below 64 MiB")
 }
@@ -107,10 +110,12 @@ impl Value<'_> {
     }
 }
 
+#[inline]
 pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(*bytes[at..].first_chunk().expect("two bytes"))
 }
 
+#[inline]
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(*bytes[at..].first_chunk().expect("four bytes"))
 }
@@ -207,10 +212,12 @@ impl<'a> Page<'a> {
     }
 
     /// Entries of a leaf, children of a branch.
+    #[inline]
     pub(crate) fn len(self) -> usize {
         usize::from(u16_at(self.bytes, 16))
     }
 
+    #[inline]
     pub(crate) fn prefix_len(self) -> usize {
         usize::from(u16_at(self.bytes, 18))
     }
@@ -225,6 +232,7 @@ impl<'a> Page<'a> {
         usize::from(u16_at(self.bytes, 22))
     }
 
+    #[inline]
     pub(crate) fn prefix(self) -> &'a [u8] {
         self.slice(HEADER_BYTES, self.prefix_len())
     }
@@ -243,6 +251,7 @@ impl<'a> Page<'a> {
         usize::from(self.u16(HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES))
     }
 
+    #[inline(always)]
     pub(super) fn hint_at(self, slots: usize, index: usize) -> u32 {
         self.u32(slots + index * SLOT_BYTES + 2)
     }
@@ -434,14 +443,17 @@ impl<'a> Page<'a> {
     fn upper_bound(self, suffix: &[u8], from: usize) -> usize {
         let wanted = hint(suffix);
         let slots = HEADER_BYTES + self.prefix_len();
-        let (mut low, mut high) = (from, self.len());
+        // First the entries with the same hint, without branches, which the CPU could not predict.
+        let (mut low, mut high, mut size) = (from, from, self.len().saturating_sub(from));
+        while size > 0 {
+            let step = size.div_ceil(2);
+            size /= 2;
+            low += select_unpredictable(self.hint_at(slots, low + size) < wanted, step, 0);
+            high += select_unpredictable(self.hint_at(slots, high + size) <= wanted, step, 0);
+        }
         while low < high {
             let middle = low.midpoint(high);
-            let greater = match self.hint_at(slots, middle).cmp(&wanted) {
-                Ordering::Equal => self.suffix(middle) > suffix,
-                other => other == Ordering::Greater,
-            };
-            if greater {
+            if self.suffix(middle) > suffix {
                 high = middle;
             } else {
                 low = middle + 1;

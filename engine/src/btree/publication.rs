@@ -12,6 +12,7 @@ use super::checkpoint::{BorrowedSpace, Checkpoint, CheckpointDone};
 use super::defragment::Defragmenter;
 use super::epochs::{RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
 use super::read::{ReadTxn, View};
+use super::run_table::RunTables;
 use super::tail::OpenValue;
 use super::tree::Tree;
 
@@ -28,7 +29,11 @@ impl Tree {
                 open.offsets[2] -= 8;
                 open
             }));
-            let view = View { shared, epoch, roots: self.roots, meta: self.meta, open };
+            let run_tables = match std::mem::take(&mut self.retired_file_run) {
+                true => RunTables::default(),
+                false => newest.run_tables.successor(),
+            };
+            let view = View { shared, epoch, roots: self.roots, meta: self.meta, open, run_tables };
             self.pages.publish(Arc::new(view));
         } else {
             self.pages.sweep();

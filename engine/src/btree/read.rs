@@ -4,10 +4,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::error::Error;
-use crate::schema::Bucket;
+use crate::schema::{self, Bucket};
 
 use super::meta::{Root, Roots};
 use super::page::{Child, Page, RunRef, Value};
+use super::run_table::{RunTable, RunTables};
 use super::shared::{ExpectedPage, Shared};
 use super::tail::{OpenBytes, OpenView};
 use super::verified::Trust;
@@ -21,6 +22,7 @@ pub(crate) struct View {
     pub(crate) roots: Roots,
     pub(crate) meta: UserMeta,
     pub(crate) open: Option<OpenView>,
+    pub(crate) run_tables: RunTables,
 }
 
 /// An immutable state of the tree. Cheap to clone. It pins its pages until the last clone is dropped.
@@ -49,6 +51,17 @@ impl ReadTxn {
     /// The part of the open value that is visible in this state.
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
         self.view.open.map(|open| open.bytes(&self.view.shared))
+    }
+
+    /// The table of the runs in `revisions`, once readers have built one.
+    #[inline]
+    pub(crate) fn run_table(&self) -> Option<&RunTable> {
+        self.view.run_tables.table()
+    }
+
+    /// Reports searches in `revisions` that a complete [`RunTable`] would have saved.
+    pub(crate) fn count_table_misses(&self, misses: usize) {
+        self.view.run_tables.count_misses(misses, self.bucket(schema::REVISIONS), self.view.epoch);
     }
 
     /// Whether both transactions belong to the same tree.

@@ -384,7 +384,7 @@ impl Shared {
     }
 
     /// Fast path of [`Shared::part`] for a run that is already verified. After `None`, call [`Shared::part`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
         let len = run.len as usize;
         if part.start > part.end || part.end > len || len > crate::limits::MAX_VALUE_BYTES {

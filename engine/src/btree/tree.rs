@@ -20,6 +20,7 @@ use super::epochs::Epochs;
 use super::meta::{self, FileState, Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
 use super::read::{BucketView, View};
+use super::run_table::RunTables;
 use super::shared::{ExpectedPage, Shared};
 use super::space::{Space, read_map};
 use super::swap::Swap;
@@ -62,6 +63,8 @@ pub(crate) struct Tree {
     pub(super) path: Vec<Step>,
     /// By bucket: the number of puts and deletes.
     pub(super) changes: [u64; BUCKETS],
+    /// A run in the file was retired since the last publish, so the next view must not use the existing run tables.
+    pub(super) retired_file_run: bool,
 }
 
 /// A private branch on the path, and the index of the child that was followed.
@@ -111,7 +114,9 @@ impl Tree {
             _ => read_map(&shared, durable.free_map, durable.pages)?,
         };
         let (roots, meta) = (durable.roots, durable.user);
-        let view = Arc::new(View { shared: Arc::clone(&shared), epoch: 0, roots, meta, open: None });
+        let run_tables = RunTables::default();
+        let view =
+            Arc::new(View { shared: Arc::clone(&shared), epoch: 0, roots, meta, open: None, run_tables });
         let pages = Epochs::new(writer, shared.arena().slots(), view, space);
 
         Ok(Tree {
@@ -137,6 +142,7 @@ impl Tree {
             open: None,
             path: Vec::new(),
             changes: [0; BUCKETS],
+            retired_file_run: false,
         })
     }
 
@@ -365,6 +371,7 @@ impl Tree {
             None => {
                 let generation = self.shared.run_generation(run)?;
                 self.pages.retire_file(run.page.0, run.pages(), generation);
+                self.retired_file_run = true;
             }
         }
         Ok(())

@@ -27,7 +27,8 @@ impl Contents<'_> {
     /// Checks that every head matches its newest record. Returns the number of keys with a lease.
     fn audit_heads(&self, findings: &mut Vec<String>) -> Result<usize, Error> {
         let mut leased = 0;
-        let finder = RecordFinder::for_many(self)?;
+        let mut finder = RecordFinder::new(self);
+        finder.cache_root_page()?;
         let mut cursor = self.cursor(schema::KEYS);
         let mut found = cursor.first()?;
         let (mut before, mut scratch): (&[u8], _) = (&[], Vec::new());

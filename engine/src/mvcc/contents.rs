@@ -7,6 +7,7 @@ use mutants::fault;
 
 use super::extent::Location;
 use super::head::{Newest, StoredHead};
+use super::prefetch::prefetch_record;
 use super::record::{Event, KeyValue, Record};
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use super::state::State;
@@ -193,6 +194,15 @@ impl<'v> Contents<'v> {
         BucketView { trust: self.trust, ..view }
     }
 
+    /// The published state, unless reads must verify every page that leads to a record.
+    #[inline]
+    pub(crate) fn trusted_txn(&self) -> Option<&'v ReadTxn> {
+        match self.source {
+            Source::Published(txn) if self.is_trusting() => Some(txn),
+            _ => None,
+        }
+    }
+
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'v>> {
         match self.source {
             Source::Published(txn) => txn.open_value(),
@@ -245,7 +255,7 @@ impl<'v> Contents<'v> {
             version: kv.version,
             lease: kv.lease,
         };
-        Ok(Some(KeyState { head, stored: Stored::Event(record.event()) }))
+        Ok(Some(KeyState { head, stored: Stored::Event(record.event()), is_first: false }))
     }
 
     /// The key's newest record at or below `at`, for a head that is newer than `at`. `None` if there is none, or if it
@@ -295,7 +305,10 @@ impl<'v> Contents<'v> {
         let revision = Revision::new(head.modified, head.sub);
         let finder = RecordFinder::new(self);
         let record = match finder.locate(revision, location)? {
-            Located::Record(bytes) => return Ok(Record::event_of(bytes, head.modified)),
+            Located::Record(bytes) => {
+                prefetch_record(bytes);
+                return Ok(Record::event_of(bytes, head.modified));
+            }
             Located::Open(open) => record_of(&open, revision)?,
             Located::Extent(first, value) => {
                 let extent = parse_extent(first, finder.value(value)?)?;
@@ -325,6 +338,8 @@ impl<'v> Contents<'v> {
 pub(crate) struct KeyState<'v> {
     pub(crate) head: Head,
     pub(crate) stored: Stored<'v>,
+    /// The record is known to be the key's first, so it has no links.
+    pub(crate) is_first: bool,
 }
 
 /// How to get the record of a key.
@@ -340,9 +355,10 @@ impl<'v> KeyState<'v> {
     /// The state at revision `at` from an encoded head alone. The outer `None` means that the history must be read.
     #[inline(always)]
     pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<KeyState<'v>>> {
-        let (Newest { head, deleted, location }, _) = Newest::decode(bytes)?;
-        let stored = Stored::At(location);
-        (at <= 0 || head.modified <= at).then(|| (!deleted).then_some(KeyState { head, stored }))
+        let (Newest { head, deleted, location }, rest) = Newest::decode(bytes)?;
+        // The ordinal 1 and no skip pointers.
+        let (stored, is_first) = (Stored::At(location), matches!(rest, [1]));
+        (at <= 0 || head.modified <= at).then(|| (!deleted).then_some(KeyState { head, stored, is_first }))
     }
 
     pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {

@@ -33,7 +33,8 @@
 //! record of its key. So a put reads one head and appends one record, and a read at the current revision takes one
 //! descent for the head and one for the value. The bucket `keys` does not grow with the history. The head of a deleted
 //! key stays, with a weight of 0, until compaction drops its tombstone. Counts ignore such heads, and ranges at the
-//! current revision skip whole pages of them.
+//! current revision skip whole pages of them. Views that are read often find extents in a table instead of the tree
+//! (`btree::run_table`).
 //!
 //! To read `a` at revision 4: its head points to 5.0, which is too new. Record 5.0 links to 3.1, which is old enough
 //! and has version 2. To read `b` at revision 2: 4.0 and 3.0 are too new and nothing precedes them, so the key does not

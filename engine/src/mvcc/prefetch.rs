@@ -1,8 +1,12 @@
 //! CPU prefetching of records for ranges, which know their next keys before the values are read.
 //!
-//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::interleaved_search`), in
-//! the header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
-//! together, so the misses overlap.
+//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::run_table`, or else
+//! `btree::interleaved_search`), in the header and directory of a repacked extent, and in the record itself. A batch of
+//! keys takes each of these steps together, so the misses overlap.
+//!
+//! Records lie in revision order, so nearly each one also misses the TLB. The CPU overlaps these misses only if the
+//! prefetches follow each other closely. So the first and the last line of all records of a batch are prefetched in one
+//! short loop. The other lines follow a few keys ahead of the caller, and load while it works.
 
 use super::contents::{Contents, Item, KeyState, Stored};
 use super::extent::{Extent, Location};
@@ -12,21 +16,43 @@ use super::records::{Located, RecordFinder};
 use super::{Head, KeyValueRef, Revision};
 use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;
-use crate::mmap::prefetch;
+use crate::mmap::{prefetch, prefetch_line};
 
-pub(crate) const BATCH: usize = 32;
+/// A whole record is prefetched this many keys before the caller reads it.
+pub(crate) const DISTANCE: usize = 8;
 /// The bytes prefetched per record. The hardware prefetcher loads the rest of a longer record.
 const RECORD_BYTES: usize = 1024;
+
+/// How much of each key the caller reads.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reading {
+    #[default]
+    Heads,
+    /// The links at the start of the record, which determine the length of its event.
+    Lengths,
+    Records,
+}
+
+/// Prefetches a record into the CPU cache.
+#[inline]
+pub(crate) fn prefetch_record(bytes: &[u8]) {
+    prefetch(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
+}
 
 /// The next keys of a range.
 #[derive(Default)]
 pub(crate) struct Prefetch<'v> {
+    reading: Reading,
     keys: Vec<BatchKey<'v>>,
     next: usize,
+    /// The first key whose record is not yet prefetched.
+    prefetched: usize,
     /// A buffer for the last key returned, if it was not borrowed from its record.
     key: Vec<u8>,
     /// The bytes to prefetch at the end of the current step.
     to_prefetch: Vec<&'v [u8]>,
+    /// The keys whose extent is not in the table.
+    unlisted: Vec<usize>,
     /// The keys whose extent lookup is in progress.
     interleaved: Vec<(usize, InterleavedSearch<'v>)>,
     /// The keys whose extent is found but not yet read.
@@ -41,16 +67,17 @@ struct BatchKey<'v> {
     index: usize,
     head: Head,
     stored: Stored<'v>,
+    is_first: bool,
     /// The encoded record, once it is found.
     record: Option<&'v [u8]>,
 }
 
 impl BatchKey<'_> {
-    /// The revision and location of the record, if it is not yet found.
+    /// The revision and location of the record, if it is needed and not yet found.
     #[inline]
-    fn unresolved(&self) -> Option<(Revision, Location)> {
+    fn unresolved(&self, reading: Reading) -> Option<(Revision, Location)> {
         match (self.stored, self.record) {
-            (Stored::At(location), None) => {
+            (Stored::At(location), None) if reading == Reading::Records || !self.is_first => {
                 Some((Revision::new(self.head.modified, self.head.sub), location))
             }
             _ => None,
@@ -67,29 +94,66 @@ struct Search<'v> {
 }
 
 impl<'v> Prefetch<'v> {
-    pub(crate) fn clear(&mut self) {
-        self.keys.clear();
-        self.next = 0;
+    pub(crate) fn new(reading: Reading) -> Self {
+        Prefetch { reading, ..Prefetch::default() }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) fn narrow_to(&mut self, reading: Reading) {
+        self.reading = self.reading.min(reading);
+    }
+
+    /// The number of keys that were not yet taken.
+    #[inline]
+    pub(crate) fn remaining(&self) -> usize {
+        self.keys.len() - self.next
+    }
+
+    /// Removes the keys that were taken. Returns the number of the others.
+    pub(crate) fn begin_batch(&mut self) -> usize {
+        self.keys.drain(..self.next);
+        self.prefetched = self.prefetched.saturating_sub(std::mem::take(&mut self.next));
         self.keys.len()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.next == self.keys.len()
     }
 
     #[inline]
     pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: KeyState<'v>) {
-        let KeyState { head, stored } = found;
-        self.keys.push(BatchKey { leaf, index, head, stored, record: None });
+        let KeyState { head, stored, is_first } = found;
+        self.keys.push(BatchKey { leaf, index, head, stored, is_first, record: None });
+    }
+
+    /// Prefetches the records up to [`DISTANCE`] keys ahead. That is usually one record.
+    #[inline]
+    fn prefetch_records(&mut self) {
+        let end = self.keys.len().min(self.next + DISTANCE);
+        while self.prefetched < end {
+            if let Some(record) = self.keys[self.prefetched].record {
+                prefetch_record(record);
+            }
+            self.prefetched += 1;
+        }
+    }
+
+    /// Returns the head of the next key and the length of its event.
+    #[inline]
+    pub(crate) fn take_len(&mut self, contents: Contents<'v>) -> Result<Option<(Head, usize)>, Error> {
+        let Some(key) = self.keys.get(self.next) else { return Ok(None) };
+        let len = match (key.stored, key.record) {
+            (Stored::At(location), _) if key.is_first => Some(Record::first_event_len(location.len)),
+            (_, Some(bytes)) => Record::parse(Revision::default(), bytes).map(|record| record.event().len()),
+            _ => None,
+        };
+        if let Some(len) = len {
+            self.next += 1;
+            return Ok(Some((key.head, len)));
+        }
+        self.take(contents)?.map(|item| Ok((item.head, item.record()?.len()))).transpose()
     }
 
     /// Returns the next key. For a short key, an error in its record is deferred until the caller reads the record.
     #[inline]
     pub(crate) fn take(&mut self, contents: Contents<'v>) -> Result<Option<Item<'_, 'v>>, Error> {
-        let Some(BatchKey { leaf, index, head, stored, record }) = self.keys.get(self.next) else {
+        self.prefetch_records();
+        let Some(BatchKey { leaf, index, head, stored, record, .. }) = self.keys.get(self.next) else {
             return Ok(None);
         };
         self.next += 1;
@@ -112,6 +176,7 @@ impl<'v> Prefetch<'v> {
         &mut self,
         contents: Contents<'v>,
     ) -> Result<Option<KeyValueRef<'v>>, Error> {
+        self.prefetch_records();
         if let Some(BatchKey { leaf, index, head, record: Some(record), .. }) = self.keys.get(self.next)
             && let Some(event) = Record::event_of(record, head.modified)
             && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
@@ -122,19 +187,46 @@ impl<'v> Prefetch<'v> {
         self.take(contents)?.map(|item| item.key_value()).transpose()
     }
 
-    /// Finds the records of all keys and prefetches their bytes.
-    pub(crate) fn find_records(&mut self, contents: &Contents<'v>) {
-        let Ok(finder) = RecordFinder::for_many(contents) else { return };
-        self.find_appended(&finder);
+    /// Finds the records of the keys from index `from` on.
+    pub(crate) fn find_records(&mut self, contents: &Contents<'v>, from: usize) {
+        if self.reading == Reading::Heads {
+            return;
+        }
+        let mut finder = RecordFinder::new(contents);
+        for (wanted, _) in self.keys[from..].iter().filter_map(|key| key.unresolved(self.reading)) {
+            finder.prefetch_listed(wanted);
+        }
+        let mut is_complete = true;
+        for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
+            let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
+            match finder.listed(wanted, location) {
+                Some(Located::Record(bytes)) => batch_key.record = Some(bytes),
+                Some(_) => is_complete = false,
+                None => self.unlisted.push(at),
+            }
+        }
+        if !self.unlisted.is_empty() && finder.cache_root_page().is_ok() {
+            self.find_appended(&finder);
+        }
+        if !is_complete || !self.unlisted.is_empty() {
+            self.unlisted.clear();
+            self.find_remaining(&finder, from);
+        }
+        let wanted_bytes = if self.reading == Reading::Records { RECORD_BYTES } else { 1 };
+        for record in self.keys[from..].iter().filter_map(|key| key.record) {
+            prefetch_line(record.as_ptr());
+            prefetch_line(record.as_ptr().wrapping_add(record.len().min(wanted_bytes)).wrapping_sub(1));
+        }
+    }
+
+    /// Finds the records that are left, above all those in repacked extents.
+    fn find_remaining(&mut self, finder: &RecordFinder<'v>, from: usize) {
         let (mut searches, mut extents) =
             (std::mem::take(&mut self.searches), std::mem::take(&mut self.extents));
-        for (at, batch_key) in self.keys.iter_mut().enumerate() {
-            let Some((wanted, location)) = batch_key.unresolved() else { continue };
+        for (at, batch_key) in self.keys.iter_mut().enumerate().skip(from) {
+            let Some((wanted, location)) = batch_key.unresolved(self.reading) else { continue };
             match finder.locate(wanted, location) {
-                Ok(Located::Record(bytes)) => {
-                    self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
-                    batch_key.record = Some(bytes);
-                }
+                Ok(Located::Record(bytes)) => batch_key.record = Some(bytes),
                 Ok(Located::Open(open)) => {
                     self.to_prefetch.push(open.first_probe(wanted));
                     extents.push((at, wanted, open));
@@ -164,18 +256,16 @@ impl<'v> Prefetch<'v> {
             if let Some(index) = extent.find(wanted)
                 && let Some((_, bytes)) = extent.record(index)
             {
-                self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
                 self.keys[batch_key].record = Some(bytes);
             }
         }
-        self.issue_prefetches();
         (self.searches, self.extents) = (searches, extents);
     }
 
-    /// Fast path for the common case: records at their original locations, in extents that are already verified.
+    /// Fast path for the keys in `unlisted`: records at their original locations, in extents that are already verified.
     fn find_appended(&mut self, finder: &RecordFinder<'v>) {
-        for (at, batch_key) in self.keys.iter().enumerate() {
-            if let Some((wanted, _)) = batch_key.unresolved()
+        for &at in &self.unlisted {
+            if let Some((wanted, _)) = self.keys[at].unresolved(self.reading)
                 && let Some(search) = finder.begin_search(wanted)
             {
                 self.interleaved.push((at, search));
@@ -185,11 +275,10 @@ impl<'v> Prefetch<'v> {
         self.interleaved.retain_mut(|(_, search)| search.search());
         for (at, search) in self.interleaved.drain(..) {
             let batch_key = &mut self.keys[at];
-            if let Some((_, location)) = batch_key.unresolved()
+            if let Some((_, location)) = batch_key.unresolved(self.reading)
                 && let Some(found) = search.found()
                 && let Some(bytes) = finder.appended(found, location)
             {
-                self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
                 batch_key.record = Some(bytes);
             }
         }

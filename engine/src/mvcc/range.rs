@@ -2,8 +2,8 @@
 
 use super::contents::{Contents, Item, KeyState};
 use super::key_values::KeyValueRef;
-use super::prefetch::{BATCH, Prefetch};
-use super::{End, KeyRange, Revision};
+use super::prefetch::{DISTANCE, Prefetch, Reading};
+use super::{End, Head, KeyRange, Revision};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
 use crate::schema;
@@ -23,14 +23,19 @@ pub struct Range<'v> {
     next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
     batch: usize,
-    /// Whether to prefetch the records.
-    records: bool,
+    /// The keys in all batches so far.
+    found: usize,
+    /// The next batch is looked up when this many keys are left, so that the prefetching never pauses.
+    refill_at: usize,
     key: Vec<u8>,
     failed: Option<Error>,
 }
 
 /// The size of the first batch. It is small, so that a read of one key does not pay for many.
 const FIRST_BATCH: usize = 4;
+/// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
+const BATCH: usize = 32;
+const MAX_BATCH: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
@@ -52,10 +57,11 @@ impl<'v> Contents<'v> {
             range: range.clone(),
             leaf: None,
             next_leaf_prefetched: false,
-            ahead: Prefetch::default(),
-            batch: FIRST_BATCH,
             // Prefetching would verify extents that the caller may never read.
-            records: self.is_trusting(),
+            ahead: Prefetch::new(if self.is_trusting() { Reading::Records } else { Reading::Heads }),
+            batch: FIRST_BATCH,
+            found: 0,
+            refill_at: 0,
             key: Vec::new(),
             failed: None,
         }
@@ -119,13 +125,13 @@ impl<'v> Contents<'v> {
 impl<'v> Range<'v> {
     /// Disables the prefetching of records, for callers that do not read them.
     pub fn heads_only(mut self) -> Range<'v> {
-        self.records = false;
+        self.ahead.narrow_to(Reading::Heads);
         self
     }
 
     /// Returns the keys in descending order. Call it before the first step.
     pub fn descending(mut self) -> Range<'v> {
-        debug_assert_eq!(self.ahead.len(), 0, "the order is set before the first step");
+        debug_assert_eq!(self.ahead.remaining(), 0, "the order is set before the first step");
         if self.range.end != End::Single {
             self.direction = Direction::Back;
         }
@@ -135,58 +141,64 @@ impl<'v> Range<'v> {
     /// The next key that exists at the revision.
     #[inline]
     pub fn try_next(&mut self) -> Result<Option<Item<'_, 'v>>, Error> {
-        if self.ahead.is_empty() {
-            self.fill()?;
+        if self.ahead.remaining() <= self.refill_at {
+            self.fill(usize::MAX)?;
         }
         self.ahead.take(self.contents)
+    }
+
+    /// The head of the next key and the length of its [`Item::record`]. This reads at most the start of the record.
+    #[inline]
+    pub fn try_next_len(&mut self) -> Result<Option<(Head, usize)>, Error> {
+        if self.ahead.remaining() <= self.refill_at {
+            self.ahead.narrow_to(Reading::Lengths);
+            self.fill(usize::MAX)?;
+        }
+        self.ahead.take_len(self.contents)
     }
 
     /// The next key with its value. The caller will read at most `wanted` keys, including this one.
     #[inline]
     pub(super) fn next_key_value(&mut self, wanted: usize) -> Result<Option<KeyValueRef<'v>>, Error> {
-        if self.ahead.is_empty() {
-            self.batch = self.batch.min(wanted);
-            self.fill()?;
+        if self.ahead.remaining() <= self.refill_at {
+            self.fill(wanted)?;
         }
         self.ahead.take_key_value(self.contents)
     }
 
-    /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
-    fn fill(&mut self) -> Result<(), Error> {
-        self.ahead.clear();
-        if let Some(error) = self.failed.take() {
-            (self.position, self.leaf) = (Position::After, None);
-            return Err(error);
-        }
-        while self.ahead.len() < self.batch {
-            match self.gather() {
+    /// Looks up the next batch of keys and their records, until `wanted` keys are waiting. An error is returned after
+    /// the keys that precede it.
+    fn fill(&mut self, wanted: usize) -> Result<(), Error> {
+        let old = self.ahead.begin_batch();
+        let target = wanted.min(old + self.batch);
+        while self.failed.is_none() && self.ahead.remaining() < target {
+            match self.gather(target) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(error) => {
-                    self.failed = Some(error);
-                    break;
-                }
+                Err(error) => (self.failed, self.position, self.leaf) = (Some(error), Position::After, None),
             }
         }
-        if self.ahead.is_empty() {
+        if self.ahead.remaining() == 0 {
             return self.failed.take().map_or(Ok(()), Err);
         }
-        if self.records {
-            self.ahead.find_records(&self.contents);
-        }
-        self.batch = (self.batch * 4).min(BATCH);
+        self.ahead.find_records(&self.contents, old);
+        let continues = self.ahead.remaining() == old + self.batch && self.batch > FIRST_BATCH;
+        self.refill_at = if continues { DISTANCE } else { 0 };
+        self.found += self.ahead.remaining() - old;
+        self.batch = (self.batch * 4).min((self.found / 4).clamp(BATCH, MAX_BATCH));
         Ok(())
     }
 
-    /// Adds keys from the current leaf to the batch, or moves to the next leaf. Returns false at the end of the range.
-    fn gather(&mut self) -> Result<bool, Error> {
+    /// Adds keys from the current leaf until `target` keys are waiting, or moves to the next leaf. Returns false at the
+    /// end of the range.
+    fn gather(&mut self, target: usize) -> Result<bool, Error> {
         let latest = self.contents.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
         if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
         }
-        for _ in self.ahead.len()..self.batch {
+        for _ in self.ahead.remaining()..target {
             let index = match self.direction {
                 Direction::Forward => indexes.next(),
                 Direction::Back => indexes.next_back(),

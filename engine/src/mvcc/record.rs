@@ -109,7 +109,7 @@ pub(crate) struct Event<'v> {
 
 impl<'v> Event<'v> {
     /// `None` unless the bytes are exactly one event with the main revision `modified`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
         let KeyValue { key, value, .. } = KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
         Some(Event { bytes, key, value })
@@ -149,7 +149,7 @@ impl<'v> Record<'v> {
     }
 
     /// The event of a record with the main revision `modified`; `None` unless the bytes are exactly one such record.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
         let (&flags, mut event) = bytes.split_first()?;
         let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
@@ -157,6 +157,11 @@ impl<'v> Record<'v> {
             varint::take(&mut event)?;
         }
         Event::parse(event, modified)
+    }
+
+    /// The length of the event in a record of `len` bytes that has no links.
+    pub(crate) fn first_event_len(len: u32) -> usize {
+        (len as usize).saturating_sub(1)
     }
 
     /// The `KeyValue` of the watch event: the stored one for a put, key and mod revision for a tombstone.
@@ -221,7 +226,7 @@ pub(crate) struct KeyValue<'v> {
 
 impl<'v> KeyValue<'v> {
     /// `None` unless the bytes are an event that [`encode_put`] could have written.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {
         let rest = &mut bytes;
         let key = take_bytes(rest, KEY)?;

@@ -1,10 +1,14 @@
 //! Finding records in their extents, and iterating over them in revision order.
 
+use std::cell::Cell;
+
 use super::Revision;
 use super::contents::{Contents, inconsistent, parse_record};
 use super::extent::{AS_APPENDED, Dropped, Extent, Location};
 use super::record::Record;
-use crate::btree::{BucketView, Cursor, Floor, InterleavedSearch, Page, Shared, Value, Weight};
+use crate::btree::{
+    BucketView, Cursor, Floor, InterleavedSearch, Page, ReadTxn, RunTable, Shared, Value, Weight,
+};
 use crate::error::Error;
 use crate::schema;
 
@@ -56,6 +60,20 @@ pub(crate) struct RecordFinder<'v> {
     /// The cached root page, for many lookups.
     root_page: Option<Page<'v>>,
     open: Option<(Extent<'v>, Weight)>,
+    /// The view that has the table, if a table may be used.
+    txn: Option<&'v ReadTxn>,
+    table: Option<&'v RunTable>,
+    /// The searches that a complete table would have saved.
+    misses: Cell<usize>,
+}
+
+impl Drop for RecordFinder<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(txn) = self.txn.filter(|_| self.misses.get() > 0) {
+            txn.count_table_misses(self.misses.get());
+        }
+    }
 }
 
 /// The result of following a head's location.
@@ -71,12 +89,46 @@ impl<'v> RecordFinder<'v> {
     #[inline]
     pub(crate) fn new(contents: &Contents<'v>) -> RecordFinder<'v> {
         let bucket = contents.bucket(schema::REVISIONS);
-        RecordFinder { bucket, root_page: None, open: contents.open_extent_with_weight() }
+        let (open, txn) = (contents.open_extent_with_weight(), contents.trusted_txn());
+        let table = txn.and_then(ReadTxn::run_table);
+        RecordFinder { bucket, root_page: None, open, txn, table, misses: Cell::new(0) }
     }
 
-    pub(crate) fn for_many(contents: &Contents<'v>) -> Result<RecordFinder<'v>, Error> {
-        let finder = RecordFinder::new(contents);
-        Ok(RecordFinder { root_page: finder.bucket.root_page()?, ..finder })
+    /// Prepares for many searches in the tree.
+    pub(crate) fn cache_root_page(&mut self) -> Result<(), Error> {
+        self.root_page = self.bucket.root_page()?;
+        Ok(())
+    }
+
+    /// Prefetches what [`RecordFinder::listed`] reads.
+    #[inline]
+    pub(crate) fn prefetch_listed(&self, revision: Revision) {
+        if let Some(table) = self.table {
+            table.prefetch(revision.to_number());
+        }
+    }
+
+    /// Fastest path: the record at `location` in an extent that the table lists. After `None`, call
+    /// [`RecordFinder::locate`].
+    #[inline(always)]
+    pub(crate) fn listed(&self, revision: Revision, location: Location) -> Option<Located<'v>> {
+        let found = self.table?.floor(revision.to_number())?;
+        if found.weight != AS_APPENDED {
+            return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(found.run)));
+        }
+        let (shared, trust) = (self.bucket.shared, self.bucket.trust);
+        let bytes = match shared.verified_part(found.run, location.in_extent(), trust) {
+            Some(bytes) => bytes,
+            None => shared.value(Value::Run(found.run), trust).ok()?.get(location.in_extent())?,
+        };
+        Some(Located::Record(bytes))
+    }
+
+    #[inline]
+    fn count_search(&self, found: Value<'_>) {
+        if matches!(found, Value::Run(run) if run.page.slot().is_none()) {
+            self.misses.set(self.misses.get() + 1);
+        }
     }
 
     pub(crate) fn shared(&self) -> &'v Shared {
@@ -102,7 +154,9 @@ impl<'v> RecordFinder<'v> {
     pub(crate) fn appended(&self, found: Floor<'v>, location: Location) -> Option<&'v [u8]> {
         match found.value() {
             Value::Run(run) if found.weight() == AS_APPENDED => {
-                self.bucket.shared.verified_part(run, location.in_extent(), self.bucket.trust)
+                let bytes = self.bucket.shared.verified_part(run, location.in_extent(), self.bucket.trust)?;
+                self.count_search(Value::Run(run));
+                Some(bytes)
             }
             _ => None,
         }
@@ -111,6 +165,9 @@ impl<'v> RecordFinder<'v> {
     /// Finds the record of `revision`, which was appended at `location`.
     #[inline]
     pub(crate) fn locate(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
+        if let Some(located) = self.listed(revision, location) {
+            return Ok(located);
+        }
         let outside = || inconsistent(format_args!("the record of {revision:?} lies outside of its extent"));
         if let Some((open, weight)) = self.open.filter(|(open, _)| open.first <= revision) {
             return match weight {
@@ -125,6 +182,7 @@ impl<'v> RecordFinder<'v> {
             None => self.bucket.floor(revision.to_number())?,
         };
         let found = found.ok_or_else(|| missing(revision))?;
+        self.count_search(found.value());
         if found.weight() == AS_APPENDED {
             let bytes = self.bucket.shared.part(found.value(), location.in_extent(), self.bucket.trust)?;
             return bytes.map(Located::Record).ok_or_else(outside);

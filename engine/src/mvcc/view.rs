@@ -29,7 +29,7 @@ impl View {
         View { published: Arc::new(Published { txn, state }) }
     }
 
-    pub(super) fn txn(&self) -> &ReadTxn {
+    pub(crate) fn txn(&self) -> &ReadTxn {
         &self.published.txn
     }
 

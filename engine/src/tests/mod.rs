@@ -6,6 +6,7 @@ mod costs;
 #[path = "../../tests/store/crash_loop.rs"]
 pub(crate) mod crash_loop;
 mod read_ahead;
+mod run_tables;
 mod schedules;
 
 use std::io;

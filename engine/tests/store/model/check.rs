@@ -52,7 +52,9 @@ pub(crate) fn seen<'v>(contents: &Contents<'v>, range: &KeyRange, at: i64) -> Re
     items(contents.range(range, at))
 }
 
-fn key_values(found: KeyValues<'_>) -> Result<Vec<(&[u8], Head, &[u8])>, String> {
+type KeyHeadValue<'a> = (&'a [u8], Head, &'a [u8]);
+
+fn key_values(found: KeyValues<'_>) -> Result<Vec<KeyHeadValue<'_>>, String> {
     let found = found.map(|found| found.map(|found| (found.key, found.head, found.value)));
     found.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
@@ -82,6 +84,12 @@ pub(crate) fn check_reads(
     let expected: Vec<_> = records.into_iter().map(expected).collect();
     agree!(seen(contents, &range, at)?, &expected[..], "range {range:?} at {at}");
     agree!(key_values(contents.range(&range, at).key_values())?, &values[..], "values of {range:?} at {at}");
+    let (mut measured, mut lengths) = (contents.range(&range, at), Vec::new());
+    while let Some(length) = measured.try_next_len().map_err(|error| error.to_string())? {
+        lengths.push(length);
+    }
+    let of_records: Vec<_> = expected.iter().map(|(_, head, record)| (*head, record.len())).collect();
+    agree!(lengths, of_records, "lengths of {range:?} at {at}");
     let mut descending = items(contents.range(&range, at).descending())?;
     descending.reverse();
     agree!(descending, &expected[..], "descending {range:?} at {at}");

@@ -1,0 +1,117 @@
+//! Reads through the table of runs, while the store appends, repacks, frees and moves extents.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::{Defragment, KeyRange, Options, Store, View};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::memory_file;
+use crate::maintenance::Defragmentation;
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn open() -> Store {
+    Store::open(Arc::new(memory_file()), Options { reserve_bytes: 1 << 30, grow_bytes: 1 << 20 }).unwrap()
+}
+
+/// Puts `count` of `keys` keys at random, in writes of random size.
+fn put(store: &mut Store, model: &mut Model, keys: u32, count: usize, rng: &mut ChaCha8Rng) {
+    let numbers: Vec<u32> = (0..count).map(|_| rng.random_range(0..keys)).collect();
+    for numbers in numbers.chunks([1, 7, 500][rng.random_range(0..3)]) {
+        let mut write = store.begin();
+        for number in numbers {
+            let value = rng.random::<u64>().to_le_bytes().repeat(rng.random_range(0..500));
+            write.put(&number.to_be_bytes(), &value, 0).unwrap();
+            model.insert(number.to_be_bytes().to_vec(), value);
+        }
+        write.finish().unwrap();
+    }
+    store.publish();
+}
+
+fn checkpoint(store: &mut Store) {
+    store.publish();
+    let Some(checkpoint) = store.begin_checkpoint() else { return };
+    store.end_checkpoint(checkpoint.run(&mut |_| ()).unwrap()).unwrap();
+    store.publish();
+}
+
+fn compact(store: &mut Store) {
+    // It may be compacted at this revision already.
+    if store.compact(store.revision()).is_ok() {
+        while !store.compact_slice(1000).unwrap().done {}
+    }
+    store.publish();
+}
+
+fn defragment(store: &mut Store) {
+    let mut run = Defragmentation::default();
+    while !matches!(run.slice(store, 1000).unwrap(), Defragment::Done { .. }) {
+        if run.wants_checkpoint() {
+            checkpoint(store);
+            run.checkpoint_completed();
+        }
+    }
+    store.publish();
+}
+
+fn assert_contents(view: &View, model: &Model) {
+    let found = view.range(&KeyRange::all(), 0).key_values().map(Result::unwrap);
+    assert!(found.map(|found| (found.key, found.value)).eq(model.iter().map(|(k, v)| (&k[..], &v[..]))));
+    for (key, value) in model {
+        assert!(view.get_key_value(key, 0).unwrap().unwrap().value == value, "{key:?}");
+    }
+}
+
+fn has_table(view: &View) -> bool {
+    view.txn().run_table().is_some()
+}
+
+#[test]
+fn a_table_serves_later_views_until_a_run_is_retired() {
+    let (mut store, mut model, mut rng) = (open(), Model::new(), ChaCha8Rng::seed_from_u64(1));
+    put(&mut store, &mut model, 1500, 3000, &mut rng);
+    checkpoint(&mut store);
+    let (older, older_model) = (store.reader().view(), model.clone());
+    put(&mut store, &mut model, 1500, 100, &mut rng);
+    let view = store.reader().view();
+    assert!(!has_table(&view), "only reads build a table");
+    assert_contents(&view, &model);
+    assert!(has_table(&view));
+    assert_contents(&older, &older_model);
+    assert!(!has_table(&older), "it does not pin the runs of a newer view");
+
+    put(&mut store, &mut model, 1500, 100, &mut rng);
+    assert!(has_table(&store.reader().view()));
+    assert_contents(&store.reader().view(), &model);
+    compact(&mut store);
+    assert!(!has_table(&store.reader().view()));
+}
+
+#[test]
+fn held_and_new_views_agree_with_a_model() {
+    let mut with_table = 0;
+    for seed in 0..4 {
+        println!("seed {seed}");
+        let (mut store, mut model, mut rng) = (open(), Model::new(), ChaCha8Rng::seed_from_u64(seed));
+        let mut held = Vec::new();
+        for _ in 0..60 {
+            match rng.random_range(0..10) {
+                0 => compact(&mut store),
+                1 => defragment(&mut store),
+                2..5 => checkpoint(&mut store),
+                _ => put(&mut store, &mut model, 2000, rng.random_range(1..600), &mut rng),
+            }
+            held.push((store.reader().view(), model.clone()));
+            let (view, expected) = &held[rng.random_range(0..held.len())];
+            assert_contents(view, expected);
+            with_table += usize::from(has_table(view));
+            if held.len() > 3 {
+                held.remove(rng.random_range(0..held.len()));
+            }
+        }
+    }
+    assert!(with_table > 60, "only {with_table} views had a table");
+}
