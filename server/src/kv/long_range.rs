@@ -46,6 +46,17 @@ impl<'s> Output<'s> {
         Output { bytes: 0, sender }
     }
 
+    /// Like [`Output::write`], if the bytes fit into the current piece. Returns whether they did.
+    #[inline]
+    fn try_write(&mut self, fields: &mut BytesMut, record: &[u8]) -> bool {
+        let fits = self.sender.as_mut().is_some_and(|sender| sender.try_write(fields, record));
+        if fits {
+            self.bytes += fields.len() + record.len();
+            fields.clear();
+        }
+        fits
+    }
+
     /// Writes and clears `fields`, then writes `record`.
     pub(super) async fn write(&mut self, fields: &mut BytesMut, record: &[u8]) -> Result<(), Failure> {
         self.bytes += fields.len() + record.len();
@@ -143,10 +154,12 @@ impl<'r, 'v> LongRange<'r, 'v> {
         wire::message(&mut fields, HEADER, header);
         let summary = if self.request.count_only {
             RangeSummary { more: false, count: self.count()? }
-        } else if is_in_key_order(self.request) {
-            self.write_in_key_order(&mut fields, out).await?
-        } else {
+        } else if !is_in_key_order(self.request) {
             self.write_sorted(&mut fields, out).await?
+        } else if out.sender.is_none() && self.projection == Projection::Record {
+            self.measure_records(out).await?
+        } else {
+            self.write_in_key_order(&mut fields, out).await?
         };
         self.summary = Some(summary);
         summary.append(&mut fields);
@@ -163,6 +176,27 @@ impl<'r, 'v> LongRange<'r, 'v> {
             Some(summary) => Ok(summary.count),
             None => Ok(self.view.count(&range_of(self.request), self.at)?.cast_signed()),
         }
+    }
+
+    /// The first pass of `write_in_key_order` for whole records. It needs only their lengths.
+    async fn measure_records(&mut self, out: &mut Output<'_>) -> Result<RangeSummary, Failure> {
+        let mut keys = self.view.range(&range_of(self.request), self.at);
+        let (mut slice, mut count) = (Slice::default(), 0);
+        self.keys = 0;
+        while let Some((head, record_bytes)) = keys.try_next_len()? {
+            count += 1;
+            if passes_filters(self.request, &head) {
+                if self.keys == limit_of(self.request) {
+                    return Ok(RangeSummary { more: true, count: self.count()? });
+                }
+                self.keys += 1;
+                out.bytes += wire::bytes_len(record_bytes);
+                check_message_size(out.bytes)?;
+            }
+            // Verifying an extent reads all of it, so the records still count.
+            slice.visit(record_bytes).await;
+        }
+        Ok(RangeSummary { more: false, count })
     }
 
     async fn write_in_key_order(
@@ -183,7 +217,9 @@ impl<'r, 'v> LongRange<'r, 'v> {
                 self.keys += 1;
                 record = self.projection.record_of(&item)?;
                 let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
-                out.write(fields, rest).await?;
+                if !out.try_write(fields, rest) {
+                    out.write(fields, rest).await?;
+                }
             }
             slice.visit(record.len()).await;
         }

@@ -92,6 +92,20 @@ impl PieceSender {
         channel.end(result.err().unwrap_or(grpc::STOPPED));
     }
 
+    /// Writes both parts if that leaves the current piece incomplete. Returns whether it did.
+    #[inline]
+    pub(super) fn try_write(&mut self, first: &[u8], second: &[u8]) -> bool {
+        let Some((piece, _)) = &mut self.piece else { return false };
+        let length = first.len() + second.len();
+        if length >= self.remaining.min(PIECE_BYTES - piece.len()) {
+            return false;
+        }
+        piece.extend_from_slice(first);
+        piece.extend_from_slice(second);
+        self.remaining -= length;
+        true
+    }
+
     pub(super) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Status> {
         while !bytes.is_empty() {
             let (piece, _) = match &mut self.piece {
