@@ -43,8 +43,11 @@ fn the_client_port_does_not_use_h2() {
 #[test]
 fn state_and_rules_do_not_depend_on_rpcs() {
     let is_rpc = |word: &str| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
-    for module in ["apply", "auth", "cluster", "kv", "lease", "watch"] {
-        let sources = with_tests(&format!("server/src/{module}"));
+    let in_server = ["apply", "auth", "kv", "watch"].map(|module| format!("server/src/{module}"));
+    let in_state =
+        ["apply", "auth", "cluster", "kv", "lease"].map(|module| format!("server/state/src/{module}"));
+    for module in in_server.iter().chain(&in_state) {
+        let sources = with_tests(module);
         assert!(!sources.is_empty(), "{module}");
         for (path, text) in &sources {
             assert_eq!(words(text).find(|word| is_rpc(word)), None, "{}", relative(path));
@@ -54,7 +57,9 @@ fn state_and_rules_do_not_depend_on_rpcs() {
 
 #[test]
 fn apply_reads_no_clock_and_never_waits() {
-    let sources = production_sources(&root().join("server/src/apply"));
+    let sources =
+        ["server/src/apply", "server/state/src/apply"].map(|dir| production_sources(&root().join(dir)));
+    let sources = sources.concat();
     for forbidden in [".await", "Instant::now", "SystemTime::now", "use rand", "thread::sleep"] {
         assert_eq!(files_with(&sources, |line| line.contains(forbidden)), NO_FILES, "{forbidden}");
     }

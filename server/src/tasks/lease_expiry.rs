@@ -1,6 +1,6 @@
 //! Lease expiry: the leader finds expired leases and proposes their revocation.
 //!
-//! A lease expires when its TTL has passed on the leader's clock since the last renewal (`lease/deadlines.rs`). A new
+//! A lease expires when its TTL has passed on the leader's clock since the last renewal (`state::lease`). A new
 //! leader restarts the TTL, or continues from a lease checkpoint. The keys are deleted when the revocation is applied,
 //! which `etcd_debugging_server_lease_expired_total` counts.
 
