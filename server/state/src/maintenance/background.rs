@@ -65,6 +65,10 @@ impl Background {
         thread.map(JoinHandle::join);
     }
 
+    pub(super) fn take_thread(&mut self) -> Option<JoinHandle<()>> {
+        self.thread.take()
+    }
+
     fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
         Background { jobs, done, hashing: false, waiting: None, thread: None }
     }
