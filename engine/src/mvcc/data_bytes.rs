@@ -3,9 +3,9 @@
 //! The file also holds the index of the keys, free pages, pages that wait for a checkpoint, and pages that old views pin.
 //! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
 
-use super::Store;
 use super::extent::HEAD_BYTES;
 use super::state::State;
+use super::{Contents, Revision, Store};
 use crate::btree::{Cursor, Tree};
 use crate::error::Error;
 use crate::schema;
@@ -19,6 +19,27 @@ impl Store {
     pub fn data_bytes(&self) -> u64 {
         let leases = self.tree.bucket(schema::LEASE).root.count;
         self.state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+    }
+}
+
+impl Contents<'_> {
+    /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
+    /// history is shorter. It reads no records, and one page per hundred extents.
+    pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
+        let mut cursor = self.cursor(schema::REVISIONS);
+        let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
+        let (mut found, mut total) = (cursor.seek(&from)?, 0);
+        while found {
+            total += cursor.value_len() as u64;
+            found = cursor.next()?;
+        }
+        let (mut found, mut revision) = (cursor.seek(&from)?, None);
+        while found && total >= bytes {
+            revision = Revision::from_key(cursor.key()).map(|first| first.main - 1);
+            total -= cursor.value_len() as u64;
+            found = cursor.next()?;
+        }
+        Ok(revision)
     }
 }
 
