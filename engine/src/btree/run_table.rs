@@ -274,3 +274,4 @@ mod tests {
         }
     }
 }
+#[test] fn tmp_cost(){ let runs:Vec<_>=(0..1u128<<20).map(|i|ListedRun{key:(i*57+2)<<64,run:UNLISTED,weight:Weight::Live}).collect(); for _ in 0..5{let t=std::time::Instant::now();std::hint::black_box(RunTable::new(1,&runs));println!("COST {:?}",t.elapsed());}}

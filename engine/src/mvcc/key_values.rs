@@ -20,22 +20,13 @@ pub struct KeyValueRef<'v> {
 /// An iterator over the keys and values of a [`Range`]. It ends after an error.
 pub struct KeyValues<'v> {
     range: Range<'v>,
-    /// The maximum number of keys still to return.
-    remaining: usize,
+    is_finished: bool,
 }
 
 impl<'v> Range<'v> {
     /// The remaining keys with their values, as a standard iterator.
     pub fn key_values(self) -> KeyValues<'v> {
-        KeyValues { range: self, remaining: usize::MAX }
-    }
-}
-
-impl KeyValues<'_> {
-    /// Ends after `limit` keys. Unlike [`Iterator::take`], this also limits the prefetching.
-    pub fn at_most(mut self, limit: usize) -> Self {
-        self.remaining = self.remaining.min(limit);
-        self
+        KeyValues { range: self, is_finished: false }
     }
 }
 
@@ -44,11 +35,11 @@ impl<'v> Iterator for KeyValues<'v> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        if self.remaining == 0 {
+        if self.is_finished {
             return None;
         }
-        let next = self.range.next_key_value(self.remaining);
-        self.remaining = if matches!(next, Ok(Some(_))) { self.remaining - 1 } else { 0 };
+        let next = self.range.next_key_value();
+        self.is_finished = !matches!(next, Ok(Some(_)));
         next.transpose()
     }
 }

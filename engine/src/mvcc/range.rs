@@ -142,7 +142,7 @@ impl<'v> Range<'v> {
     #[inline]
     pub fn try_next(&mut self) -> Result<Option<Item<'_, 'v>>, Error> {
         if self.ahead.remaining() <= self.refill_at {
-            self.fill(usize::MAX)?;
+            self.fill()?;
         }
         self.ahead.take(self.contents)
     }
@@ -152,25 +152,24 @@ impl<'v> Range<'v> {
     pub fn try_next_len(&mut self) -> Result<Option<(Head, usize)>, Error> {
         if self.ahead.remaining() <= self.refill_at {
             self.ahead.narrow_to(Reading::Lengths);
-            self.fill(usize::MAX)?;
+            self.fill()?;
         }
         self.ahead.take_len(self.contents)
     }
 
-    /// The next key with its value. The caller will read at most `wanted` keys, including this one.
+    /// The next key with its value.
     #[inline]
-    pub(super) fn next_key_value(&mut self, wanted: usize) -> Result<Option<KeyValueRef<'v>>, Error> {
+    pub(super) fn next_key_value(&mut self) -> Result<Option<KeyValueRef<'v>>, Error> {
         if self.ahead.remaining() <= self.refill_at {
-            self.fill(wanted)?;
+            self.fill()?;
         }
         self.ahead.take_key_value(self.contents)
     }
 
-    /// Looks up the next batch of keys and their records, until `wanted` keys are waiting. An error is returned after
-    /// the keys that precede it.
-    fn fill(&mut self, wanted: usize) -> Result<(), Error> {
+    /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
+    fn fill(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
-        let target = wanted.min(old + self.batch);
+        let target = old + self.batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
             match self.gather(target) {
                 Ok(true) => {}
@@ -182,7 +181,7 @@ impl<'v> Range<'v> {
             return self.failed.take().map_or(Ok(()), Err);
         }
         self.ahead.find_records(&self.contents, old);
-        let continues = self.ahead.remaining() == old + self.batch && self.batch > FIRST_BATCH;
+        let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
         self.batch = (self.batch * 4).min((self.found / 4).clamp(BATCH, MAX_BATCH));

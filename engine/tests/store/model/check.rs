@@ -93,11 +93,9 @@ pub(crate) fn check_reads(
     let mut descending = items(contents.range(&range, at).descending())?;
     descending.reverse();
     agree!(descending, &expected[..], "descending {range:?} at {at}");
-    let limit = effective as usize % (values.len() + 2);
     values.reverse();
-    values.truncate(limit);
-    let last = contents.range(&range, at).descending().key_values().at_most(limit);
-    agree!(key_values(last)?, values, "last {limit} of {range:?} at {at}");
+    let reversed = contents.range(&range, at).descending().key_values();
+    agree!(key_values(reversed)?, values, "descending values of {range:?} at {at}");
     let count = contents.count(&range, at).map_err(|error| error.to_string())?;
     agree!(count, expected.len() as u64, "count of {range:?} at {at}");
     if let Some((last, _, _)) = expected.first() {
