@@ -12,7 +12,7 @@
 //! # Cost
 //!
 //! Readers build the table, one leaf for every [`MISSES_PER_LEAF`] searches that it would have saved. So opening and
-//! writing cost nothing more, and no read waits for a whole table. The table takes at most 32 bytes for each run.
+//! writing cost nothing more. The read that adds the last leaf also packs the table, at most 32 bytes for each run.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -274,4 +274,3 @@ mod tests {
         }
     }
 }
-#[test] fn tmp_cost(){ let runs:Vec<_>=(0..1u128<<20).map(|i|ListedRun{key:(i*57+2)<<64,run:UNLISTED,weight:Weight::Live}).collect(); for _ in 0..5{let t=std::time::Instant::now();std::hint::black_box(RunTable::new(1,&runs));println!("COST {:?}",t.elapsed());}}
