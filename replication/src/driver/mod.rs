@@ -134,22 +134,11 @@ struct Timer<S: ReplicatedState> {
     status: Status,
 }
 
-/// Halts the member if a worker panics.
-struct HaltOnPanic<S: ReplicatedState>(Arc<Pool<S>>);
-
-impl<S: ReplicatedState> Drop for HaltOnPanic<S> {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            self.0.halt(&mut self.0.lock(), Error::DriverEnded);
-        }
-    }
-}
-
 impl<S: ReplicatedState> Timer<S> {
     fn start_workers(&mut self) -> Result<(), Error> {
         for worker in 0..WORKERS {
-            let guard = HaltOnPanic(Arc::clone(&self.pool));
-            self.workers.push(spawn(format!("replication-{worker}"), move || guard.0.work(worker))?);
+            let pool = Arc::clone(&self.pool);
+            self.workers.push(spawn(format!("replication-{worker}"), move || pool.work(worker))?);
         }
         let pool: Weak<Pool<S>> = Arc::downgrade(&self.pool);
         self.pool.queue.set_runner(pool);

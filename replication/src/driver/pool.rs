@@ -53,6 +53,17 @@ struct Jobs<S: ReplicatedState> {
     postpones_apply: bool,
 }
 
+/// Halts the member if a thread panics while it has a job, which would never come back.
+struct HaltOnPanic<'p, S: ReplicatedState>(&'p Pool<S>);
+
+impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            self.0.halt(&mut self.0.lock(), Error::DriverEnded);
+        }
+    }
+}
+
 impl<S: ReplicatedState> Jobs<S> {
     fn new(write: Option<LogWrite>, apply: Option<Box<ApplyStage<S>>>) -> Jobs<S> {
         Jobs { write, apply, postpones_apply: false }
@@ -171,6 +182,7 @@ impl<S: ReplicatedState> Pool<S> {
 
     /// The loop of a worker.
     pub(super) fn work(&self, worker: usize) {
+        let _guard = HaltOnPanic(self);
         self.queue.enter();
         let mut slot = self.lock();
         loop {
@@ -240,6 +252,8 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
     }
 
     fn work_until_published(&self) {
+        // A destructor may propose while its thread unwinds.
+        let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };
         let mut last_index = None;
         loop {

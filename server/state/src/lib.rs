@@ -10,8 +10,6 @@
 //!
 //! Each layer uses only the layers below it. This crate is internal: programs use `graven`.
 
-#![expect(missing_docs, reason = "TEMPORARY")]
-
 pub mod alarm;
 pub mod apply;
 pub mod auth;
@@ -22,7 +20,6 @@ pub mod events;
 pub mod kv;
 pub mod lease;
 pub mod limits;
-#[cfg(wip)]
 pub mod local;
 pub mod maintenance;
 pub mod memory;

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
@@ -11,6 +12,7 @@ use super::{AlignedBuffer, AsyncWrite};
 
 /// The kernel's `RWF_DSYNC`: the write is durable when it completes.
 const RWF_DSYNC: i32 = 0x2;
+const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 /// A ring for one write at a time.
 pub(super) struct Ring {
@@ -96,8 +98,9 @@ impl IdleRing {
         };
         let ring = begun.ring.as_mut().expect("the ring was just stored");
         // SAFETY: the kernel reads the buffer and uses `file` until the completion arrives. `begun` owns both, gives no
-        // access to them, and neither returns nor drops them before it has that completion. The buffer is on the heap,
-        // so moving `begun` does not move it. Forgetting `begun` leaks both.
+        // access to them, and neither returns nor drops them before it has that completion, or has dropped the
+        // ring with the entry unsubmitted. The buffer is on the heap, so moving `begun` does not move it. Forgetting
+        // `begun` leaks both.
         let pushed = unsafe { ring.submission().push(&entry) };
         pushed.expect("an idle ring has a free entry");
         // If this fails, waiting for the completion submits the write.
@@ -131,7 +134,14 @@ impl RingWrite {
     fn wait(&mut self) {
         if let Some(mut ring) = self.ring.take() {
             if self.result.is_none() {
-                self.result = Some(result_of(&next_completion(&mut ring)));
+                let Some(completion) = completion_if_submitted(&mut ring) else {
+                    // The entry goes away with the ring, and later writes block too.
+                    let bytes = &self.buffer.as_ref()[..self.bytes];
+                    let write = |from| write_dsync(&self.file, self.offset + from as u64, &bytes[from..]);
+                    self.result = Some(write_all(bytes.len(), write));
+                    return;
+                };
+                self.result = Some(result_of(&completion));
             }
             self.idle_ring.put(ring);
         }
@@ -168,6 +178,23 @@ impl AsyncWrite for RingWrite {
 impl Drop for RingWrite {
     fn drop(&mut self) {
         self.wait();
+    }
+}
+
+/// Waits for the only entry of a ring, even if the system call is denied by now. `None` if the kernel never took it.
+fn completion_if_submitted(ring: &mut IoUring) -> Option<cqueue::Entry> {
+    loop {
+        let waited = ring.submit_and_wait(1);
+        if let Some(completion) = ring.completion().next() {
+            return Some(completion);
+        }
+        if waited.is_err_and(|error| !is_transient(&error)) {
+            if !ring.submission().is_empty() {
+                return None;
+            }
+            // The completion arrives without a system call.
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 }
 
@@ -337,6 +364,38 @@ mod tests {
         let found = std::fs::read(&path).unwrap();
         assert!(found.len() == 12288 && found[..8192].iter().all(|byte| *byte == 0));
         assert!(found[8192..].iter().all(|byte| *byte == 7));
+    }
+
+    #[test]
+    fn asynchronous_writes_complete_if_the_ring_is_denied_later() {
+        use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+        const IO_URING_ENTER: i64 = 426;
+        let dir = tempfile::tempdir().unwrap();
+        let (path, idle_ring) = (dir.path().join("file"), IdleRing::default());
+        let file = Arc::new(OwnedFd::from(File::create(&path).unwrap()));
+        let begin = |block: u8| {
+            let mut buffer = AlignedBuffer::new(4096);
+            buffer.as_mut()[..4096].fill(block + 1);
+            idle_ring.begin(Arc::clone(&file), u64::from(block) * 4096, buffer, 4096).ok().map(Box::new)
+        };
+        // The filter holds only for the thread that installs it.
+        let run = || {
+            let Some(submitted) = begin(0) else { return eprintln!("SKIPPED: no ring here") };
+            let (rules, arch) =
+                ([(IO_URING_ENTER, Vec::new())], TargetArch::try_from(std::env::consts::ARCH));
+            let filter = SeccompFilter::new(
+                rules.into(),
+                SeccompAction::Allow,
+                SeccompAction::Errno(1),
+                arch.unwrap(),
+            );
+            seccompiler::apply_filter(&BpfProgram::try_from(filter.unwrap()).unwrap()).unwrap();
+            assert_eq!(submitted.finish().1.unwrap(), 4096);
+            assert_eq!(begin(1).unwrap().finish().1.unwrap(), 4096);
+            assert!(begin(2).is_none(), "the ring is given up");
+            assert_eq!(std::fs::read(&path).unwrap(), [[1; 4096], [2; 4096]].concat());
+        };
+        std::thread::scope(|scope| _ = scope.spawn(run));
     }
 
     #[test]

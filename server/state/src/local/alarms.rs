@@ -1,0 +1,45 @@
+//! Handles the alarms that a server has left. Only a server's clients could disarm them.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use prost::Message;
+
+use super::Error;
+use super::propose::Proposals;
+use super::request::EncodedRequest;
+use super::shared::Shared;
+use crate::alarm::ActiveAlarms;
+use crate::kv::Operation;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a corruption check has raised the alarm CORRUPT for member {0:x}; restore a snapshot, or start graven on the \
+     directory and run `gravenctl alarm disarm`"
+)]
+struct CorruptAlarm(u64);
+
+fn active(shared: &Shared, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
+    let active =
+        ActiveAlarms::load(shared.reader.view().contents()).map_err(|error| shared.read_failed(error))?;
+    Ok(active.all().iter().filter(|found| found.alarm == alarm as i32).copied().collect())
+}
+
+pub(super) fn reject_corrupt(shared: &Shared) -> Result<(), Error> {
+    let Some(alarm) = active(shared, AlarmType::Corrupt)?.pop() else { return Ok(()) };
+    Err(Error::Corrupt {
+        path: shared.paths.database.clone(),
+        cause: Arc::new(CorruptAlarm(alarm.member_id)),
+    })
+}
+
+/// This member has no quota. A server raises the alarm again if the store exceeds its own.
+pub(super) fn disarm_no_space(proposals: &Proposals) -> Result<(), Error> {
+    for AlarmMember { member_id, alarm } in active(&proposals.shared, AlarmType::Nospace)? {
+        let request =
+            AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm }.encode_to_vec();
+        proposals.propose(EncodedRequest::new(Operation::Alarm, &request))?;
+    }
+    Ok(())
+}

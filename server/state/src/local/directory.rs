@@ -1,0 +1,96 @@
+//! Locks the data directory, and rejects those that only the server can use.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use replication::Marker;
+
+use super::failures::{Paths, io_error};
+use super::{Error, Options, membership};
+use crate::data_dir::{DataDir, DataDirError};
+
+/// The entries of `member/` that exist while the server moves files.
+const UNFINISHED: [(&str, &str); 2] = [
+    (
+        "converting",
+        "a conversion from or to etcd's format is not finished; start graven on the directory once",
+    ),
+    ("repair", SELF_REPAIR),
+];
+
+const SELF_REPAIR: &str =
+    "a self-repair is not finished; start graven on the directory, with its peers running";
+
+/// Creates the directory if necessary. A rejected directory is unchanged.
+pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+    let member = files::member(&paths.dir);
+    for (name, reason) in UNFINISHED {
+        if exists(&member.join(name)) {
+            return Err(unusable(member.join(name), reason));
+        }
+    }
+    // Locking would create a file in a wrong log directory.
+    if exists(&paths.database) && !wal::exists(&paths.log, &*options.wal_io).unwrap_or(true) {
+        return Err(no_log(paths));
+    }
+    let locked = DataDir::open_on(Arc::clone(&options.disk), &paths.dir, options.wal_dir.as_deref());
+    let data_dir = locked.map_err(|cause| error(paths, cause))?;
+    let recovering = Marker::Recovering.name();
+    if options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?.contains(&recovering) {
+        return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
+    }
+    Ok(data_dir)
+}
+
+pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {
+    match error {
+        DataDirError::Locked { path, file } => Error::Locked { path, file },
+        DataDirError::NotADirectory { path } => unusable(path, "it is not a directory"),
+        DataDirError::Foreign { path, found, owner } => {
+            let remedy = "convert it by starting graven once with --adopt-etcd-data";
+            unusable(path.join(found), &format!("the directory belongs to {owner}; {remedy}"))
+        }
+        DataDirError::DamagedMarker { ref file, .. } => {
+            Error::Corrupt { path: file.clone(), cause: Arc::new(error) }
+        }
+        DataDirError::Newer { ref path, .. } => unusable(files::marker(path), &error.to_string()),
+        DataDirError::NoLog { .. } => no_log(paths),
+        DataDirError::Io { path, source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
+            unusable(path, &source.to_string())
+        }
+        DataDirError::Io { ref path, .. } => Error::Io { path: path.clone(), cause: Arc::new(error) },
+    }
+}
+
+/// A member writes its peers down before it creates its log.
+pub(super) fn reject_joiner(paths: &Paths) -> Result<(), Error> {
+    match peer_files(paths).find(|file| exists(file)) {
+        Some(file) => Err(membership::in_cluster(&paths.dir, &membership::listed_in(&file))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the member has had peers. It may have removed them since.
+pub(super) fn has_peer_file(paths: &Paths) -> bool {
+    peer_files(paths).any(|file| exists(&file))
+}
+
+fn peer_files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
+    [files::first_peers(&paths.dir), files::member(&paths.dir).join("peers")].into_iter()
+}
+
+fn no_log(paths: &Paths) -> Error {
+    let reason = format!(
+        "{} holds no log, so the state is incomplete; name the log's directory if it is elsewhere, or restore the log",
+        paths.log.display()
+    );
+    unusable(paths.database.clone(), &reason)
+}
+
+fn unusable(path: PathBuf, reason: &str) -> Error {
+    Error::Unusable { path, reason: reason.to_owned() }
+}
+
+fn exists(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}

@@ -1,0 +1,138 @@
+//! Sorts the errors of the log and the database into the variants of [`Error`], with the file that they concern.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::{Cause, Error, directory};
+use crate::maintenance;
+use crate::storage::StorageError;
+
+/// The files that errors name.
+#[derive(Clone)]
+pub(super) struct Paths {
+    pub(super) dir: PathBuf,
+    pub(super) database: PathBuf,
+    pub(super) log: PathBuf,
+}
+
+impl Paths {
+    pub(super) fn new(dir: &Path, wal_dir: Option<&Path>) -> Paths {
+        let log = wal_dir.map_or_else(|| files::wal(dir), Path::to_owned);
+        Paths { dir: dir.to_owned(), database: files::database(dir), log }
+    }
+
+    pub(super) fn of_engine(&self, error: engine::Error) -> Error {
+        self.of_engine_cause(&error).with(Arc::new(error))
+    }
+
+    pub(super) fn of_log(&self, error: replication::Error) -> Error {
+        self.of_log_cause(&error).with(Arc::new(error))
+    }
+
+    /// For an error that the driver only lends.
+    pub(super) fn of_failed_log(&self, error: &replication::Error) -> Error {
+        let errno = match error {
+            replication::Error::Wal(wal::Error::Io { source, .. } | wal::Error::NoSegment { source, .. }) => {
+                source.raw_os_error()
+            }
+            replication::Error::Wal(wal::Error::Poisoned { errno, .. }) => *errno,
+            _ => None,
+        };
+        let copy = CopiedError { text: error.to_string(), source: errno.map(io::Error::from_raw_os_error) };
+        self.of_log_cause(error).with(Arc::new(copy))
+    }
+
+    pub(super) fn of_maintenance(&self, error: maintenance::Error) -> Error {
+        match error {
+            maintenance::Error::Engine(error) => self.of_engine(error),
+            maintenance::Error::Log(error) => self.of_log(error.into()),
+        }
+    }
+
+    pub(super) fn of_storage(&self, error: StorageError) -> Error {
+        match error {
+            StorageError::Io { path, source, .. } => io_error(&path)(source),
+            StorageError::Database { source, .. } => self.of_engine(source),
+            StorageError::Log(source) | StorageError::Mismatch { source, .. } => self.of_log(source),
+            StorageError::DataDir(error) => directory::error(self, error),
+            StorageError::DataLost { .. } => Kind::Corrupt(self.database.clone()).with(Arc::new(error)),
+            StorageError::LogBeforeRestore { .. } | StorageError::ForeignDatabase { .. } => {
+                Kind::Unusable(self.dir.clone()).with(Arc::new(error))
+            }
+        }
+    }
+
+    fn of_engine_cause(&self, error: &engine::Error) -> Kind {
+        let path = self.database.clone();
+        match error {
+            engine::Error::Damaged { .. }
+            | engine::Error::Inconsistent { .. }
+            | engine::Error::Foreign(_) => Kind::Corrupt(path),
+            engine::Error::NewerFormat { .. } | engine::Error::OlderFormat { .. } => Kind::Unusable(path),
+            engine::Error::NoSpace { .. } => Kind::NoSpace(path),
+            engine::Error::Io { .. } | engine::Error::Poisoned | engine::Error::Limit { .. } => {
+                Kind::Io(path)
+            }
+        }
+    }
+
+    fn of_log_cause(&self, error: &replication::Error) -> Kind {
+        match error {
+            replication::Error::Wal(error) => self.of_wal_cause(error),
+            replication::Error::Wiped { .. } | replication::Error::NotMember { .. } => {
+                Kind::Unusable(self.log.clone())
+            }
+            replication::Error::StateBehindLog { .. } => Kind::Corrupt(self.database.clone()),
+            // A thread could not start, or has panicked.
+            replication::Error::Config(_) | replication::Error::DriverEnded => Kind::Io(self.dir.clone()),
+            _ => Kind::Corrupt(self.log.clone()),
+        }
+    }
+
+    fn of_wal_cause(&self, error: &wal::Error) -> Kind {
+        match error {
+            wal::Error::Io { path, .. }
+            | wal::Error::Poisoned { path, .. }
+            | wal::Error::NoSegment { path, .. } => Kind::Io(path.clone()),
+            wal::Error::Damaged(corruption) => Kind::Corrupt(corruption.path.clone()),
+            wal::Error::MissingSegment { path, .. }
+            | wal::Error::Misplaced { path, .. }
+            | wal::Error::Foreign { path, .. } => Kind::Corrupt(path.clone()),
+            wal::Error::NewerVersion { path, .. } => Kind::Unusable(path.clone()),
+            _ => Kind::Io(self.log.clone()),
+        }
+    }
+}
+
+/// The variant and the path of an error.
+enum Kind {
+    Unusable(PathBuf),
+    Corrupt(PathBuf),
+    Io(PathBuf),
+    NoSpace(PathBuf),
+}
+
+impl Kind {
+    fn with(self, cause: Cause) -> Error {
+        match self {
+            Kind::Unusable(path) => Error::Unusable { path, reason: cause.to_string() },
+            Kind::Corrupt(path) => Error::Corrupt { path, cause },
+            Kind::Io(path) => Error::Io { path, cause },
+            Kind::NoSpace(path) => Error::NoSpace { path },
+        }
+    }
+}
+
+/// The text of an error that cannot be cloned, and the system's error below it.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+struct CopiedError {
+    text: String,
+    source: Option<io::Error>,
+}
+
+/// For `map_err`.
+pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::Io { path: path.to_owned(), cause: Arc::new(error) }
+}

@@ -1,0 +1,204 @@
+//! The handle of an open member.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+
+use replication::{Driver, Identity};
+
+use super::leases::Leases;
+use super::machine::Machine;
+use super::propose::Proposals;
+use super::shared::Shared;
+use super::{
+    ChangeSink, Error, LeaseTime, MaintenanceStatus, Options, Recovery, Request, Response, open, tasks,
+};
+use crate::data_dir::DataDir;
+
+/// A sole member without a network. Any thread may call it. Dropping it closes it and unlocks its directory.
+pub struct LocalMember {
+    pub(super) shared: Arc<Shared>,
+    pub(super) proposals: Arc<Proposals>,
+    pub(super) leases: Arc<Leases>,
+    pub(super) status: replication::Status,
+    pub(super) recovery: Recovery,
+    /// `None` after `close`.
+    pub(super) threads: Mutex<Option<Threads>>,
+    /// It stays locked after `close`, because a view that is still read maps the database.
+    pub(super) _data_dir: DataDir,
+}
+
+pub(super) struct Threads {
+    pub(super) driver: Driver<Machine>,
+    pub(super) tasks: JoinHandle<()>,
+}
+
+impl LocalMember {
+    /// Opens the data directory of a stopped or killed sole member, or creates one. On return, readers see every write
+    /// that was ever acknowledged.
+    pub fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+        open::open(dir, &options, sink)
+    }
+
+    /// Every new view has all acknowledged writes. A view may be read after `close`, but not after this member is
+    /// dropped: another process may then change the file.
+    pub fn reader(&self) -> &engine::Reader {
+        &self.shared.reader
+    }
+
+    /// Fails if the member is poisoned or closed. Takes no lock.
+    #[inline]
+    pub fn check(&self) -> Result<(), Error> {
+        self.shared.check()
+    }
+
+    /// Poisons the member with the error of a read, and returns the error that all calls get from now on.
+    pub fn read_failed(&self, error: engine::Error) -> Error {
+        self.shared.read_failed(error)
+    }
+
+    /// Returns when the request is durable and visible. Waits while too many changes are in memory or in the queue.
+    pub fn propose(&self, request: Request<'_>) -> Result<Response, Error> {
+        self.proposals.propose(request.into())
+    }
+
+    /// Like [`LocalMember::propose`], but returns when the request is queued. Unless that fails, `done` runs once, on the
+    /// thread that applies. It must not block or call the member.
+    pub fn propose_then(
+        &self,
+        request: Request<'_>,
+        done: impl FnOnce(Result<Response, Error>) + Send + 'static,
+    ) -> Result<(), Error> {
+        self.proposals.propose_then(request.into(), done)
+    }
+
+    /// Returns the id of a new lease and its TTL, which is at least 2 seconds.
+    pub fn grant_lease(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
+        self.leases.grant(ttl_seconds)
+    }
+
+    /// Renews a lease, and returns its TTL. [`Error::LeaseNotFound`] means that its keys are deleted too.
+    pub fn keep_alive(&self, lease: i64) -> Result<i64, Error> {
+        self.leases.keep_alive(lease)
+    }
+
+    /// Deletes a lease with its keys, and returns the revision.
+    pub fn revoke_lease(&self, lease: i64) -> Result<i64, Error> {
+        self.leases.revoke(lease)
+    }
+
+    /// The granted and the remaining TTL of a lease. Leases do not age while the member is closed.
+    pub fn lease_time(&self, lease: i64) -> Result<LeaseTime, Error> {
+        self.leases.time(lease)
+    }
+
+    /// The ids of all leases, in the order of their expiry.
+    pub fn leases(&self) -> Vec<i64> {
+        self.leases.lessor.list()
+    }
+
+    /// Durably makes `revision` the oldest readable one. The older records are removed in the background.
+    pub fn compact(&self, revision: i64) -> Result<(), Error> {
+        tasks::compact(&self.proposals, revision)
+    }
+
+    /// Waits until the records of all earlier compactions are removed.
+    pub fn wait_for_compaction(&self) -> Result<(), Error> {
+        let revision = self.reader().view().compact_revision();
+        self.wait_until(|status| status.compacted_revision >= revision)
+    }
+
+    /// Writes all changes so far to the database, and waits for that.
+    pub fn checkpoint(&self) -> Result<(), Error> {
+        let request = self.shared.requested_checkpoints.fetch_add(1, Ordering::AcqRel) + 1;
+        self.wait_until(|status| status.served_checkpoints >= request)
+    }
+
+    /// Returns the free space of the database to the file system, and waits for that. Other calls go on meanwhile.
+    pub fn defragment(&self) -> Result<(), Error> {
+        let request = self.shared.requested_defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
+        self.wait_until(|status| status.served_defragmentations >= request)
+    }
+
+    /// The work depends on checkpoints, so this fails while they find no space. It goes on when a retry succeeds.
+    fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
+        self.check()?;
+        while !is_done(&self.maintenance()) {
+            self.proposals
+                .wait_for_checkpoints()
+                .or_else(|error| is_done(&self.maintenance()).then_some(()).ok_or(error))?;
+        }
+        Ok(())
+    }
+
+    /// The state of maintenance, as of the last batch or tick.
+    pub fn maintenance(&self) -> MaintenanceStatus {
+        *self.shared.status()
+    }
+
+    /// The sizes of the database file, as of the last batch or tick.
+    pub fn sizes(&self) -> engine::Sizes {
+        self.shared.status().sizes
+    }
+
+    /// The counters of the log, as of the last tick.
+    pub fn log_stats(&self) -> Option<wal::Stats> {
+        self.status.wal()
+    }
+
+    /// What `open` had to do.
+    pub fn recovery(&self) -> Recovery {
+        self.recovery
+    }
+
+    /// The ids in the log and in snapshots.
+    pub fn identity(&self) -> Identity {
+        Identity { cluster_id: self.status.cluster_id(), member_id: self.status.member_id() }
+    }
+
+    /// Whether a large batch is applied while it is being written, which is the default. For measurements.
+    pub fn set_early_apply(&self, is_on: bool) {
+        self.shared.applies_early.store(is_on, Ordering::Relaxed);
+    }
+
+    /// Completes the proposals in flight, writes a last checkpoint and joins all threads. Returns the error that has
+    /// poisoned the member, if any. A second call waits for the first.
+    pub fn close(&self) -> Result<(), Error> {
+        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(Threads { driver, tasks }) = threads.take() {
+            self.shared.begin_closing();
+            if let Err(error) = self.stop(driver) {
+                self.shared.poison(error);
+            }
+            self.proposals.wait_for_callers();
+            // The thread has already reported its panic.
+            let _ = tasks.join();
+            self.shared.end_sink();
+        }
+        self.shared.failure().cloned().map_or(Ok(()), Err)
+    }
+
+    fn stop(&self, driver: Driver<Machine>) -> Result<(), Error> {
+        self.proposals.wait_for_last_maintenance();
+        // A poisoned member writes nothing more.
+        if let Some(error) = self.shared.failure() {
+            return Err(error.clone());
+        }
+        driver.stop().map_err(|error| self.shared.paths.of_log(error))?.checkpoint_before_stop()
+    }
+}
+
+impl Drop for LocalMember {
+    fn drop(&mut self) {
+        // The log has every acknowledged write, whatever fails here.
+        let _ = self.close();
+    }
+}
+
+impl fmt::Debug for LocalMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalMember").field("dir", &self.shared.paths.dir).finish_non_exhaustive()
+    }
+}

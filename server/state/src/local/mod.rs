@@ -1,0 +1,62 @@
+//! A sole member without a network: the server's data directory, log, state machine and maintenance, inside a program.
+//!
+//! ```text
+//!   callers --> Proposals --> replication::Driver, without peers --> Machine --> ChangeSink, then the callers
+//!                   ^            one durable write for a batch         |
+//!   graven-leases --'                                                  '--> checkpoints, compaction, defragmentation
+//! ```
+//!
+//! The entries are those that the server writes, so each can open what the other has left. A directory with other
+//! members is rejected (`membership.rs`).
+//!
+//! A write is acknowledged only when its entry is durable, applied and published. The only writer does that work on its
+//! own thread; several writers queue their entries, and share a write.
+//!
+//! The server exits after a storage error. Here the first one poisons the member (`shared.rs`): every waiting and later
+//! call returns it, and no last checkpoint is written. The next open recovers as after a crash.
+
+mod alarms;
+mod directory;
+mod error;
+mod failures;
+mod leases;
+mod machine;
+mod member;
+mod membership;
+mod open;
+mod options;
+mod progress;
+mod propose;
+mod request;
+mod shared;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod ticket;
+
+pub use crate::compaction::AutoCompaction;
+pub use error::{Cause, Error};
+pub use leases::LeaseTime;
+pub use member::LocalMember;
+pub use open::Recovery;
+pub use options::{MaintenanceStep, Observer, Options};
+pub use request::{Request, Response};
+pub use shared::MaintenanceStatus;
+
+/// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
+pub trait ChangeSink: Send + Sync {
+    /// All changes of a batch, in revision order, never empty. They are durable and readers see them; their writers have
+    /// no response yet. Also called during `open`, for replayed entries. Changes left in the list are dropped.
+    fn publish(&self, changes: &mut Vec<engine::Change>);
+
+    /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
+    /// was in flight still follow.
+    fn ended(&self, error: &Error);
+}
+
+/// For a member without watches.
+impl ChangeSink for () {
+    fn publish(&self, _changes: &mut Vec<engine::Change>) {}
+
+    fn ended(&self, _error: &Error) {}
+}

@@ -1,0 +1,116 @@
+//! The settings of a [`LocalMember`](super::LocalMember).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use engine::{CheckpointPolicy, TimedSlice};
+
+use super::Error;
+use crate::compaction::AutoCompaction;
+use crate::lease::Clock;
+use crate::limits::{MAX_REQUEST_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
+use crate::memory;
+
+/// Opening reads the newest segment and the next one in full, and an empty log takes the space of both.
+const SEGMENT_BYTES: u64 = 8 << 20;
+/// Any request without a key fits.
+const MIN_REQUEST_BYTES: usize = 256;
+const BLOCK_BYTES: u64 = 4096;
+
+/// Receives each step of maintenance, on the thread that ran it. It must not block.
+pub type Observer = Arc<dyn Fn(&MaintenanceStep<'_>) + Send + Sync>;
+
+/// One step of maintenance, which runs between two batches.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MaintenanceStep<'a> {
+    /// Its duration.
+    pub took: Duration,
+    /// Its slices, timed by [`Options::clock`].
+    pub slices: &'a [TimedSlice],
+    /// The records that compaction has removed in it.
+    pub removed_records: usize,
+}
+
+/// Settings. The defaults are those of the server, except that segments have 8 MiB and there is no quota.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// The log's own directory, if it is not in the data directory.
+    pub wal_dir: Option<PathBuf>,
+    /// The size limit of a request as a log entry: 1.5 MiB by default, at most 63 MiB. A request that does not fit into
+    /// a segment gets a longer one.
+    pub max_request_bytes: usize,
+    /// When history is compacted without a call.
+    pub auto_compaction: AutoCompaction,
+    /// Whether the database is defragmented without a call.
+    pub auto_defragment: bool,
+    /// The interval of scrub passes, if scrubbing is on.
+    pub scrub_interval: Option<Duration>,
+    /// When the database is written.
+    pub checkpoints: CheckpointPolicy,
+    /// The log's segments and write method. [`wal::Method::Auto`] uses the server's measurement, if there is one.
+    pub wal: wal::Options,
+    /// The interval of maintenance, and of the check for expired leases, while no request arrives.
+    pub tick: Duration,
+    /// Shows the latencies of the log's writes. It takes the place of `wal.watch`, and must serve only one member.
+    pub log_monitor: Option<wal::SyncMonitor>,
+    /// For measurements.
+    pub observer: Option<Observer>,
+    /// The time for leases, auto-compaction and maintenance.
+    pub clock: Clock,
+    /// Writes the marker and syncs directories. The directory and its lock are always real.
+    pub disk: Arc<dyn files::Disk>,
+    /// The log's files.
+    pub wal_io: Arc<dyn wal::Io>,
+    /// Replaces the file `member/db`. An empty file counts as a missing one.
+    pub database: Option<Arc<dyn engine::File>>,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            wal_dir: None,
+            max_request_bytes: 1536 << 10,
+            auto_compaction: AutoCompaction::Off,
+            auto_defragment: true,
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            checkpoints: CheckpointPolicy {
+                dirty_bytes: CheckpointPolicy::dirty_bytes_for(memory::bytes()),
+                ..CheckpointPolicy::default()
+            },
+            wal: wal::Options { segment_bytes: SEGMENT_BYTES, ..wal::Options::default() },
+            tick: Duration::from_millis(100),
+            log_monitor: None,
+            observer: None,
+            clock: Arc::new(Instant::now),
+            disk: Arc::new(files::OsDisk),
+            wal_io: Arc::new(wal::OsIo::new()),
+            database: None,
+        }
+    }
+}
+
+impl Options {
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let (request, segment, min_segment) =
+            (self.max_request_bytes, self.wal.segment_bytes, min_segment_bytes(0));
+        let problem = if !(MIN_REQUEST_BYTES..=MAX_REQUEST_BYTES).contains(&request) {
+            format!(
+                "the size limit of a request must be from {MIN_REQUEST_BYTES} to {MAX_REQUEST_BYTES}, not {request}"
+            )
+        } else if !(min_segment..=MAX_SEGMENT_BYTES).contains(&segment)
+            || !segment.is_multiple_of(BLOCK_BYTES)
+        {
+            format!(
+                "the segment size must be a multiple of {BLOCK_BYTES} from {min_segment} to {MAX_SEGMENT_BYTES}, not {segment}"
+            )
+        } else if self.tick < Duration::from_millis(1) {
+            format!("the tick must be at least 1ms, not {:?}", self.tick)
+        } else {
+            return Ok(());
+        };
+        Err(Error::InvalidOption(problem))
+    }
+}

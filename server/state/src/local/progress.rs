@@ -1,0 +1,137 @@
+//! Runs maintenance, passes it the requests of waiting callers, and publishes how far it has got.
+
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
+use replication::Maintenance;
+
+use super::shared::Shared;
+use super::{MaintenanceStatus, MaintenanceStep, Observer};
+use crate::apply::StateMachine;
+use crate::maintenance;
+
+/// What the last step did.
+#[derive(Default)]
+struct Step {
+    finished_checkpoint: bool,
+    found_no_space: bool,
+    /// This may follow the other two.
+    began_checkpoint: bool,
+    slices: Vec<TimedSlice>,
+    removed_records: usize,
+}
+
+#[derive(Default)]
+pub(super) struct LastStep(Mutex<Step>);
+
+impl LastStep {
+    fn get(&self) -> MutexGuard<'_, Step> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl maintenance::Observer for LastStep {
+    fn stepped(&self, output: &MaintenanceOutput) {
+        *self.get() = Step {
+            finished_checkpoint: matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. })),
+            found_no_space: matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })),
+            began_checkpoint: matches!(output.write, Some(BackgroundWrite::Checkpoint(_))),
+            slices: output.slices.clone(),
+            removed_records: output.compacted.map_or(0, |slice| slice.removed),
+        };
+    }
+}
+
+/// A request is served only by work that starts after it.
+pub(super) struct Progress {
+    last_step: Arc<LastStep>,
+    observer: Option<Observer>,
+    status: MaintenanceStatus,
+    /// The requests that the running work serves.
+    started_checkpoints: u64,
+    started_defragmentations: u64,
+}
+
+impl Progress {
+    pub(super) fn new(
+        last_step: Arc<LastStep>,
+        observer: Option<Observer>,
+        status: MaintenanceStatus,
+    ) -> Progress {
+        Progress { last_step, observer, status, started_checkpoints: 0, started_defragmentations: 0 }
+    }
+
+    pub(super) fn step(
+        &mut self,
+        state: &mut StateMachine,
+        shared: &Shared,
+    ) -> Result<Maintenance, maintenance::Error> {
+        if shared.is_closing() {
+            return self.stop(state, shared);
+        }
+        let began = self.observer.is_some().then(Instant::now);
+        let checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
+        let defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
+        if defragmentations > self.started_defragmentations && !state.maintainer().is_defragmenting() {
+            self.started_defragmentations = defragmentations;
+            state.maintainer_mut().defragment();
+        }
+        let maintenance = state.run_maintenance(|_| checkpoints > self.started_checkpoints)?;
+        let step = mem::take(&mut *self.last_step.get());
+        self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
+        let (store, status) = (state.store(), &mut self.status);
+        status.sizes = store.sizes();
+        status.is_out_of_space = state.maintainer().memory_left_on_full_disk(store).is_some();
+        status.is_defragmenting = state.maintainer().is_defragmenting();
+        if !status.is_defragmenting {
+            status.served_defragmentations = self.started_defragmentations;
+        }
+        if !state.is_compacting() {
+            status.compacted_revision = store.compact_revision();
+        }
+        if let Some((observer, began)) = self.observer.as_ref().zip(began) {
+            observer(&MaintenanceStep {
+                took: began.elapsed(),
+                slices: &step.slices,
+                removed_records: step.removed_records,
+            });
+        }
+        *shared.status() = self.status;
+        Ok(maintenance)
+    }
+
+    /// Writes a checkpoint at full speed while the log is still open and can release its segments. Otherwise the next
+    /// open would read them all.
+    fn stop(&mut self, state: &mut StateMachine, shared: &Shared) -> Result<Maintenance, maintenance::Error> {
+        let before = state.store().durable_applied().index;
+        if !mem::replace(&mut self.status.has_stopped, true) {
+            // The driver stops only after this step.
+            *shared.status() = self.status;
+            shared.notify_end();
+            state.checkpoint_before_stop()?;
+        }
+        // A state that this process has only read may not be durable.
+        let after = state.store().durable_applied().index;
+        Ok(Maintenance { release_before: (after > before).then_some(after + 1), ..Maintenance::default() })
+    }
+
+    fn count_checkpoints(&mut self, step: &Step, requested: u64, is_checkpointed: bool) {
+        let status = &mut self.status;
+        if step.finished_checkpoint {
+            status.checkpoints += 1;
+            status.served_checkpoints = self.started_checkpoints;
+        }
+        if step.found_no_space {
+            self.started_checkpoints = status.served_checkpoints;
+        }
+        if step.began_checkpoint || is_checkpointed {
+            self.started_checkpoints = requested;
+        }
+        if is_checkpointed {
+            status.served_checkpoints = requested;
+        }
+    }
+}

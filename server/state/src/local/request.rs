@@ -1,0 +1,82 @@
+//! Requests and responses, in the encoding of etcd's API.
+
+use api::etcdserverpb::ResponseHeader;
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use replication::SpaceEffect;
+
+use crate::kv::Operation;
+
+/// An encoded request of etcd's API. The caller has validated it.
+#[derive(Clone, Copy, Debug)]
+pub enum Request<'a> {
+    /// A `PutRequest`.
+    Put(&'a [u8]),
+    /// A `DeleteRangeRequest`.
+    DeleteRange(&'a [u8]),
+    /// A `TxnRequest` that may put.
+    Txn(&'a [u8]),
+    /// A `TxnRequest` without puts, which is accepted on a full disk.
+    TxnWithoutPuts(&'a [u8]),
+}
+
+/// Any request that the member proposes.
+#[derive(Clone, Copy)]
+pub(super) struct EncodedRequest<'a> {
+    pub(super) operation: Operation,
+    pub(super) body: &'a [u8],
+    pub(super) space_effect: SpaceEffect,
+}
+
+impl<'a> EncodedRequest<'a> {
+    pub(super) fn new(operation: Operation, body: &'a [u8]) -> EncodedRequest<'a> {
+        EncodedRequest { operation, body, space_effect: operation.space_effect() }
+    }
+}
+
+impl<'a> From<Request<'a>> for EncodedRequest<'a> {
+    fn from(request: Request<'a>) -> EncodedRequest<'a> {
+        match request {
+            Request::Put(body) => EncodedRequest::new(Operation::Put, body),
+            Request::DeleteRange(body) => EncodedRequest::new(Operation::DeleteRange, body),
+            Request::Txn(body) => EncodedRequest::new(Operation::Txn, body),
+            Request::TxnWithoutPuts(body) => {
+                EncodedRequest { operation: Operation::Txn, body, space_effect: SpaceEffect::Frees }
+            }
+        }
+    }
+}
+
+/// An encoded response of etcd's API, which starts with its header.
+#[derive(Clone, Debug, Default)]
+pub struct Response(pub(super) Bytes);
+
+const SUCCEEDED_FIELD: u32 = 2;
+
+impl Response {
+    /// The revision in the header.
+    pub fn revision(&self) -> i64 {
+        let header = self.split_header().and_then(|(header, _)| ResponseHeader::decode(header).ok());
+        header.map_or(0, |header| header.revision)
+    }
+
+    /// `TxnResponse::succeeded`, without decoding the responses of the operations.
+    pub fn succeeded(&self) -> bool {
+        // The field is left out if it is false.
+        let next_key = self.split_header().and_then(|(_, mut rest)| decode_key(&mut rest).ok());
+        next_key == Some((SUCCEEDED_FIELD, WireType::Varint))
+    }
+
+    /// The whole message.
+    pub fn into_bytes(self) -> Bytes {
+        self.0
+    }
+
+    fn split_header(&self) -> Option<(&[u8], &[u8])> {
+        let mut rest = &self.0[..];
+        decode_key(&mut rest).ok()?;
+        let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+        rest.split_at_checked(length)
+    }
+}

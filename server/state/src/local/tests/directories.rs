@@ -1,0 +1,273 @@
+//! What `open` creates, accepts and rejects.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType};
+use api::graven::MemberRecord;
+use replication::MembershipKind::{self, AddLearner, AddVoter, Remove};
+use replication::{Identity, MembershipChange};
+
+use super::*;
+use crate::cluster::Membership;
+use crate::kv::Operation;
+use crate::local::request::EncodedRequest;
+use crate::local::ticket::Ticket;
+
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(contents(&path));
+        }
+        found.insert(path.clone(), fs::read(path).unwrap_or_default());
+    }
+    found
+}
+
+/// Returns the error, and checks that nothing below `root` has changed.
+#[track_caller]
+fn rejected(root: &Path, options: Options) -> Error {
+    let before = contents(root);
+    let error = try_open(root, options).unwrap_err();
+    let after = contents(root);
+    assert!(after == before, "{error}: {:?} became {:?}", before.keys(), after.keys());
+    error
+}
+
+#[track_caller]
+fn assert_unusable(error: Error, file: &str, text: &str) {
+    assert!(
+        matches!(&error, Error::Unusable { path, reason } if path.ends_with(file) && reason.contains(text)),
+        "{error:?}"
+    );
+}
+
+fn create(dir: &Path, file: &str, text: &str) {
+    fs::create_dir_all(dir.join(file).parent().unwrap()).unwrap();
+    fs::write(dir.join(file), text).unwrap();
+}
+
+fn change_members(member: &LocalMember, kind: MembershipKind, id: u64) {
+    let record = MemberRecord { id, peer_urls: vec![format!("http://peer-{id}")], ..MemberRecord::default() };
+    let change = MembershipChange { id, kind, member_id: id, context: snapshot::encode_member(&record) };
+    let threads = member.threads.lock().unwrap();
+    let proposer = threads.as_ref().unwrap().driver.proposer();
+    assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
+    let is_listed = || Membership::load(member.reader().view().contents()).unwrap().member(id).is_some();
+    wait_until(|| is_listed() == (kind != Remove));
+}
+
+#[test]
+fn a_new_directory_has_the_default_member_of_the_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(&dir.path().join("new"));
+    // The ids that etcd has with default flags.
+    assert_eq!(member.identity(), Identity { cluster_id: 0xcdf818194e3a8c32, member_id: 0x8e9e05c52164694d });
+    let [own] = &Membership::load(member.reader().view().contents()).unwrap().members[..] else {
+        panic!("one member")
+    };
+    assert_eq!(
+        (own.name.as_str(), &own.peer_urls[..]),
+        ("default", &["http://localhost:2380".to_owned()][..])
+    );
+    assert_eq!(fs::read_to_string(dir.path().join("new/member/GRAVEN")).unwrap(), files::new_marker());
+}
+
+#[test]
+fn a_directory_is_locked_until_the_member_is_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    put(&member, "key", b"value").unwrap();
+    assert!(matches!(try_open(dir.path(), options()), Err(Error::Locked { .. })));
+    member.close().unwrap();
+    assert!(
+        matches!(rejected(dir.path(), options()), Error::Locked { file, .. } if file.ends_with("member/GRAVEN"))
+    );
+    drop(member);
+    let member = open(dir.path());
+    assert_eq!(
+        (get(&member, "key").unwrap(), member.recovery().entries),
+        (b"value".into(), 0),
+        "it was checkpointed"
+    );
+}
+
+#[test]
+fn a_killed_member_replays_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    // Without a checkpoint, the driver applies the whole log.
+    for (round, has_checkpoint) in [false, true].into_iter().enumerate() {
+        let member = open(dir.path());
+        if has_checkpoint {
+            member.checkpoint().unwrap();
+        }
+        (0..20).for_each(|number| _ = put(&member, "key", &[round as u8, number]).unwrap());
+        kill(member);
+        let member = open(dir.path());
+        assert_eq!(get(&member, "key").unwrap(), [round as u8, 19]);
+        kill(member);
+    }
+}
+
+#[test]
+fn a_member_with_peers_is_rejected_wherever_they_are_stored() {
+    let peers_file = |dir: &Path| create(dir, "member/peers", "");
+    for (kind, other) in [(AddLearner, "learner 7"), (AddVoter, "7")] {
+        for place in ["database", "log", "log and peers file", "log before the first checkpoint"] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut frozen = options();
+            // No checkpoint becomes due.
+            drop(manual_clock(&mut frozen));
+            let member = try_open(dir.path(), frozen).unwrap();
+            if place != "log before the first checkpoint" {
+                member.checkpoint().unwrap();
+            }
+            change_members(&member, kind, 7);
+            if place == "database" {
+                member.close().unwrap()
+            } else {
+                _ = member.read_failed(engine::Error::Poisoned)
+            }
+            drop(member);
+            let error = match place {
+                // Only opening the log finds the change, and that may preallocate a segment.
+                "log" => try_open(dir.path(), options()).unwrap_err(),
+                "log and peers file" => (peers_file(dir.path()), rejected(dir.path(), options())).1,
+                _ => rejected(dir.path(), options()),
+            };
+            let Error::InCluster { mut members, .. } = error else { panic!("{place}: {error}") };
+            members.retain(|member| member != "default=8e9e05c52164694d");
+            assert_eq!(members, [other], "{place}");
+        }
+    }
+}
+
+#[test]
+fn a_removal_that_is_only_in_the_log_makes_a_sole_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    change_members(&member, AddLearner, 7);
+    member.checkpoint().unwrap();
+    change_members(&member, Remove, 7);
+    kill(member);
+    create(dir.path(), "member/peers", "");
+    put(&open(dir.path()), "key", b"value").unwrap();
+}
+
+#[test]
+fn a_removal_that_needs_the_removed_voter_does_not_count() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    change_members(&member, AddVoter, 7);
+    let last_index = member.status.last_index();
+    let change = MembershipChange { id: 1, kind: Remove, member_id: 7, context: bytes::Bytes::new() };
+    let proposer = member.threads.lock().unwrap().as_ref().unwrap().driver.proposer().clone();
+    assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
+    // On a busy machine the member may step down first, which leaves the same membership.
+    wait_until(|| member.status.last_index() > last_index || !member.status.is_leader());
+    drop(member);
+    assert!(
+        matches!(rejected(dir.path(), options()), Error::InCluster { members, .. } if members.len() == 2)
+    );
+}
+
+#[test]
+fn a_joiner_is_rejected_with_the_names_of_its_peers() {
+    let dir = tempfile::tempdir().unwrap();
+    create(dir.path(), "member/GRAVEN", &files::new_marker());
+    fs::create_dir(dir.path().join("member/wal")).unwrap();
+    let members = r#"[{"id":10,"peerURLs":["http://a"],"name":"a"},{"id":11,"peerURLs":["http://b"]}]"#;
+    let text = format!(r#"{{"cluster_id":1,"member_id":11,"standing":"joiner","members":{members}}}"#);
+    create(dir.path(), "member/first-peers", &text);
+    assert!(
+        matches!(rejected(dir.path(), options()), Error::InCluster { members, .. } if members == ["a=a", "b"])
+    );
+}
+
+#[test]
+fn unfinished_and_foreign_directories_are_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    create(dir.path(), "member/snap/db", "");
+    assert_unusable(rejected(dir.path(), options()), "member/snap/db", "belongs to etcd");
+
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(dir.path()));
+    for (file, named, text) in [
+        ("member/converting", "member/converting", "conversion"),
+        ("member/repair", "member/repair", "self-repair"),
+        ("member/wal/recovering", "member/wal/recovering", "self-repair"),
+        ("member/wal/wiped", "member/wal", "lost its data"),
+        ("member/UNFINISHED", "", "restore or import"),
+    ] {
+        create(dir.path(), file, "");
+        assert_unusable(rejected(dir.path(), options()), named, text);
+        fs::remove_file(dir.path().join(file)).unwrap();
+    }
+    create(dir.path(), "member/GRAVEN", "graven data directory\nformat 9\n");
+    assert_unusable(rejected(dir.path(), options()), "member/GRAVEN", "has format 9");
+}
+
+#[test]
+fn a_separate_log_must_be_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let with_log = |name: &str| Options { wal_dir: Some(dir.path().join(name)), ..options() };
+    put(&try_open(dir.path(), with_log("log")).unwrap(), "key", b"value").unwrap();
+    assert_unusable(rejected(dir.path(), options()), "member/db", "member/wal holds no log");
+    fs::create_dir(dir.path().join("empty")).unwrap();
+    assert_unusable(rejected(dir.path(), with_log("empty")), "member/db", "empty holds no log");
+    assert!(get(&try_open(dir.path(), with_log("log")).unwrap(), "key").is_some());
+}
+
+#[test]
+fn corruption_is_reported_with_its_file() {
+    for (file, offsets) in [("member/wal/0000000000000001.wal", &[5000][..]), ("member/db", &[100, 4196])] {
+        let dir = tempfile::tempdir().unwrap();
+        let member = open(dir.path());
+        (0..20).for_each(|_| _ = put(&member, "key", &[1; 1000]).unwrap());
+        drop(member);
+        let opened = fs::File::options().write(true).open(dir.path().join(file)).unwrap();
+        offsets.iter().for_each(|offset| opened.write_all_at(b"corrupt", *offset).unwrap());
+        let error = rejected(dir.path(), options());
+        assert!(matches!(&error, Error::Corrupt { path, .. } if path.ends_with(file)), "{error}");
+    }
+}
+
+#[test]
+fn invalid_options_create_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let changes: [fn(&mut Options); 4] = [
+        |options| options.max_request_bytes = 0,
+        |options| options.max_request_bytes = usize::MAX,
+        |options| options.wal.segment_bytes += 1,
+        |options| options.tick = Duration::ZERO,
+    ];
+    for change in changes {
+        let mut options = options();
+        change(&mut options);
+        assert!(matches!(rejected(dir.path(), options), Error::InvalidOption(_)));
+    }
+}
+
+#[test]
+fn the_quota_alarm_of_a_server_is_disarmed_and_its_corruption_alarm_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let raise = |member: &LocalMember, alarm: AlarmType| {
+        let request =
+            AlarmRequest { action: AlarmAction::Activate as i32, member_id: 7, alarm: alarm as i32 };
+        member.proposals.propose(EncodedRequest::new(Operation::Alarm, &request.encode_to_vec())).unwrap();
+    };
+    let member = open(dir.path());
+    raise(&member, AlarmType::Nospace);
+    assert!(matches!(put(&member, "key", b""), Err(Error::NoSpace { .. })));
+    drop(member);
+    let member = open(dir.path());
+    put(&member, "key", b"").unwrap();
+    raise(&member, AlarmType::Corrupt);
+    drop(member);
+    let error = try_open(dir.path(), options()).unwrap_err();
+    assert!(matches!(error, Error::Corrupt { .. }) && error.to_string().contains("alarm CORRUPT"), "{error}");
+}

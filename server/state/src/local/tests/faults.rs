@@ -1,0 +1,162 @@
+//! Backpressure, a full disk and storage errors.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::channel;
+use std::thread;
+
+use fake_disk::{FailingFile, Hooked, Operation};
+use replication::SpaceEffect;
+
+use super::*;
+
+const VALUE_BYTES: usize = 1 << 20;
+
+/// A member whose memory is full at 32 MiB, and its database file.
+fn with_failing_database(dir: &Path, mut options: Options) -> (LocalMember, Arc<FailingFile>) {
+    let file = Arc::new(FailingFile::open(&dir.join("db")));
+    options.database = Some(file.clone());
+    (options.checkpoints.dirty_bytes, options.wal.segment_bytes) = (1 << 20, 8 << 20);
+    (try_open(&dir.join("data"), options).unwrap(), file)
+}
+
+#[test]
+fn writers_wait_while_memory_is_full() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, file) = with_failing_database(dir.path(), options());
+    let (release, released) = channel();
+    *file.sync_gate.lock().unwrap() = Some(released);
+    thread::scope(|scope| {
+        scope.spawn(|| member.checkpoint().unwrap());
+        wait_until(|| file.sync_gate.try_lock().map_or(true, |gate| gate.is_none()));
+        let writer =
+            scope.spawn(|| (0..48).for_each(|_| _ = put(&member, "key", &vec![1; VALUE_BYTES]).unwrap()));
+        wait_until(|| !member.shared.has_memory(SpaceEffect::Needs));
+        // The revocation of a lease that does not exist still goes through the log.
+        (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
+        assert!(member.reader().view().revision() <= 35 && !writer.is_finished());
+        release.send(()).unwrap();
+    });
+    assert_eq!(member.reader().view().revision(), 49);
+}
+
+#[test]
+fn a_full_database_disk_is_an_error_until_there_is_space() {
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let advance = manual_clock(&mut options);
+    let (member, file) = with_failing_database(dir.path(), options);
+    file.max_bytes.store(0, Ordering::SeqCst);
+    let error = (0..100).find_map(|_| put(&member, "key", &vec![1; VALUE_BYTES]).err());
+    assert!(matches!(&error, Some(Error::NoSpace { path }) if path.ends_with("member/db")), "{error:?}");
+    assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
+    file.max_bytes.store(u64::MAX, Ordering::SeqCst);
+    advance(60);
+    wait_until(|| put(&member, "key", b"again").is_ok());
+    member.checkpoint().unwrap();
+    member.close().unwrap();
+}
+
+#[test]
+fn a_full_log_disk_is_an_error_until_there_is_space() {
+    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let hook = Arc::clone(&is_full);
+    let io = Hooked::new(move |operation| match operation {
+        Operation::Grow if hook.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
+        _ => Ok(()),
+    });
+    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    // No checkpoint becomes due, so no segment is recycled.
+    drop(manual_clock(&mut options));
+    let member = try_open(dir.path(), options).unwrap();
+    is_full.store(true, Ordering::SeqCst);
+    let error = (0..100).find_map(|_| put(&member, "key", &[1; 20_000]).err());
+    assert!(matches!(&error, Some(Error::NoSpace { path }) if path.ends_with("member/wal")), "{error:?}");
+    is_full.store(false, Ordering::SeqCst);
+    wait_until(|| put(&member, "key", &[2; 20_000]).is_ok());
+    member.close().unwrap();
+}
+
+#[test]
+fn a_failed_write_reaches_every_waiting_and_later_call() {
+    let (dir, gate, sink) =
+        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let hook = Arc::clone(&gate);
+    let io = Hooked::new(move |operation| {
+        if operation != Operation::WriteDurable {
+            return Ok(());
+        }
+        hook.pass();
+        if hook.arrived.load(Ordering::SeqCst) > 0 { Err(io::Error::from_raw_os_error(5)) } else { Ok(()) }
+    });
+    let member =
+        LocalMember::open(dir.path(), Options { wal_io: Arc::new(io), ..options() }, sink.clone()).unwrap();
+    put(&member, "key", b"acknowledged").unwrap();
+    gate.set_closed(true);
+    let mut results: Vec<_> = thread::scope(|scope| {
+        let writers: Vec<_> =
+            (0..4).map(|_| scope.spawn(|| put(&member, "key", b"lost").map(drop))).collect();
+        let (done, results) = channel();
+        let request = put_request("key", b"lost", 0).encode_to_vec();
+        member
+            .propose_then(Request::Put(&request), move |result| done.send(result.map(drop)).unwrap())
+            .unwrap();
+        wait_until(|| member.status.proposals_pending() == 5 && gate.arrived.load(Ordering::SeqCst) > 0);
+        gate.set_closed(false);
+        writers.into_iter().map(|writer| writer.join().unwrap()).chain(results).collect()
+    });
+    results.extend([
+        put(&member, "key", b"").map(drop),
+        member.checkpoint(),
+        member.defragment(),
+        member.check(),
+        member.close(),
+    ]);
+    let ends = sink.ends.lock().unwrap();
+    assert!(matches!(&ends[..], [text] if text.contains(".wal") && text.contains("os error 5")), "{ends:?}");
+    assert_eq!(results.len(), 10);
+    for result in results {
+        assert!(
+            matches!(&result, Err(error @ Error::Io { .. }) if error.to_string() == ends[0]),
+            "{result:?}"
+        );
+    }
+    drop(member);
+    assert_eq!(get(&open(dir.path()), "key").unwrap(), b"acknowledged");
+}
+
+#[test]
+fn scrubbing_poisons_a_member_whose_database_is_unreadable() {
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    options.scrub_interval = Some(Duration::from_millis(100));
+    let (member, file) = with_failing_database(dir.path(), options);
+    put(&member, "key", b"value").unwrap();
+    member.checkpoint().unwrap();
+    file.readable_bytes.store(0, Ordering::SeqCst);
+    wait_until(|| member.check().is_err());
+    let error = put(&member, "key", b"value").unwrap_err();
+    assert!(matches!(&error, Error::Io { path, .. } if path.ends_with("member/db")), "{error}");
+}
+
+#[test]
+fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
+    struct PanicsOn(thread::ThreadId);
+
+    impl ChangeSink for PanicsOn {
+        fn publish(&self, _changes: &mut Vec<engine::Change>) {
+            assert_ne!(thread::current().id(), self.0, "planted");
+        }
+
+        fn ended(&self, _error: &Error) {}
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let member =
+        LocalMember::open(dir.path(), options(), Arc::new(PanicsOn(thread::current().id()))).unwrap();
+    wait_until(|| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| put(&member, "key", b""))).is_err()
+    });
+    wait_until(|| member.check().is_err());
+    assert!(matches!(member.close(), Err(Error::Io { .. })));
+    drop(member);
+    assert!(get(&open(dir.path()), "key").is_some());
+}

@@ -1,0 +1,67 @@
+//! Checkpoints, compaction and defragmentation, by call and by themselves.
+
+use std::sync::atomic::AtomicUsize;
+
+use super::*;
+use crate::local::AutoCompaction;
+
+fn durable_index(dir: &Path) -> u64 {
+    engine::applied(&engine::OsFile::open_read_only(&files::database(dir)).unwrap()).unwrap().index
+}
+
+/// Writes 16 MiB of history, and returns the revision.
+fn overwrite(member: &LocalMember) -> i64 {
+    (0..256).map(|_| put(member, "key", &[1; 64 << 10]).unwrap()).last().unwrap()
+}
+
+#[test]
+fn calls_wait_for_their_work_without_a_tick() {
+    let (dir, removed) = (tempfile::tempdir().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let mut options = Options { tick: 10 * TIMEOUT, auto_defragment: false, ..options() };
+    let observed = Arc::clone(&removed);
+    options.observer =
+        Some(Arc::new(move |step| _ = observed.fetch_add(step.removed_records, Ordering::SeqCst)));
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = overwrite(&member);
+    member.checkpoint().unwrap();
+    assert_eq!(durable_index(dir.path()), member.reader().view().applied().index);
+
+    assert!(matches!(member.compact(revision + 1), Err(Error::FutureRevision)));
+    member.compact(revision).unwrap();
+    assert!(matches!(member.compact(revision), Err(Error::Compacted)));
+    member.wait_for_compaction().unwrap();
+    assert_eq!(removed.load(Ordering::SeqCst), 255);
+
+    let length = || std::fs::metadata(files::database(dir.path())).unwrap().len();
+    let before = length();
+    member.defragment().unwrap();
+    assert!(before > 16 << 20 && length() < before / 4, "{before} {}", length());
+    assert_eq!(member.sizes().file_bytes, length());
+}
+
+#[test]
+fn an_idle_member_checkpoints_and_compacts_by_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = Options { auto_compaction: AutoCompaction::Revisions(3), ..options() };
+    let advance = manual_clock(&mut options);
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
+    let applied = member.reader().view().applied().index;
+    advance(300);
+    wait_until(|| member.reader().view().compact_revision() == revision - 3);
+    advance(300);
+    wait_until(|| durable_index(dir.path()) >= applied);
+}
+
+#[test]
+fn closing_releases_the_log() {
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    // No checkpoint becomes due.
+    drop(manual_clock(&mut options));
+    let member = try_open(dir.path(), options).unwrap();
+    (0..40).for_each(|_| _ = put(&member, "key", &[1; 64 << 10]).unwrap());
+    drop(member);
+    let log =
+        wal::inspect(&files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
+    assert!(log.last_index - log.start.index <= 4, "one segment is left: {log:?}");
+}

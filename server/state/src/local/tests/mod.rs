@@ -1,0 +1,111 @@
+//! The member on real files. The package `graven` has the kills, the power cuts and the model test.
+
+mod directories;
+mod faults;
+mod leases;
+mod maintenance;
+mod writes;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::PutRequest;
+use prost::Message;
+
+use super::{ChangeSink, Error, LocalMember, Options, Request};
+
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn options() -> Options {
+    let mut options = Options { tick: Duration::from_millis(5), ..Options::default() };
+    (options.wal.segment_bytes, options.wal.fill) = (256 << 10, wal::Fill::Allocate);
+    options
+}
+
+fn try_open(dir: &Path, options: Options) -> Result<LocalMember, Error> {
+    LocalMember::open(dir, options, Arc::new(()))
+}
+
+fn open(dir: &Path) -> LocalMember {
+    try_open(dir, options()).unwrap()
+}
+
+/// Stops the member without a last checkpoint.
+fn kill(member: LocalMember) {
+    member.read_failed(engine::Error::Poisoned);
+}
+
+fn put_request(key: &str, value: &[u8], lease: i64) -> PutRequest {
+    PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), lease, ..PutRequest::default() }
+}
+
+fn put_with_lease(member: &LocalMember, key: &str, value: &[u8], lease: i64) -> Result<i64, Error> {
+    Ok(member.propose(Request::Put(&put_request(key, value, lease).encode_to_vec()))?.revision())
+}
+
+fn put(member: &LocalMember, key: &str, value: &[u8]) -> Result<i64, Error> {
+    put_with_lease(member, key, value, 0)
+}
+
+fn get(member: &LocalMember, key: &str) -> Option<Vec<u8>> {
+    let view = member.reader().view();
+    view.get(key.as_bytes(), 0).unwrap().map(|item| item.copy_value().unwrap().to_vec())
+}
+
+#[track_caller]
+fn wait_until(mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT, "timed out");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Gives `options` a clock that stands still, and returns the function that advances it by some seconds.
+fn manual_clock(options: &mut Options) -> impl Fn(u64) + use<> {
+    let (start, seconds) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+    let read = Arc::clone(&seconds);
+    options.clock = Arc::new(move || start + Duration::from_secs(read.load(Ordering::SeqCst)));
+    move |step| _ = seconds.fetch_add(step, Ordering::SeqCst)
+}
+
+/// Records the size and the thread of each batch, and the end.
+#[derive(Default)]
+struct RecordingSink {
+    batches: Mutex<Vec<(usize, std::thread::ThreadId)>>,
+    ends: Mutex<Vec<String>>,
+}
+
+impl ChangeSink for RecordingSink {
+    fn publish(&self, changes: &mut Vec<engine::Change>) {
+        self.batches.lock().unwrap().push((changes.len(), std::thread::current().id()));
+    }
+
+    fn ended(&self, error: &Error) {
+        self.ends.lock().unwrap().push(error.to_string());
+    }
+}
+
+/// Blocks the threads that call `pass` while it is closed.
+#[derive(Default)]
+struct Gate {
+    is_closed: Mutex<bool>,
+    opened: std::sync::Condvar,
+    arrived: AtomicU64,
+}
+
+impl Gate {
+    fn set_closed(&self, is_closed: bool) {
+        *self.is_closed.lock().unwrap() = is_closed;
+        self.opened.notify_all();
+    }
+
+    fn pass(&self) {
+        let is_closed = self.is_closed.lock().unwrap();
+        self.arrived.fetch_add(u64::from(*is_closed), Ordering::SeqCst);
+        drop(self.opened.wait_timeout_while(is_closed, TIMEOUT, |is_closed| *is_closed));
+    }
+}

@@ -1,0 +1,159 @@
+//! Entries, responses and the threads that write them.
+
+use std::thread;
+
+use api::etcdserverpb::request_op::Request::RequestPut;
+use api::etcdserverpb::{
+    AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, Compare, InternalRaftRequest,
+    RequestOp, TxnRequest,
+};
+use fake_disk::{Hooked, Operation as IoOperation};
+
+use super::*;
+use crate::kv::Operation;
+use crate::local::request::EncodedRequest;
+
+fn last_entry(dir: &Path) -> bytes::Bytes {
+    let segments = wal::inspect(&files::wal(dir), Arc::new(wal::OsIo::new())).unwrap().segments;
+    let frames = segments.into_iter().flat_map(|segment| match segment.content {
+        wal::SegmentContent::Frames { frames, .. } => frames,
+        _ => Vec::new(),
+    });
+    frames.flat_map(|frame| frame.entries).rfind(|entry| !entry.data.is_empty()).unwrap().data
+}
+
+#[test]
+fn entries_are_etcds_and_name_root_if_authentication_is_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let put_and_decode = || {
+        let member = open(dir.path());
+        let revision = put(&member, "key", b"value").unwrap();
+        kill(member);
+        let entry = last_entry(dir.path());
+        let request = InternalRaftRequest::decode(entry.clone()).unwrap();
+        assert_eq!(
+            (request.encode_to_vec(), request.put),
+            (entry.to_vec(), Some(put_request("key", b"value", 0)))
+        );
+        assert_eq!(open(dir.path()).reader().view().revision(), revision, "the replay accepts it");
+        request.header.map(|header| (header.username, header.auth_revision)).unwrap()
+    };
+    assert_eq!(put_and_decode(), (String::new(), 0));
+
+    let member = open(dir.path());
+    let (root, no_password) = (|| "root".to_owned(), Some(api::authpb::UserAddOptions { no_password: true }));
+    for (operation, body) in [
+        (
+            Operation::AuthUserAdd,
+            AuthUserAddRequest { name: root(), options: no_password, ..Default::default() }.encode_to_vec(),
+        ),
+        (Operation::AuthRoleAdd, AuthRoleAddRequest { name: root() }.encode_to_vec()),
+        (
+            Operation::AuthUserGrantRole,
+            AuthUserGrantRoleRequest { user: root(), role: root() }.encode_to_vec(),
+        ),
+        (Operation::AuthEnable, Vec::new()),
+    ] {
+        member.proposals.propose(EncodedRequest::new(operation, &body)).unwrap();
+    }
+    assert!(matches!(put(&member, "key", b"anonymous"), Err(Error::Rejected(_))), "authentication is on");
+    kill(member);
+    assert_eq!(put_and_decode(), (root(), 4));
+}
+
+#[test]
+fn a_response_tells_whether_a_transaction_succeeded() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    // The default compares the version with 0.
+    let compare = vec![Compare { key: "key".into(), ..Compare::default() }];
+    let operations = || vec![RequestOp { request: Some(RequestPut(put_request("key", b"value", 0))) }];
+    let request = TxnRequest { compare, success: operations(), failure: operations() }.encode_to_vec();
+    let responses = [(); 2].map(|()| member.propose(Request::Txn(&request)).unwrap());
+    assert_eq!(
+        responses.map(|response| (response.succeeded(), response.revision())),
+        [(true, 2), (false, 3)]
+    );
+}
+
+#[test]
+fn writers_that_wait_share_one_write() {
+    const WRITERS: usize = 16;
+    let (dir, gate, sink) =
+        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let hook = Arc::clone(&gate);
+    let io = Hooked::new(move |operation| {
+        if operation == IoOperation::WriteDurable {
+            hook.pass();
+        }
+        Ok(())
+    });
+    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    // Writes that take no time do not overlap.
+    options.wal.clock = || *START;
+    let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
+    gate.set_closed(true);
+    thread::scope(|scope| {
+        scope.spawn(|| put(&member, "first", b"").unwrap());
+        wait_until(|| gate.arrived.load(Ordering::SeqCst) > 0);
+        (1..WRITERS).for_each(|_| _ = scope.spawn(|| put(&member, "key", b"").unwrap()));
+        wait_until(|| member.status.proposals_pending() == WRITERS as u64);
+        assert_eq!(member.reader().view().revision(), 1, "nothing is visible before it is durable");
+        gate.set_closed(false);
+    });
+    member.close().unwrap();
+    let sizes: Vec<_> = sink.batches.lock().unwrap().iter().map(|(changes, _)| *changes).collect();
+    assert!(sizes.len() <= 2 && sizes.iter().sum::<usize>() == WRITERS, "{sizes:?}");
+}
+
+static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
+
+#[test]
+fn the_only_writer_applies_on_its_own_thread() {
+    let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
+    let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
+    for bytes in [10, 20_000] {
+        // A worker takes over if it happens to be awake.
+        wait_until(|| {
+            put(&member, "key", &vec![0; bytes]).unwrap();
+            sink.batches.lock().unwrap().last().unwrap().1 == thread::current().id()
+        });
+    }
+}
+
+#[test]
+fn a_request_may_exceed_a_segment_but_not_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    let limit = options().max_request_bytes;
+    let error = put(&member, "key", &vec![1; limit]).unwrap_err();
+    assert!(
+        matches!(error, Error::TooLarge { bytes, limit: told } if bytes > limit && told == limit),
+        "{error}"
+    );
+    (2..5).for_each(|byte| _ = put(&member, "key", &vec![byte; limit - 100]).unwrap());
+    kill(member);
+    assert!(get(&open(dir.path()), "key") == Some(vec![4; limit - 100]));
+}
+
+#[test]
+fn close_completes_or_rejects_every_writer() {
+    let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
+    let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
+    let acknowledged = AtomicU64::new(0);
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let error = std::iter::repeat_with(|| put(&member, "key", b""))
+                    .find_map(|result| result.map(|_| acknowledged.fetch_add(1, Ordering::SeqCst)).err());
+                assert!(matches!(error, Some(Error::Closed)), "{error:?}");
+            });
+        }
+        wait_until(|| acknowledged.load(Ordering::SeqCst) > 50);
+        member.close().unwrap();
+    });
+    member.close().unwrap();
+    assert_eq!(*sink.ends.lock().unwrap(), [Error::Closed.to_string()]);
+    drop(member);
+    assert_eq!(open(dir.path()).reader().view().revision() as u64, 1 + acknowledged.into_inner());
+}
