@@ -1,0 +1,118 @@
+//! A list of puts and deletes that is written atomically.
+
+use std::fmt;
+
+use crate::operation::Operation;
+use crate::{KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
+
+/// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
+///
+/// A revision changes a key at most once. If a batch writes a key several times, the last write wins and the others
+/// have no effect on that key. So a delete and then a put is just a put: it continues the key's version, and watchers
+/// see one event.
+///
+/// Invalid keys and sizes are reported when the batch is written.
+///
+/// ```
+/// use graven::{Batch, KeyRange};
+/// # let dir = tempfile::tempdir()?;
+/// # let store = graven::Store::open(&dir)?;
+///
+/// store.write(Batch::new().put("hosts/a", "10.0.0.1").put("hosts/b", "10.0.0.2"))?;
+///
+/// // Replace everything under the prefix.
+/// let mut batch = Batch::new();
+/// batch.delete_range(KeyRange::prefix("hosts/"));
+/// for (name, address) in [("hosts/b", "10.0.0.5"), ("hosts/c", "10.0.0.6")] {
+///     batch.put(name, address);
+/// }
+/// store.write(&batch)?;
+/// assert_eq!(store.get("hosts/a")?, None);
+/// assert_eq!(store.get("hosts/b")?.unwrap(), b"10.0.0.5");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Default)]
+pub struct Batch {
+    /// The field `success` of a `TxnRequest`. It stops growing at the limits, where the batch can only be rejected.
+    pub(crate) encoded: Vec<u8>,
+    bytes: usize,
+    operations: usize,
+    pub(crate) has_put: bool,
+    /// Whether a deleted range has no end.
+    pub(crate) has_unbounded_delete: bool,
+}
+
+impl Batch {
+    /// An empty batch.
+    pub fn new() -> Batch {
+        Batch::default()
+    }
+
+    /// Sets a key, and detaches it from its lease if it has one.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Batch {
+        self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 })
+    }
+
+    /// Sets a key, and attaches it to a lease. The whole batch fails if the lease does not exist.
+    pub fn put_with_lease(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> &mut Batch {
+        self.push(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: lease.get() })
+    }
+
+    /// Deletes a key, if it exists.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Batch {
+        self.push(Operation::Delete { key: key.as_ref(), range_end: b"" })
+    }
+
+    /// Deletes the keys of a range.
+    pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> &mut Batch {
+        let (key, range_end) = range.into().into_etcd();
+        self.push(Operation::Delete { key: &key, range_end: &range_end })
+    }
+
+    /// The number of operations.
+    pub fn len(&self) -> usize {
+        self.operations
+    }
+
+    /// Whether the batch has no operations.
+    pub fn is_empty(&self) -> bool {
+        self.operations == 0
+    }
+
+    /// The size that counts toward [`MAX_WRITE_BYTES`].
+    pub fn size_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Removes all operations, and keeps the memory for the next ones.
+    pub fn clear(&mut self) {
+        self.encoded.clear();
+        *self = Batch { encoded: std::mem::take(&mut self.encoded), ..Batch::default() };
+    }
+
+    fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
+        match operation {
+            Operation::Put { .. } => self.has_put = true,
+            Operation::Delete { range_end, .. } => self.has_unbounded_delete |= range_end == b"\0",
+        }
+        let bytes = operation.txn_len();
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.operations += 1;
+        if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
+            self.encoded.reserve(bytes);
+            operation.encode_in_txn(&mut self.encoded);
+        }
+        self
+    }
+}
+
+impl fmt::Debug for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batch").field("operations", &self.operations).field("bytes", &self.bytes).finish()
+    }
+}

@@ -1,0 +1,88 @@
+//! The conditions of a compare-and-swap.
+
+use api::etcdserverpb::Compare;
+use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use bytes::Bytes;
+
+use crate::{KeyRange, LeaseId, Revision};
+
+/// A condition for [`Store::write_if`](crate::Store::write_if).
+///
+/// A key that does not exist has 0 for its revisions and its version, and no lease.
+#[derive(Clone, Debug)]
+pub struct Condition(pub(crate) Compare);
+
+impl Condition {
+    /// The key exists.
+    pub fn exists(key: impl AsRef<[u8]>) -> Condition {
+        Condition::new(KeyRange::key(key), CompareResult::Greater, TargetUnion::Version(0))
+    }
+
+    /// The key does not exist.
+    pub fn absent(key: impl AsRef<[u8]>) -> Condition {
+        Condition::empty(KeyRange::key(key))
+    }
+
+    /// The key exists, and has this value.
+    pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Condition {
+        Condition::equal(key, TargetUnion::Value(Bytes::copy_from_slice(value.as_ref())))
+    }
+
+    /// The key has this [`Entry::mod_revision`](crate::Entry::mod_revision), so it has not changed since it was read.
+    pub fn mod_revision(key: impl AsRef<[u8]>, revision: Revision) -> Condition {
+        Condition::equal(key, TargetUnion::ModRevision(revision))
+    }
+
+    /// The key has this [`Entry::create_revision`](crate::Entry::create_revision), so it has not been deleted since it
+    /// was read.
+    pub fn create_revision(key: impl AsRef<[u8]>, revision: Revision) -> Condition {
+        Condition::equal(key, TargetUnion::CreateRevision(revision))
+    }
+
+    /// The key has this [`Entry::version`](crate::Entry::version).
+    pub fn version(key: impl AsRef<[u8]>, version: i64) -> Condition {
+        Condition::equal(key, TargetUnion::Version(version))
+    }
+
+    /// The key is attached to this lease.
+    pub fn lease(key: impl AsRef<[u8]>, lease: LeaseId) -> Condition {
+        Condition::equal(key, TargetUnion::Lease(lease.get()))
+    }
+
+    /// The range has no keys.
+    pub fn empty(range: impl Into<KeyRange>) -> Condition {
+        Condition::new(range.into(), CompareResult::Equal, TargetUnion::Version(0))
+    }
+
+    /// No key in the range has a mod revision above `revision`. This does not detect deletions. It reads all keys of the
+    /// range, and other writes wait meanwhile.
+    pub fn none_newer_than(range: impl Into<KeyRange>, revision: Revision) -> Condition {
+        Condition::new(
+            range.into(),
+            CompareResult::Less,
+            TargetUnion::ModRevision(revision.saturating_add(1)),
+        )
+    }
+
+    fn equal(key: impl AsRef<[u8]>, operand: TargetUnion) -> Condition {
+        Condition::new(KeyRange::key(key), CompareResult::Equal, operand)
+    }
+
+    fn new(range: KeyRange, result: CompareResult, operand: TargetUnion) -> Condition {
+        let target = match operand {
+            TargetUnion::Version(_) => CompareTarget::Version,
+            TargetUnion::CreateRevision(_) => CompareTarget::Create,
+            TargetUnion::ModRevision(_) => CompareTarget::Mod,
+            TargetUnion::Value(_) => CompareTarget::Value,
+            TargetUnion::Lease(_) => CompareTarget::Lease,
+        };
+        let (key, range_end) = range.into_etcd();
+        Condition(Compare {
+            result: result.into(),
+            target: target.into(),
+            key,
+            range_end,
+            target_union: Some(operand),
+        })
+    }
+}

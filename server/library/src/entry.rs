@@ -1,0 +1,64 @@
+//! A key with its value and metadata.
+
+use std::fmt;
+
+use api::mvccpb::KeyValue;
+use engine::KeyValueRef;
+
+use crate::{LeaseId, Revision};
+
+/// A key with its value and metadata, borrowed from a [`View`](crate::View) or an [`Event`](crate::Event).
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value.
+    pub value: &'a [u8],
+    /// The revision at which the key was created. A put after a deletion creates it again.
+    pub create_revision: Revision,
+    /// The revision of the key's last put.
+    pub mod_revision: Revision,
+    /// The number of revisions with a put of the key since it was created, starting at 1.
+    pub version: i64,
+    /// The lease whose end deletes the key.
+    pub lease: Option<LeaseId>,
+}
+
+impl<'a> Entry<'a> {
+    #[inline]
+    pub(crate) fn from_stored(stored: KeyValueRef<'a>) -> Entry<'a> {
+        Entry {
+            key: stored.key,
+            value: stored.value,
+            create_revision: stored.head.create,
+            mod_revision: stored.head.modified,
+            version: stored.head.version,
+            lease: LeaseId::new(stored.head.lease),
+        }
+    }
+
+    pub(crate) fn from_record(record: &'a KeyValue) -> Entry<'a> {
+        Entry {
+            key: &record.key,
+            value: &record.value,
+            create_revision: record.create_revision,
+            mod_revision: record.mod_revision,
+            version: record.version,
+            lease: LeaseId::new(record.lease),
+        }
+    }
+}
+
+impl fmt::Debug for Entry<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entry")
+            .field("key", &format_args!("b\"{}\"", self.key.escape_ascii()))
+            .field("value", &format_args!("b\"{}\"", self.value.escape_ascii()))
+            .field("create_revision", &self.create_revision)
+            .field("mod_revision", &self.mod_revision)
+            .field("version", &self.version)
+            .field("lease", &self.lease)
+            .finish()
+    }
+}

@@ -1,0 +1,175 @@
+//! The error type, and its conversion from the errors of the member.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use state::local;
+
+use crate::Revision;
+
+/// The result of a call to the store.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed. The message is complete: it names the file and the cause.
+///
+/// A write that fails has changed nothing, unless the error is [`Error::Io`] or [`Error::Corrupt`]. After those, the
+/// write is either complete or absent when the directory is opened again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The directory is in use: by another process, or by a [`Store`](crate::Store), [`View`](crate::View) or
+    /// [`Watcher`](crate::Watcher) of this one.
+    #[error("data directory {path} is in use by another process, or by a store, view or watcher of this one")]
+    #[non_exhaustive]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The directory belongs to a member that has peers. Writing to it would make it differ from them.
+    #[error(
+        "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
+         once with --force-new-cluster",
+        members.join(", ")
+    )]
+    #[non_exhaustive]
+    InCluster {
+        /// The directory.
+        path: PathBuf,
+        /// The name and id of each member.
+        members: Vec<String>,
+    },
+    /// The directory does not hold a complete store of a known format. It may have etcd's data, or an interrupted
+    /// restore.
+    #[error("cannot open {path}: {reason}")]
+    #[non_exhaustive]
+    Unusable {
+        /// The directory, or the file that shows the problem.
+        path: PathBuf,
+        /// The problem and its remedy.
+        reason: String,
+    },
+    /// Stored bytes are corrupt. The store is poisoned.
+    #[error("{}", with_path(path, reason))]
+    #[non_exhaustive]
+    Corrupt {
+        /// The file, or the log's directory.
+        path: PathBuf,
+        /// Where the corruption is, and what was found.
+        reason: String,
+    },
+    /// A system call failed. The store is poisoned, unless the file is the target of a snapshot.
+    #[error("{}", with_path(path, reason))]
+    #[non_exhaustive]
+    Io {
+        /// The file, or the log's directory.
+        path: PathBuf,
+        /// The kind of the system's error.
+        kind: io::ErrorKind,
+        /// The operation and the system's message.
+        reason: String,
+    },
+    /// The disk is full. Reads continue, and writes succeed again when there is space.
+    #[error("no space left for {path}")]
+    #[non_exhaustive]
+    NoSpace {
+        /// The database, or the log's directory.
+        path: PathBuf,
+    },
+    /// A write or a condition has an empty key.
+    #[error("the key is empty")]
+    EmptyKey,
+    /// A write exceeds [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
+    #[error("the write has {bytes} bytes, and the limit is {limit}")]
+    #[non_exhaustive]
+    TooLarge {
+        /// The encoded size of the write.
+        bytes: usize,
+        /// The limit.
+        limit: usize,
+    },
+    /// A write has more than [`MAX_BATCH_OPERATIONS`](crate::MAX_BATCH_OPERATIONS) operations or conditions.
+    #[error("the write has {operations} operations or conditions, and the limit is {limit}")]
+    #[non_exhaustive]
+    TooManyOperations {
+        /// Their number.
+        operations: usize,
+        /// The limit.
+        limit: usize,
+    },
+    /// An option or an argument is out of range.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    InvalidArgument {
+        /// Which one, and its valid range.
+        reason: String,
+    },
+    /// The lease has expired, was revoked, or never existed.
+    #[error("the lease does not exist")]
+    LeaseNotFound,
+    /// The history that the call needs has been compacted.
+    #[error("the required revision has been compacted; the oldest revision is {oldest}")]
+    #[non_exhaustive]
+    Compacted {
+        /// The oldest revision that can be read.
+        oldest: Revision,
+    },
+    /// The revision does not exist yet.
+    #[error("the required revision is in the future; the current revision is {current}")]
+    #[non_exhaustive]
+    FutureRevision {
+        /// The newest revision that can be read.
+        current: Revision,
+    },
+    /// State that a server has left in the directory, such as an alarm, forbids the write.
+    #[error("the write was rejected: {reason}")]
+    #[non_exhaustive]
+    Rejected {
+        /// The message that a client of the server would get.
+        reason: String,
+    },
+    /// The store is closed.
+    #[error("the store is closed")]
+    Closed,
+}
+
+// These are not `From` implementations, which would make the internal types part of the API.
+impl Error {
+    #[cold]
+    pub(crate) fn from_member(error: local::Error) -> Error {
+        match error {
+            local::Error::InvalidOption(reason) => Error::InvalidArgument { reason },
+            local::Error::Locked { path, .. } => Error::Locked { path },
+            local::Error::InCluster { path, members } => Error::InCluster { path, members },
+            local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
+            local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
+            local::Error::Io { path, cause } => Error::io(path, &*cause),
+            local::Error::NoSpace { path } => Error::NoSpace { path },
+            local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
+            local::Error::LeaseNotFound => Error::LeaseNotFound,
+            local::Error::Rejected(reason) => Error::Rejected { reason },
+            local::Error::Closed => Error::Closed,
+            // Only a compaction returns these, and `Store::compact` handles them.
+            local::Error::Compacted | local::Error::FutureRevision => {
+                Error::Rejected { reason: error.to_string() }
+            }
+        }
+    }
+
+    /// Poisons the store with the error of a read.
+    #[cold]
+    pub(crate) fn from_read(member: &local::LocalMember, error: engine::Error) -> Error {
+        Error::from_member(member.read_failed(error))
+    }
+
+    pub(crate) fn io(path: PathBuf, cause: &(dyn std::error::Error + 'static)) -> Error {
+        let mut causes = std::iter::successors(Some(cause), |cause| cause.source());
+        let kind = causes.find_map(|cause| cause.downcast_ref().map(io::Error::kind));
+        Error::Io { path, kind: kind.unwrap_or(io::ErrorKind::Other), reason: cause.to_string() }
+    }
+}
+
+/// Adds the path to a message that does not have it.
+fn with_path(path: &Path, reason: &str) -> String {
+    let path = path.display().to_string();
+    if reason.contains(&path) && path.contains('/') { reason.to_owned() } else { format!("{path}: {reason}") }
+}

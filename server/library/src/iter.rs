@@ -1,0 +1,109 @@
+//! The iterator over a range of a view.
+
+use std::fmt;
+use std::iter::FusedIterator;
+
+use engine::KeyValues;
+use state::local::LocalMember;
+
+use crate::{Entry, Error, Result, Revision};
+
+/// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
+///
+/// The entries borrow from the [`View`](crate::View), so they outlive the iterator.
+#[must_use = "iterators are lazy"]
+pub struct Iter<'a> {
+    view: &'a engine::View,
+    member: &'a LocalMember,
+    range: engine::KeyRange,
+    revision: Revision,
+    front: End<'a>,
+    back: End<'a>,
+    is_finished: bool,
+}
+
+/// One end of the iterator. Its scan begins with its first step.
+#[derive(Default)]
+struct End<'a> {
+    scan: Option<KeyValues<'a>>,
+    /// The key returned last. Empty before the first, which no key is.
+    last_key: &'a [u8],
+}
+
+impl<'a> Iter<'a> {
+    pub(crate) fn new(
+        view: &'a engine::View,
+        member: &'a LocalMember,
+        range: engine::KeyRange,
+        revision: Revision,
+    ) -> Iter<'a> {
+        Iter {
+            view,
+            member,
+            range,
+            revision,
+            front: End::default(),
+            back: End::default(),
+            is_finished: false,
+        }
+    }
+
+    #[inline]
+    fn step<const BACKWARD: bool>(&mut self) -> Option<Result<Entry<'a>>> {
+        if self.is_finished {
+            return None;
+        }
+        let (end, other) =
+            if BACKWARD { (&mut self.back, &self.front) } else { (&mut self.front, &self.back) };
+        let scan = end.scan.get_or_insert_with(|| {
+            let range = self.view.range(&self.range, self.revision);
+            if BACKWARD { range.descending() } else { range }.key_values()
+        });
+        match scan.next() {
+            // Both ends visit the same keys, so they meet at the key that the other returned last.
+            Some(Ok(stored)) if stored.key != other.last_key => {
+                end.last_key = stored.key;
+                Some(Ok(Entry::from_stored(stored)))
+            }
+            Some(Err(error)) => {
+                self.is_finished = true;
+                Some(Err(Error::from_read(self.member, error)))
+            }
+            _ => {
+                self.is_finished = true;
+                None
+            }
+        }
+    }
+}
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = Result<Entry<'a>>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step::<false>()
+    }
+
+    fn last(mut self) -> Option<Self::Item> {
+        self.next_back()
+    }
+}
+
+impl DoubleEndedIterator for Iter<'_> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.step::<true>()
+    }
+}
+
+impl FusedIterator for Iter<'_> {}
+
+impl fmt::Debug for Iter<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Iter")
+            .field("range", &self.range)
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
+}

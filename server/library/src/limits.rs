@@ -1,0 +1,21 @@
+//! The numeric limits of the library.
+
+/// The size limit of one write: 20 MiB. It counts keys, values and conditions, and up to 32 bytes for each operation.
+/// Keys and values have no limits of their own.
+///
+/// A server with default flags can replay such a write from the log, and send it to its peers.
+pub const MAX_WRITE_BYTES: usize = 20 << 20;
+
+/// The maximum number of operations in a [`Batch`](crate::Batch), and of conditions for it.
+pub const MAX_BATCH_OPERATIONS: usize = 1_000_000;
+
+/// A watcher's queue has at most this many changes and bytes. Further changes are read from the history.
+pub(crate) const MAX_QUEUED_CHANGES: usize = 1024;
+pub(crate) const MAX_QUEUED_BYTES: usize = 256 << 10;
+
+/// The records that a watcher reads from the history in one step: about a millisecond.
+pub(crate) const SLICE_RECORDS: usize = 4096;
+
+// In `last_write.rs` each put may split a deleted range, which adds an operation with the put's key twice. The log entry
+// must still be one that a server could have written.
+const _: () = assert!(3 * MAX_WRITE_BYTES + (1 << 20) <= state::limits::MAX_REQUEST_BYTES);

@@ -1,0 +1,75 @@
+//! Writes a view to a snapshot file, as `etcdctl snapshot save` does: a bbolt database followed by its SHA-256.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use sha2::{Digest as _, Sha256};
+use snapshot::SnapshotWriter;
+use state::local::LocalMember;
+
+use crate::{Error, Result, Revision};
+
+const WRITE_BYTES: usize = 1 << 20;
+
+pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
+    let temporary = temporary_path(path);
+    let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
+    let file = file.map_err(|error| Error::io(path.to_owned(), &error))?;
+    let saved = write(member, file).and_then(|revision| {
+        files::rename_synced(&temporary, path)?;
+        Ok(revision)
+    });
+    saved.map_err(|error| {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+        match error {
+            snapshot::Error::Store(error) => Error::from_read(member, error),
+            snapshot::Error::Write(error) => Error::io(path.to_owned(), &error),
+            error => Error::io(path.to_owned(), &error),
+        }
+    })
+}
+
+fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> {
+    let writer = SnapshotWriter::for_client(member.reader().view(), || true)?;
+    let mut sink = Hashing { out: BufWriter::with_capacity(WRITE_BYTES, file), hash: Sha256::new() };
+    writer.write(&mut sink)?;
+    let Hashing { mut out, hash } = sink;
+    out.write_all(&hash.finalize())?;
+    out.flush()?;
+    out.get_ref().sync_all()?;
+    Ok(writer.revision())
+}
+
+/// A name next to `path` that no other snapshot uses, including one that a crash has interrupted.
+fn temporary_path(path: &Path) -> PathBuf {
+    static COUNTER: AtomicU64 = AtomicU64::new(0);
+    loop {
+        let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".{}-{number}.part", std::process::id()));
+        if !Path::new(&name).exists() {
+            return name.into();
+        }
+    }
+}
+
+struct Hashing {
+    out: BufWriter<File>,
+    hash: Sha256,
+}
+
+impl Write for Hashing {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}

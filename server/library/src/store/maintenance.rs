@@ -1,0 +1,68 @@
+//! The store's methods for compaction, disk space and snapshots.
+
+use std::path::Path;
+
+use state::local;
+
+use super::Store;
+use crate::view::oldest_revision;
+use crate::{Error, Result, Revision, snapshot_file};
+
+/// # Maintenance
+impl Store {
+    /// Discards the history before `revision`, unless it is discarded already. The space is freed in the background.
+    /// Existing views are not affected.
+    ///
+    /// [`Retention`](crate::Retention) does this without a call.
+    pub fn compact(&self, revision: Revision) -> Result<()> {
+        let view = self.newest()?;
+        let (oldest, current) = (oldest_revision(&view), view.revision());
+        drop(view);
+        if revision > current {
+            return Err(Error::FutureRevision { current });
+        }
+        if revision <= oldest {
+            return Ok(());
+        }
+        match self.shared.member.compact(revision) {
+            Ok(()) | Err(local::Error::Compacted) => Ok(()),
+            Err(error) => Err(Error::from_member(error)),
+        }
+    }
+
+    /// Finishes the compactions so far, and returns free space in the database to the file system. Reads and writes
+    /// continue meanwhile.
+    ///
+    /// The store does this by itself when much of the file is free.
+    pub fn defragment(&self) -> Result<()> {
+        let member = &self.shared.member;
+        member.wait_for_compaction().and_then(|()| member.defragment()).map_err(Error::from_member)
+    }
+
+    /// The size of the database file. It does not include the log, or writes since the last checkpoint.
+    pub fn database_bytes(&self) -> Result<u64> {
+        self.shared.member.check().map_err(Error::from_member)?;
+        Ok(self.shared.member.sizes().file_bytes)
+    }
+
+    /// Saves the keys, their history and the leases to a file, and returns the file's revision. Reads and writes
+    /// continue meanwhile.
+    ///
+    /// The file has etcd's snapshot format, and `gravenutl snapshot restore` makes a directory from it. It is written
+    /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
+    /// snapshot.
+    pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {
+        let path = path.as_ref();
+        self.shared.member.check().map_err(Error::from_member)?;
+        if is_inside(path, &self.shared.dir.join("member")) {
+            let reason = format!("a snapshot at {} could replace a file of the store", path.display());
+            return Err(Error::InvalidArgument { reason });
+        }
+        snapshot_file::save(&self.shared.member, path)
+    }
+}
+
+fn is_inside(path: &Path, dir: &Path) -> bool {
+    let parent = std::path::absolute(path).ok().and_then(|path| path.parent()?.canonicalize().ok());
+    parent.zip(dir.canonicalize().ok()).is_some_and(|(parent, dir)| parent.starts_with(dir))
+}

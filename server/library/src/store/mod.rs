@@ -1,0 +1,231 @@
+//! The handle of an open store: opening and closing, reads, writes and watches.
+
+mod leases;
+mod maintenance;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use api::etcdserverpb::DeleteRangeResponse;
+use prost::Message as _;
+use state::local::{LocalMember, Response};
+
+use crate::operation::Operation;
+use crate::request::ValidRequest;
+use crate::retention::Compactor;
+use crate::view::{check_revision, oldest_revision};
+use crate::watch::Hub;
+use crate::{Batch, Condition, Error, KeyRange, Options, Result, Revision, View, Watcher};
+
+/// An open store. Clones share it, and any thread may use it.
+///
+/// Writes block until they are durable, so async code should call them where it may block. Every read sees all writes
+/// that have returned.
+///
+/// The store is closed when its last clone is dropped. Its directory stays locked until its views and watchers are
+/// dropped too.
+#[derive(Clone)]
+pub struct Store {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    member: Arc<LocalMember>,
+    hub: Arc<Hub>,
+    compactor: Compactor,
+    /// Absolute, because the working directory may change.
+    dir: PathBuf,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // Every write that returned is in the log. `Store::close` reports this error.
+        let _ = self.member.close();
+    }
+}
+
+impl Options {
+    /// Like [`Store::open`], with these options.
+    pub fn open(&self, dir: impl AsRef<Path>) -> Result<Store> {
+        let options = self.for_member()?;
+        let dir = std::path::absolute(&dir).map_err(|error| Error::io(dir.as_ref().to_owned(), &error))?;
+        let hub = Arc::new(Hub::default());
+        let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
+        let compactor = Compactor::new(self.retention, &member);
+        hub.opened_at(member.reader().view().revision());
+        let shared = Shared { member: Arc::new(member), hub, compactor, dir };
+        Ok(Store { shared: Arc::new(shared) })
+    }
+}
+
+/// # Opening and closing
+impl Store {
+    /// Opens the store in `dir` with the default [`Options`], and creates it if necessary. After a crash it replays
+    /// the log first.
+    ///
+    /// Fails with [`Error::Locked`] if the directory is in use, and with [`Error::InCluster`] if it belongs to a member
+    /// that has peers.
+    pub fn open(dir: impl AsRef<Path>) -> Result<Store> {
+        Options::new().open(dir)
+    }
+
+    /// Closes the store for all clones, which return [`Error::Closed`] afterward. It waits for writes in progress,
+    /// writes a checkpoint and ends the background threads.
+    ///
+    /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
+    /// durability.
+    pub fn close(self) -> Result<()> {
+        self.shared.member.close().map_err(Error::from_member)
+    }
+
+    /// For Graven's own tests and benchmarks. This is not part of the stable API.
+    #[doc(hidden)]
+    pub fn member(&self) -> &LocalMember {
+        &self.shared.member
+    }
+}
+
+/// # Reads
+impl Store {
+    /// A copy of the value of a key. [`View::get`] borrows it instead.
+    #[inline]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        let view = self.newest()?;
+        match view.get_key_value(key.as_ref(), 0) {
+            Ok(stored) => Ok(stored.map(|stored| stored.value.to_vec())),
+            Err(error) => Err(Error::from_read(&self.shared.member, error)),
+        }
+    }
+
+    /// A view of the current revision, for ranges, counts and several reads that must be consistent.
+    #[inline]
+    pub fn view(&self) -> Result<View> {
+        let view = self.newest()?;
+        let revision = view.revision();
+        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+    }
+
+    /// A view of an earlier revision. Fails with [`Error::Compacted`] or [`Error::FutureRevision`] unless the revision
+    /// is between [`Store::oldest_revision`] and [`Store::revision`].
+    pub fn view_at(&self, revision: Revision) -> Result<View> {
+        let view = self.newest()?;
+        check_revision(&view, revision)?;
+        Ok(View::new(view, Arc::clone(&self.shared.member), revision))
+    }
+
+    /// The current revision.
+    pub fn revision(&self) -> Result<Revision> {
+        Ok(self.newest()?.revision())
+    }
+
+    /// The oldest revision that can be read: that of the last compaction, or 1.
+    pub fn oldest_revision(&self) -> Result<Revision> {
+        Ok(oldest_revision(&self.newest()?))
+    }
+
+    #[inline]
+    fn newest(&self) -> Result<engine::View> {
+        self.shared.member.check().map_err(Error::from_member)?;
+        Ok(self.shared.member.reader().view())
+    }
+}
+
+/// # Writes
+impl Store {
+    /// Sets a key, and detaches it from its lease if it has one. Returns the new revision. The key must not be empty.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
+        Ok(self.apply(Operation::Put { key: key.as_ref(), value: value.as_ref(), lease: 0 })?.revision())
+    }
+
+    /// Deletes a key, and returns whether it existed.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        Ok(self.apply_delete(key.as_ref(), b"")? > 0)
+    }
+
+    /// Deletes the keys of a range atomically, and returns their number. Time and memory grow with that number.
+    pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        let (key, range_end) = range.into().into_etcd();
+        self.apply_delete(&key, &range_end)
+    }
+
+    /// Applies a batch atomically, and returns the revision after it. That is a new revision if any key has changed.
+    pub fn write(&self, batch: &Batch) -> Result<Revision> {
+        if batch.is_empty() {
+            return self.revision();
+        }
+        Ok(self.propose(&ValidRequest::txn(&[], batch)?)?.revision())
+    }
+
+    /// Compare and swap: applies a batch if all conditions are true, with no other write in between. Returns the
+    /// revision after the batch, or `None` if a condition is false and nothing was written.
+    ///
+    /// ```
+    /// use graven::{Batch, Condition};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = graven::Store::open(&dir)?;
+    ///
+    /// // Increment a counter. Retry if another thread has changed it since it was read.
+    /// loop {
+    ///     let view = store.view()?;
+    ///     let (count, revision) = match view.entry("visits")? {
+    ///         Some(entry) => (u64::from_be_bytes(entry.value.try_into()?), entry.mod_revision),
+    ///         None => (0, 0),
+    ///     };
+    ///     let unchanged = Condition::mod_revision("visits", revision);
+    ///     if store.write_if([unchanged], Batch::new().put("visits", (count + 1).to_be_bytes()))?.is_some() {
+    ///         break;
+    ///     }
+    /// }
+    /// assert_eq!(store.get("visits")?.unwrap(), 1_u64.to_be_bytes());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
+        let Shared { member, compactor, .. } = &*self.shared;
+        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
+        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
+        let revision = response.succeeded().then(|| response.revision());
+        Ok(revision.inspect(|revision| compactor.after_write(member, *revision, batch.size_bytes())))
+    }
+
+    fn apply_delete(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
+        let response = self.apply(Operation::Delete { key, range_end })?.into_bytes();
+        let response = DeleteRangeResponse::decode(response).expect("the state machine has just encoded it");
+        Ok(response.deleted.cast_unsigned())
+    }
+
+    fn apply(&self, operation: Operation<'_>) -> Result<Response> {
+        self.propose(&ValidRequest::single(operation)?)
+    }
+
+    fn propose(&self, request: &ValidRequest) -> Result<Response> {
+        let Shared { member, compactor, .. } = &*self.shared;
+        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
+        compactor.after_write(member, response.revision(), request.size_bytes());
+        Ok(response)
+    }
+}
+
+/// # Watches
+impl Store {
+    /// Watches the changes of a range from now on.
+    pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
+        self.shared.member.check().map_err(Error::from_member)?;
+        Watcher::new(&self.shared.member, &self.shared.hub, range.into().0, None)
+    }
+
+    /// Watches the changes of a range after `revision`, beginning with those in the history. The revision must be valid
+    /// for [`Store::view_at`].
+    ///
+    /// To keep a copy of a range, read it from a view and then watch after [`View::revision`].
+    pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
+        check_revision(&self.newest()?, revision)?;
+        Watcher::new(&self.shared.member, &self.shared.hub, range.into().0, Some(revision))
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").field("dir", &self.shared.dir).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,97 @@
+//! Consistent reads at one revision.
+
+use std::fmt;
+use std::sync::Arc;
+
+use state::local::LocalMember;
+
+use crate::{Entry, Error, Iter, KeyRange, Result, Revision};
+
+/// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
+///
+/// A view never changes and never blocks a write. It stays readable after a compaction, and after the store is closed
+/// or poisoned. It is cheap to make and to clone, but should not be kept for long: the store cannot reuse its memory
+/// and pages, and its directory stays locked.
+///
+/// ```
+/// # let dir = tempfile::tempdir()?;
+/// # let store = graven::Store::open(&dir)?;
+/// store.put("fruit/apple", "red")?;
+/// let before = store.put("fruit/lime", "green")?;
+/// store.delete("fruit/apple")?;
+///
+/// assert_eq!(store.view()?.count(..)?, 1);
+/// let past = store.view_at(before)?;
+/// let colors = past.prefix("fruit/").rev().map(|entry| entry.map(|entry| entry.value));
+/// assert_eq!(colors.collect::<Result<Vec<_>, _>>()?, [&b"green"[..], b"red"]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct View {
+    view: engine::View,
+    /// Holds the directory's lock, so that no other store overwrites the mapped pages.
+    member: Arc<LocalMember>,
+    revision: Revision,
+}
+
+impl View {
+    pub(crate) fn new(view: engine::View, member: Arc<LocalMember>, revision: Revision) -> View {
+        View { view, member, revision }
+    }
+
+    /// The revision that this view shows.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The value of a key.
+    #[inline]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>> {
+        Ok(self.entry(key)?.map(|entry| entry.value))
+    }
+
+    /// The value of a key, with its revisions and its lease.
+    #[inline]
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
+        match self.view.get_key_value(key.as_ref(), self.revision) {
+            Ok(stored) => Ok(stored.map(Entry::from_stored)),
+            Err(error) => Err(Error::from_read(&self.member, error)),
+        }
+    }
+
+    /// The entries of a range, such as `..` or `"a".."c"`.
+    pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
+        Iter::new(&self.view, &self.member, range.into().0, self.revision)
+    }
+
+    /// The entries whose keys begin with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Iter<'_> {
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
+    /// older revision it scans the later changes or the keys of the range, whichever are fewer.
+    pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.view.count(&range.into().0, self.revision).map_err(|error| Error::from_read(&self.member, error))
+    }
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("View").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
+
+/// The oldest revision that can be read.
+pub(crate) fn oldest_revision(view: &engine::View) -> Revision {
+    view.compact_revision().max(1)
+}
+
+/// Like the engine's check, except that a revision below 1 does not mean the current one.
+pub(crate) fn check_revision(view: &engine::View, revision: Revision) -> Result<()> {
+    match revision {
+        _ if revision < oldest_revision(view) => Err(Error::Compacted { oldest: oldest_revision(view) }),
+        _ if revision > view.revision() => Err(Error::FutureRevision { current: view.revision() }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,273 @@
+//! The receiving end of a watch.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::iter::FusedIterator;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use state::local::LocalMember;
+
+use super::Event;
+use super::hub::{Hub, Next, QueuedChange, Unread, WatchId};
+use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
+use crate::view::oldest_revision;
+use crate::{Error, Result, Revision};
+
+/// Receives the changes of a range: each exactly once, in order, and only after it is durable.
+///
+/// Every method that receives returns all events of the next revision that changed the range, so a batch is never seen
+/// in part. The list is never empty. As an iterator, a watcher blocks, and ends when the store is closed.
+///
+/// A watcher never delays writes, and its memory is bounded. If it falls behind by more than 1,024 changes or 256 KiB,
+/// it continues from the history.
+///
+/// Its errors are final:
+///
+/// - [`Error::Compacted`] if it is behind, and the history that it needs is compacted. To recover, read the range from
+///   a new view and watch after that. A watcher that has received all changes of its range is never behind.
+/// - [`Error::Closed`] when the store is closed and all events are received.
+/// - The store's error, if the store is poisoned.
+///
+/// ```
+/// use graven::KeyRange;
+/// # let dir = tempfile::tempdir()?;
+/// # let store = graven::Store::open(&dir)?;
+///
+/// store.put("config/color", "red")?;
+/// let mut watcher = store.watch(KeyRange::prefix("config/"))?.with_previous();
+/// store.put("config/color", "blue")?;
+///
+/// let events = watcher.recv()?; // or: watcher.recv_async().await?
+/// assert_eq!(events[0].value().unwrap(), b"blue");
+/// assert_eq!(events[0].previous().unwrap().value, b"red");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use = "dropping a watcher ends its watch"]
+pub struct Watcher {
+    member: Arc<LocalMember>,
+    hub: Arc<Hub>,
+    id: WatchId,
+    range: engine::KeyRange,
+    wants_previous: bool,
+    /// Whole revisions, in order.
+    buffer: VecDeque<QueuedChange>,
+    /// The final error, and the revision that was reached before it.
+    end: Option<(Error, Revision)>,
+}
+
+enum Step {
+    Events(Vec<Event>),
+    /// A slice of the history had no events, and there may be more to read.
+    Again,
+    Wait,
+}
+
+impl Watcher {
+    /// Watches after a revision, or from now on.
+    pub(crate) fn new(
+        member: &Arc<LocalMember>,
+        hub: &Arc<Hub>,
+        range: engine::KeyRange,
+        after: Option<Revision>,
+    ) -> Result<Watcher> {
+        let (id, unread) = hub.register(&range, after, member.reader().view().revision());
+        let (member, hub) = (Arc::clone(member), Arc::clone(hub));
+        let mut watcher =
+            Watcher { member, hub, id, range, wants_previous: false, buffer: VecDeque::new(), end: None };
+        // A few writes to other keys since `after` must not leave an idle watcher behind.
+        if let Some(unread) = unread {
+            watcher.read_history(unread)?;
+        }
+        Ok(watcher)
+    }
+
+    /// Adds [`Event::previous`] to the events. It is read from the history when an event is received, so the watcher
+    /// fails with [`Error::Compacted`] if the revision before an event is compacted by then.
+    pub fn with_previous(mut self) -> Watcher {
+        self.wants_previous = true;
+        self
+    }
+
+    /// Blocks until the range changes.
+    pub fn recv(&mut self) -> Result<Vec<Event>> {
+        Ok(self.recv_until(None)?.expect("a wait without a deadline ends with events"))
+    }
+
+    /// Like [`Watcher::recv`], but returns `None` after `timeout`.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Vec<Event>>> {
+        self.recv_until(Instant::now().checked_add(timeout))
+    }
+
+    /// Like [`Watcher::recv`], but returns `None` if all changes so far are received.
+    pub fn try_recv(&mut self) -> Result<Option<Vec<Event>>> {
+        loop {
+            match self.step(None)? {
+                Step::Events(events) => return Ok(Some(events)),
+                Step::Again => {}
+                Step::Wait => return Ok(None),
+            }
+        }
+    }
+
+    /// Like [`Watcher::recv`], as a future for any async runtime. It is cancel safe: dropping it loses no event.
+    pub async fn recv_async(&mut self) -> Result<Vec<Event>> {
+        std::future::poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Like [`Watcher::recv_async`], for implementing a future or a stream. Only the waker of the last call is woken. A
+    /// watcher that is behind reads a few thousand records per call.
+    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Event>>> {
+        match self.step(Some(context.waker()))? {
+            Step::Events(events) => return Poll::Ready(Ok(events)),
+            Step::Again => context.waker().wake_by_ref(),
+            Step::Wait => {}
+        }
+        Poll::Pending
+    }
+
+    /// The revision up to which all changes of the range are received. It also advances with writes to other keys. To
+    /// resume a watch later, pass it to [`Store::watch_after`](crate::Store::watch_after).
+    pub fn revision(&self) -> Revision {
+        match (&self.end, self.buffer.front()) {
+            (Some((_, reached)), _) => *reached,
+            (None, Some(next)) => next.revision - 1,
+            (None, None) => self.hub.delivered(self.id),
+        }
+    }
+
+    fn recv_until(&mut self, deadline: Option<Instant>) -> Result<Option<Vec<Event>>> {
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        loop {
+            let step = self.step(Some(&waker))?;
+            match (step, deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))) {
+                (Step::Events(events), _) => return Ok(Some(events)),
+                (_, Some(Duration::ZERO)) => return Ok(None),
+                (Step::Again, _) => {}
+                (Step::Wait, Some(left)) => thread::park_timeout(left),
+                (Step::Wait, None) => thread::park(),
+            }
+        }
+    }
+
+    fn step(&mut self, waker: Option<&Waker>) -> Result<Step> {
+        if let Some((error, _)) = &self.end {
+            return Err(error.clone());
+        }
+        self.try_step(waker).inspect_err(|error| self.end = Some((error.clone(), self.revision())))
+    }
+
+    fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
+        if self.buffer.is_empty() {
+            match self.hub.next(self.id, waker.cloned()) {
+                Next::Queued(changes) => self.buffer = changes,
+                Next::ReadHistory(unread) => self.read_history(unread)?,
+                Next::Wait => return Ok(Step::Wait),
+                Next::End(error) => return Err(error),
+            }
+        }
+        let Some(revision) = self.buffer.front().map(|change| change.revision) else {
+            return Ok(Step::Again);
+        };
+        let changes = self.buffer.iter().take_while(|change| change.revision == revision);
+        let events = changes.map(|change| Event::decode(change.kind, change.record.clone()));
+        let mut events = events.collect::<Result<Vec<_>, _>>().map_err(|error| self.read_failed(error))?;
+        if self.wants_previous {
+            self.read_previous(&mut events)?;
+        }
+        self.buffer.drain(..events.len());
+        if self.buffer.is_empty() {
+            // One large revision must not leave a large buffer behind.
+            self.buffer = VecDeque::new();
+        }
+        Ok(Step::Events(events))
+    }
+
+    /// Reads a slice of the history into the empty buffer. A revision is never split.
+    fn read_history(&mut self, unread: Unread) -> Result<()> {
+        let view = self.member.reader().view();
+        if unread.first < oldest_revision(&view) {
+            return Err(Error::Compacted { oldest: oldest_revision(&view) });
+        }
+        let mut found = VecDeque::new();
+        let (mut bytes, mut current, mut reached) = (0, unread.first, unread.last);
+        for (records, change) in view.changes(unread.first).enumerate() {
+            let change = change.map_err(|error| self.read_failed(error))?;
+            let revision = change.revision.main;
+            if revision > unread.last {
+                break;
+            }
+            let is_full =
+                records >= SLICE_RECORDS || found.len() >= MAX_QUEUED_CHANGES || bytes >= MAX_QUEUED_BYTES;
+            if is_full && revision != current {
+                reached = revision - 1;
+                break;
+            }
+            current = revision;
+            if self.range.contains(change.key) {
+                bytes += change.record.len();
+                let record = Bytes::copy_from_slice(change.record);
+                found.push_back(QueuedChange { revision, kind: change.kind, record });
+            }
+        }
+        self.buffer = found;
+        self.hub.advance(self.id, reached);
+        Ok(())
+    }
+
+    fn read_previous(&self, events: &mut [Event]) -> Result<()> {
+        let view = self.member.reader().view();
+        let oldest = oldest_revision(&view);
+        for event in events.iter_mut().filter(|event| !event.creates_key()) {
+            if event.revision() <= oldest {
+                return Err(Error::Compacted { oldest });
+            }
+            event.read_previous(&view).map_err(|error| self.read_failed(error))?;
+        }
+        Ok(())
+    }
+
+    fn read_failed(&self, error: engine::Error) -> Error {
+        Error::from_read(&self.member, error)
+    }
+}
+
+impl Iterator for Watcher {
+    type Item = Result<Vec<Event>>;
+
+    /// Like [`Watcher::recv`], but ends instead of returning [`Error::Closed`], and after any other error.
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.end.is_some() {
+            return None;
+        }
+        Some(self.recv()).filter(|received| !matches!(received, Err(Error::Closed)))
+    }
+}
+
+impl FusedIterator for Watcher {}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.hub.unregister(&self.range, self.id);
+    }
+}
+
+impl fmt::Debug for Watcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watcher")
+            .field("range", &self.range)
+            .field("revision", &self.revision())
+            .finish_non_exhaustive()
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}

@@ -1,0 +1,164 @@
+//! A second open, closing, poisoning, and errors that name the file and the cause.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use fake_disk::{Hooked, Operation};
+use graven::{Batch, Error, LeaseId, Store};
+
+use crate::setup::{new_store, small};
+
+#[track_caller]
+fn assert_every_call_fails(store: &Store, expected: &Error) {
+    let lease = LeaseId::new(1).unwrap();
+    let errors = [
+        store.get("k").err(),
+        store.view().err(),
+        store.view_at(1).err(),
+        store.revision().err(),
+        store.put("k", "v").err(),
+        store.delete("k").err(),
+        store.write(&Batch::new()).err(),
+        store.write_if([], Batch::new().put("k", "v")).err(),
+        store.watch(..).err(),
+        store.watch_after(.., 1).err(),
+        store.grant_lease(Duration::from_secs(60)).err(),
+        store.keep_alive(lease).err(),
+        store.revoke_lease(lease).err(),
+        store.time_to_live(lease).err(),
+        store.lease_keys(lease).err(),
+        store.leases().err(),
+        store.compact(1).err(),
+        store.defragment().err(),
+        store.database_bytes().err(),
+        store.snapshot(test_support::memory_dir().path().join("snapshot")).err(),
+    ];
+    for (call, error) in errors.iter().enumerate() {
+        assert_eq!(error.as_ref(), Some(expected), "call {call}");
+    }
+}
+
+#[test]
+fn a_second_open_is_rejected_until_the_store_its_views_and_its_watchers_are_dropped() {
+    let (dir, store) = new_store(&small());
+    let (view, watcher) = (store.view().unwrap(), store.watch(..).unwrap());
+    let holders: [Box<dyn Send>; 3] = [Box::new(store), Box::new(watcher), Box::new(view)];
+    for holder in holders {
+        let error = small().open(&dir).unwrap_err();
+        assert!(matches!(&error, Error::Locked { path, .. } if path == dir.path()), "{error:?}");
+        assert!(error.to_string().contains(&format!("{} is in use", dir.path().display())), "{error}");
+        drop(holder);
+    }
+    small().open(&dir).unwrap();
+}
+
+#[test]
+fn closing_one_clone_closes_all() {
+    let (_dir, store) = new_store(&small());
+    drop(store.clone());
+    store.put("k", "v").unwrap();
+    store.clone().close().unwrap();
+    assert_every_call_fails(&store, &Error::Closed);
+    assert_eq!(store.close(), Ok(()));
+}
+
+#[test]
+fn an_unusable_path_is_named_with_the_cause() {
+    let dir = test_support::memory_dir();
+    let file = dir.path().join("file");
+    fs::write(&file, "text").unwrap();
+    let message = small().open(file.join("store")).unwrap_err().to_string();
+    assert!(message.contains(file.to_str().unwrap()) && message.contains("os error"), "{message}");
+    assert!(small().open("").is_err());
+
+    let store_dir = dir.path().join("store");
+    small().open(&store_dir).unwrap().put("k", "v").unwrap();
+    let database = files::database(&store_dir);
+    fs::write(&database, [b'x'; 1 << 16]).unwrap();
+    let message = small().open(&store_dir).unwrap_err().to_string();
+    assert!(message.contains(database.to_str().unwrap()) && message.contains("not a graven"), "{message}");
+}
+
+#[test]
+fn a_failed_write_poisons_the_store_and_its_watchers() {
+    let is_failing = Arc::new(AtomicBool::new(false));
+    let io = Hooked::new({
+        let is_failing = Arc::clone(&is_failing);
+        move |operation| match operation {
+            Operation::WriteDurable if is_failing.load(Ordering::SeqCst) => {
+                Err(io::Error::new(ErrorKind::TimedOut, "the device is gone"))
+            }
+            _ => Ok(()),
+        }
+    });
+    let (dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
+    store.put("k", "before").unwrap();
+    let (view, mut watcher) = (store.view().unwrap(), store.watch(..).unwrap());
+    let waiting = std::thread::spawn(move || watcher.recv());
+
+    is_failing.store(true, Ordering::SeqCst);
+    let error = store.put("k", "after").unwrap_err();
+    assert!(matches!(error, Error::Io { kind: ErrorKind::TimedOut, .. }), "{error:?}");
+    let message = error.to_string();
+    assert!(
+        message.contains(dir.path().to_str().unwrap()) && message.contains("the device is gone"),
+        "{message}"
+    );
+    is_failing.store(false, Ordering::SeqCst);
+    assert_every_call_fails(&store, &error);
+    assert_eq!(waiting.join().unwrap().as_ref(), Err(&error));
+    assert_eq!(store.close(), Err(error));
+    assert_eq!(view.get("k"), Ok(Some(&b"before"[..])));
+    drop(view);
+    assert_eq!(small().open(&dir).unwrap().get("k").unwrap().unwrap(), b"before");
+}
+
+#[test]
+fn corruption_that_any_read_finds_poisons_the_store() {
+    const VALUE: [u8; 40_000] = [b'#'; 40_000];
+    let options = small().member_options(|options| options.scrub_interval = None);
+    let (dir, store) = new_store(&options);
+    store.put("corrupt", VALUE).unwrap();
+    for key in 0..10 {
+        store.put(format!("intact/{key}"), [b'v'; 40_000]).unwrap();
+    }
+    store.close().unwrap();
+    let database = files::database(dir.path());
+    let mut bytes = fs::read(&database).unwrap();
+    let offset = bytes.windows(100).position(|window| *window == VALUE[..100]).unwrap();
+    bytes[offset + 20_000] ^= 1;
+    fs::write(&database, bytes).unwrap();
+
+    let target = test_support::memory_dir();
+    let reads: [&dyn Fn(&Store) -> Option<Error>; 6] = [
+        &|store| store.get("corrupt").err(),
+        &|store| store.view().unwrap().get("corrupt").err(),
+        &|store| store.view().unwrap().range(..).find_map(Result::err),
+        &|store| store.view().unwrap().range(..).rev().find_map(Result::err),
+        &|store| store.watch_after(.., 1).err(),
+        &|store| store.snapshot(target.path().join("snapshot")).err(),
+    ];
+    for read in reads {
+        let store = options.open(&dir).unwrap();
+        assert!(store.get("intact/9").unwrap().is_some());
+        let error = read(&store).unwrap();
+        assert!(matches!(&error, Error::Corrupt { path, .. } if *path == database), "{error:?}");
+        let message = error.to_string();
+        assert_eq!(message.matches(database.to_str().unwrap()).count(), 1, "{message}");
+        assert!(message.contains("byte ") && message.contains("checksum"), "{message}");
+        assert_every_call_fails(&store, &error);
+    }
+    assert_eq!(fs::read_dir(&target).unwrap().count(), 0);
+}
+
+#[test]
+fn a_store_with_its_own_log_directory_does_not_open_without_it() {
+    let (dir, log) = (test_support::memory_dir(), test_support::memory_dir());
+    small().wal_dir(log.path()).open(&dir).unwrap().put("k", "v").unwrap();
+    let message = small().open(&dir).unwrap_err().to_string();
+    assert!(message.contains(dir.path().to_str().unwrap()) && message.contains("log"), "{message}");
+    assert_eq!(small().wal_dir(log.path()).open(&dir).unwrap().get("k").unwrap().unwrap(), b"v");
+}

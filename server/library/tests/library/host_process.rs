@@ -1,0 +1,49 @@
+//! The library leaves its process alone, also when real files fail.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+
+use graven::Error;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use test_support::assert_process_unchanged;
+
+use crate::disk_faults::assert_poisoned;
+use crate::workload;
+
+#[test]
+fn a_failed_write_is_returned() {
+    assert_process_unchanged("host_process::a_failed_write_is_returned", &[], || {
+        let dir = tempfile::tempdir().unwrap();
+        let store = workload::options().open(&dir).unwrap();
+        assert_eq!(workload::run(&store, 24, &|_| ()), []);
+        store.snapshot(dir.path().join("snapshot")).unwrap();
+        store.put("key", "acknowledged").unwrap();
+
+        let limit = getrlimit(Resource::Fsize);
+        setrlimit(Resource::Fsize, Rlimit { current: Some(0), ..limit }).unwrap();
+        let put = store.put("key", "not durable");
+        setrlimit(Resource::Fsize, limit).unwrap();
+        let error = put.unwrap_err();
+        assert!(matches!(error, Error::Io { kind: std::io::ErrorKind::FileTooLarge, .. }), "{error:?}");
+        assert_poisoned(store, dir.path(), &error);
+
+        assert_eq!(workload::options().open(&dir).unwrap().get("key").unwrap().unwrap(), b"acknowledged");
+    });
+}
+
+#[test]
+fn corruption_is_returned() {
+    assert_process_unchanged("host_process::corruption_is_returned", &[], || {
+        let (dir, text) = (tempfile::tempdir().unwrap(), "the value ");
+        workload::options().open(&dir).unwrap().put("key", text.repeat(2000)).unwrap();
+        let path = dir.path().join("member/db");
+        let at = fs::read(&path).unwrap().windows(text.len()).rposition(|found| found == text.as_bytes());
+        File::options().write(true).open(&path).unwrap().write_all_at(b"?", at.unwrap() as u64).unwrap();
+
+        let store =
+            workload::options().member_options(|member| member.scrub_interval = None).open(&dir).unwrap();
+        let error = store.get("key").unwrap_err();
+        assert!(matches!(&error, Error::Corrupt { path: file, .. } if *file == path), "{error:?}");
+        assert_poisoned(store, dir.path(), &error);
+    });
+}

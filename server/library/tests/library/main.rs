@@ -1,0 +1,20 @@
+//! Tests of the library, through its public API.
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+mod batches;
+mod disk_faults;
+mod errors;
+mod examples;
+mod host_process;
+mod kills;
+mod leases;
+mod limits;
+mod model;
+mod power_cuts;
+mod retention;
+mod setup;
+mod snapshots;
+mod threads;
+mod views;
+mod watches;
+mod workload;

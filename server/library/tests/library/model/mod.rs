@@ -1,0 +1,301 @@
+//! Random calls of the whole API, compared with a naive model.
+//!
+//! `GRAVEN_LIBRARY_SEEDS` is the number of seeds, and `GRAVEN_LIBRARY_SEED` is the first.
+
+mod inputs;
+mod naive;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::time::Duration;
+
+use graven::{Batch, Error, Retention, Store, View, Watcher};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use inputs::Inputs;
+use naive::{Model, Range, Record, Write};
+
+const RUNS_PER_SEED: usize = 4;
+const STEPS_PER_RUN: usize = 500;
+const TTL: Duration = Duration::from_secs(1_000_000);
+
+#[test]
+fn the_store_agrees_with_the_model() {
+    let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
+    let first: u64 = number("GRAVEN_LIBRARY_SEED", 1);
+    let mut outcomes = BTreeSet::new();
+    for seed in first..first + number("GRAVEN_LIBRARY_SEEDS", 8) {
+        println!("seed {seed}");
+        let dir = test_support::memory_dir();
+        let mut test = Test {
+            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+            model: Model::new(),
+            views: Vec::new(),
+            watches: Vec::new(),
+            outcomes: &mut outcomes,
+        };
+        let mut resumed = Vec::new();
+        for _ in 0..RUNS_PER_SEED {
+            resumed = test.run(dir.path(), resumed);
+        }
+    }
+    let expected =
+        ["condition false", "condition true", "events", "previous value", "unknown lease", "watch compacted"];
+    assert_eq!(outcomes, expected.into(), "the seeds do not reach every outcome");
+}
+
+struct Test<'o> {
+    inputs: Inputs,
+    model: Model,
+    views: Vec<View>,
+    watches: Vec<Watch>,
+    outcomes: &'o mut BTreeSet<&'static str>,
+}
+
+struct Watch {
+    watcher: Watcher,
+    range: Range,
+    /// All changes up to this revision are received.
+    after: i64,
+    /// The revision at which the watcher was created.
+    created: i64,
+    with_previous: bool,
+}
+
+impl Test<'_> {
+    /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
+    fn run(&mut self, dir: &Path, resumed: Vec<(Range, i64)>) -> Vec<(Range, i64)> {
+        let store = crate::setup::small().retention(Retention::All).open(dir).unwrap();
+        self.check_state(&store);
+        for (range, after) in resumed {
+            self.watch(&store, range, Some(after));
+        }
+        for _ in 0..STEPS_PER_RUN {
+            self.step(&store);
+        }
+        store.close().unwrap();
+        for view in std::mem::take(&mut self.views) {
+            self.check_view(&view);
+        }
+        self.watches.drain(..).map(|watch| (watch.range, watch.watcher.revision())).collect()
+    }
+
+    fn step(&mut self, store: &Store) {
+        match self.inputs.0.random_range(0..100) {
+            0..25 => self.write_one(store),
+            25..50 => self.write_batch(store),
+            50..60 => self.open_view(store),
+            60..66 if !self.views.is_empty() => {
+                let view = self.views[self.inputs.0.random_range(0..self.views.len())].clone();
+                self.check_view(&view);
+            }
+            66..71 if self.watches.len() < 8 => {
+                let after = self.inputs.0.random_bool(0.5).then(|| self.inputs.revision(&self.model));
+                let range = self.inputs.range();
+                self.watch(store, range, after);
+            }
+            71..85 if !self.watches.is_empty() => self.receive(),
+            85..93 => self.use_lease(store),
+            93..95 => self.compact(store),
+            95 if self.inputs.0.random_ratio(1, 4) => store.defragment().unwrap(),
+            96 => store.member().checkpoint().unwrap(),
+            _ => self.check_state(store),
+        }
+    }
+
+    fn check_state(&mut self, store: &Store) {
+        assert_eq!(store.revision(), Ok(self.model.revision()));
+        assert_eq!(store.oldest_revision(), Ok(self.model.oldest));
+        assert_eq!(store.leases().unwrap(), Vec::from_iter(self.model.leases.iter().copied()));
+        let key = self.inputs.key_or_empty();
+        assert_eq!(
+            store.get(&key).unwrap().as_deref(),
+            self.model.now().get(&key).map(|record| &*record.value)
+        );
+        let view = store.view().unwrap();
+        let entries = view.range(..).map(Result::unwrap).map(|entry| (entry.key.to_vec(), Record::of(entry)));
+        assert!(entries.eq(self.model.now().clone()));
+    }
+
+    fn apply(&mut self, writes: &[Write]) -> graven::Result<i64> {
+        self.model
+            .write(writes)
+            .ok_or(Error::LeaseNotFound)
+            .inspect_err(|_| _ = self.outcomes.insert("unknown lease"))
+    }
+
+    fn write_one(&mut self, store: &Store) {
+        let write = self.inputs.write(&self.model);
+        let keys_before = self.model.now().len() as u64;
+        let expected = self.apply(std::slice::from_ref(&write));
+        let deleted = keys_before.saturating_sub(self.model.now().len() as u64);
+        match write {
+            Write::Put(key, value, None) => assert_eq!(store.put(key, value), expected),
+            Write::Put(key, value, Some(lease)) => {
+                assert_eq!(store.put_with_lease(key, value, lease), expected)
+            }
+            Write::Delete(Range::Key(key)) => assert_eq!(store.delete(key), Ok(deleted == 1)),
+            Write::Delete(range) => assert_eq!(store.delete_range(range.real()), Ok(deleted)),
+        }
+    }
+
+    fn write_batch(&mut self, store: &Store) {
+        let count = self.inputs.0.random_range(0..12);
+        let writes: Vec<_> = (0..count).map(|_| self.inputs.write(&self.model)).collect();
+        let mut batch = Batch::new();
+        for write in &writes {
+            match write {
+                Write::Put(key, value, None) => batch.put(key, value),
+                Write::Put(key, value, Some(lease)) => batch.put_with_lease(key, value, *lease),
+                Write::Delete(Range::Key(key)) => batch.delete(key),
+                Write::Delete(range) => batch.delete_range(range.real()),
+            };
+        }
+        assert_eq!(batch.len(), count);
+        let count = self.inputs.0.random_range(0..3);
+        let (conditions, results): (Vec<_>, Vec<_>) =
+            (0..count).map(|_| self.inputs.condition(&self.model)).unzip();
+        if conditions.is_empty() {
+            assert_eq!(store.write(&batch), self.apply(&writes));
+        } else if results.contains(&false) {
+            self.outcomes.insert("condition false");
+            assert_eq!(store.write_if(&conditions, &batch), Ok(None), "{conditions:?}");
+        } else {
+            self.outcomes.insert("condition true");
+            assert_eq!(store.write_if(&conditions, &batch), self.apply(&writes).map(Some), "{conditions:?}");
+        }
+    }
+
+    /// Asserts that a call fails exactly if its revision cannot be read.
+    #[track_caller]
+    fn if_readable<T>(&self, revision: i64, result: graven::Result<T>) -> Option<T> {
+        match &result {
+            Ok(_) => assert!((self.model.oldest..=self.model.revision()).contains(&revision)),
+            Err(Error::Compacted { oldest, .. }) => {
+                assert!(*oldest == self.model.oldest && revision < *oldest)
+            }
+            Err(Error::FutureRevision { current, .. }) => {
+                assert!(*current == self.model.revision() && revision > *current)
+            }
+            Err(error) => panic!("{error}"),
+        }
+        result.ok()
+    }
+
+    fn open_view(&mut self, store: &Store) {
+        let (revision, view) = match self.inputs.0.random_bool(0.5).then(|| self.inputs.revision(&self.model))
+        {
+            Some(revision) => (revision, store.view_at(revision)),
+            None => (self.model.revision(), store.view()),
+        };
+        let Some(view) = self.if_readable(revision, view) else { return };
+        assert_eq!(view.revision(), revision);
+        self.check_view(&view);
+        if self.views.len() == 6 {
+            self.views.swap_remove(self.inputs.0.random_range(0..6));
+        }
+        self.views.push(view);
+    }
+
+    fn check_view(&mut self, view: &View) {
+        let key = self.inputs.key_or_empty();
+        let expected = self.model.at(view.revision()).get(&key);
+        assert_eq!(view.entry(&key).unwrap().map(Record::of).as_ref(), expected);
+        assert_eq!(view.get(&key).unwrap(), expected.map(|record| &*record.value));
+
+        let range = self.inputs.range();
+        let mut expected = VecDeque::from(self.model.range(&range, view.revision()));
+        assert_eq!(view.count(range.real()), Ok(expected.len() as u64), "{range:?}");
+        let mut entries = match &range {
+            Range::Prefix(prefix) => view.prefix(prefix),
+            _ => view.range(range.real()),
+        };
+        let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
+        for _ in 0..expected.len() + 2 {
+            let (found, wanted) = match self.inputs.0.random_bool(backward) {
+                true => (entries.next_back(), expected.pop_back()),
+                false => (entries.next(), expected.pop_front()),
+            };
+            let found = found.map(Result::unwrap).map(|entry| (entry.key.to_vec(), Record::of(entry)));
+            assert_eq!(found, wanted, "{range:?}");
+        }
+    }
+
+    fn watch(&mut self, store: &Store, range: Range, after: Option<i64>) {
+        let created = self.model.revision();
+        let (after, watcher) = match after {
+            Some(after) => (after, store.watch_after(range.real(), after)),
+            None => (created, store.watch(range.real())),
+        };
+        let Some(watcher) = self.if_readable(after, watcher) else { return };
+        let with_previous = self.inputs.0.random_bool(0.5);
+        let watcher = if with_previous { watcher.with_previous() } else { watcher };
+        self.watches.push(Watch { watcher, range, after, created, with_previous });
+    }
+
+    fn receive(&mut self) {
+        let mut watch = self.watches.swap_remove(self.inputs.0.random_range(0..self.watches.len()));
+        for _ in 0..self.inputs.0.random_range(1..60) {
+            let expected = self.model.next_changes(&watch.range, watch.after);
+            let last_quiet = expected.as_ref().map_or(self.model.revision(), |(revision, _)| revision - 1);
+            assert!((watch.after..=last_quiet).contains(&watch.watcher.revision()));
+            match (watch.watcher.try_recv(), expected) {
+                (Ok(None), None) => {
+                    watch.after = self.model.revision();
+                    assert_eq!(watch.watcher.revision(), watch.after);
+                    break;
+                }
+                (Ok(Some(mut events)), Some((revision, changes))) => {
+                    events.sort_by(|one, other| one.key().cmp(other.key()));
+                    assert_eq!(events.len(), changes.len());
+                    for (event, (key, old, new)) in events.iter().zip(changes) {
+                        assert_eq!((event.key(), event.revision()), (&key[..], revision));
+                        assert_eq!(event.entry().map(Record::of), new);
+                        assert_eq!(event.previous().map(Record::of), old.filter(|_| watch.with_previous));
+                        self.outcomes.insert(if event.previous().is_some() {
+                            "previous value"
+                        } else {
+                            "events"
+                        });
+                    }
+                    watch.after = revision;
+                }
+                (Err(Error::Compacted { oldest, .. }), expected) => {
+                    let is_behind = expected.is_some() || watch.after < watch.created;
+                    assert!(is_behind && oldest == self.model.oldest && watch.after < oldest);
+                    self.outcomes.insert("watch compacted");
+                    return;
+                }
+                (found, expected) => panic!("{found:?} instead of {expected:?}"),
+            }
+        }
+        if self.inputs.0.random_ratio(9, 10) {
+            self.watches.push(watch);
+        }
+    }
+
+    fn use_lease(&mut self, store: &Store) {
+        let lease = self.inputs.lease(&self.model);
+        let known = if self.model.leases.contains(&lease) { Ok(()) } else { Err(Error::LeaseNotFound) };
+        let keys = self.model.lease_keys(lease);
+        match self.inputs.0.random_range(0..7) {
+            0 | 1 => assert!(self.model.leases.insert(store.grant_lease(TTL).unwrap())),
+            2 => assert_eq!(store.keep_alive(lease), known.map(|()| TTL)),
+            3 => assert_eq!(store.time_to_live(lease).map(|left| left > TTL / 2), known.map(|()| true)),
+            4 | 5 => assert_eq!(store.lease_keys(lease), known.map(|()| keys)),
+            _ => {
+                let deletes: Vec<_> = keys.into_iter().map(|key| Write::Delete(Range::Key(key))).collect();
+                assert_eq!(store.revoke_lease(lease), known.and_then(|()| self.apply(&deletes)));
+                self.model.leases.remove(&lease);
+            }
+        }
+    }
+
+    fn compact(&mut self, store: &Store) {
+        let revision = self.inputs.revision(&self.model);
+        if self.if_readable(revision.max(self.model.oldest), store.compact(revision)).is_some() {
+            self.model.oldest = self.model.oldest.max(revision);
+        }
+    }
+}

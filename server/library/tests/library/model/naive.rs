@@ -1,0 +1,136 @@
+//! The model: a whole copy of the keys for every revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeBounds as _};
+use std::rc::Rc;
+
+use graven::{Entry, KeyRange, LeaseId};
+
+pub(super) type Key = Vec<u8>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Record {
+    pub(super) value: Rc<[u8]>,
+    pub(super) create_revision: i64,
+    pub(super) mod_revision: i64,
+    pub(super) version: i64,
+    pub(super) lease: Option<LeaseId>,
+}
+
+impl Record {
+    pub(super) fn of(entry: Entry<'_>) -> Record {
+        let Entry { value, create_revision, mod_revision, version, lease, .. } = entry;
+        Record { value: value.into(), create_revision, mod_revision, version, lease }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Range {
+    Key(Key),
+    Prefix(Key),
+    Bounds(Bound<Key>, Bound<Key>),
+}
+
+impl Range {
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        match self {
+            Range::Key(only) => key == only,
+            Range::Prefix(prefix) => key.starts_with(prefix),
+            Range::Bounds(start, end) => (start.clone(), end.clone()).contains(key),
+        }
+    }
+
+    pub(super) fn real(&self) -> KeyRange {
+        match self.clone() {
+            Range::Key(key) => KeyRange::key(key),
+            Range::Prefix(prefix) => KeyRange::prefix(prefix),
+            Range::Bounds(start, end) => (start, end).into(),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Write {
+    Put(Key, Rc<[u8]>, Option<LeaseId>),
+    Delete(Range),
+}
+
+/// A key, and its records before and after a revision.
+pub(super) type Change = (Key, Option<Record>, Option<Record>);
+
+pub(super) struct Model {
+    /// The first element is revision 1.
+    states: Vec<BTreeMap<Key, Record>>,
+    pub(super) oldest: i64,
+    pub(super) leases: BTreeSet<LeaseId>,
+}
+
+impl Model {
+    pub(super) fn new() -> Model {
+        Model { states: vec![BTreeMap::new()], oldest: 1, leases: BTreeSet::new() }
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.states.len() as i64
+    }
+
+    pub(super) fn at(&self, revision: i64) -> &BTreeMap<Key, Record> {
+        &self.states[revision as usize - 1]
+    }
+
+    pub(super) fn now(&self) -> &BTreeMap<Key, Record> {
+        self.at(self.revision())
+    }
+
+    pub(super) fn range(&self, range: &Range, revision: i64) -> Vec<(Key, Record)> {
+        let found = self.at(revision).iter().filter(|(key, _)| range.contains(key));
+        found.map(|(key, record)| (key.clone(), record.clone())).collect()
+    }
+
+    /// Returns the revision after the writes, or `None` if a put that takes effect has an unknown lease.
+    pub(super) fn write(&mut self, writes: &[Write]) -> Option<i64> {
+        let revision = self.revision() + 1;
+        let mut next = self.now().clone();
+        for write in writes {
+            match write.clone() {
+                Write::Put(key, value, lease) => {
+                    let before = self.now().get(&key);
+                    let create_revision = before.map_or(revision, |record| record.create_revision);
+                    let version = before.map_or(1, |record| record.version + 1);
+                    next.insert(
+                        key,
+                        Record { value, create_revision, mod_revision: revision, version, lease },
+                    );
+                }
+                Write::Delete(range) => next.retain(|key, _| !range.contains(key)),
+            }
+        }
+        if next.values().filter_map(|record| record.lease).any(|lease| !self.leases.contains(&lease)) {
+            return None;
+        }
+        if next != *self.now() {
+            self.states.push(next);
+        }
+        Some(self.revision())
+    }
+
+    pub(super) fn lease_keys(&self, lease: LeaseId) -> Vec<Key> {
+        self.now()
+            .iter()
+            .filter(|(_, record)| record.lease == Some(lease))
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    /// The first revision after `after` that changes the range, and its changes in key order.
+    pub(super) fn next_changes(&self, range: &Range, after: i64) -> Option<(i64, Vec<Change>)> {
+        (after + 1..=self.revision()).find_map(|revision| {
+            let (old, new) = (self.at(revision - 1), self.at(revision));
+            let keys: BTreeSet<_> = old.keys().chain(new.keys()).filter(|key| range.contains(key)).collect();
+            let changes =
+                keys.into_iter().map(|key| (key.clone(), old.get(key).cloned(), new.get(key).cloned()));
+            let changes: Vec<_> = changes.filter(|(_, old, new)| old != new).collect();
+            (!changes.is_empty()).then_some((revision, changes))
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! A power cut at any moment loses nothing that was acknowledged, and leaves no part of a batch.
+
+use std::sync::Mutex;
+
+use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
+use graven::Error;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use crate::workload::{self, Record};
+
+/// The images that one life of the store is checked on.
+const IMAGES: usize = 60;
+
+/// Opens the store, writes, and closes it. The journal has a note for each new record.
+fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>>) -> Vec<Op> {
+    let disk = Disk::recording(image.clone());
+    let store = workload::options_on(&disk).open(dir).unwrap();
+    let errors = workload::run(&store, 36, &|record| {
+        let mut records = records.lock().unwrap();
+        records.push(record);
+        disk.note(Note::Expectation(records.len()));
+    });
+    assert_eq!(errors, []);
+    store.close().unwrap();
+    disk.journal()
+}
+
+#[test]
+fn nothing_acknowledged_is_lost() {
+    for seed in 0..workload::scale() {
+        let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), test_support::memory_dir());
+        let (mut image, mut records) = (Image::default(), Vec::new());
+        // Each life begins with what a power cut has left of the previous one.
+        for life in 0..3 {
+            let (inherited, recorded) = (records.len(), Mutex::new(records));
+            let journal = record_life(dir.path(), &image, &recorded);
+            records = recorded.into_inner().unwrap();
+            let has = |wanted: fn(&Op) -> bool| journal.iter().any(wanted);
+            assert!(has(|op| matches!(op, Op::Sync { file: fake_disk::DATABASE })), "no checkpoint");
+            assert!(
+                has(|op| matches!(op, Op::Rename { to, .. } if to.ends_with(".spare"))),
+                "no segment is released"
+            );
+
+            let points = journal.iter().filter(|op| op.is_sync()).count();
+            let heir = rng.random_range(points / 2..points);
+            let mut next = None;
+            crash_points(image.clone(), &journal, |point| {
+                if point.number != heir && rng.random_range(0..points) >= IMAGES {
+                    return Ok(());
+                }
+                let known = inherited + point.notes.len();
+                let sampling = Sampling { exhaustive_up_to: 0, samples: 1 };
+                point.images(&mut rng, sampling, |image| {
+                    println!("seed {seed}, life {life}, crash point {} of {points}", point.number);
+                    let store = workload::options_on(&Disk::new(image.clone())).open(&dir)?;
+                    workload::check(&store, &records[..known])?;
+                    if point.number == heir {
+                        next = Some((image.clone(), known));
+                    }
+                    store.close()
+                })?;
+                Ok::<(), Error>(())
+            })
+            .unwrap();
+            let known;
+            (image, known) = next.unwrap();
+            records.truncate(known);
+        }
+    }
+}

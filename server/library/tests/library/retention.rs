@@ -1,0 +1,84 @@
+//! Compaction by policy, and the space that it frees.
+
+use std::time::Duration;
+
+use graven::{Batch, Condition, Options, Retention, Store};
+use test_support::wait_until;
+
+use crate::setup::{Clock, new_store, small};
+
+fn kept_revisions(store: &Store) -> i64 {
+    store.revision().unwrap() - store.oldest_revision().unwrap()
+}
+
+#[test]
+fn keeps_a_number_of_revisions_also_across_short_runs() {
+    let options = small().retention(Retention::Revisions(100));
+    let dir = test_support::memory_dir();
+    for _ in 0..12 {
+        let store = options.open(&dir).unwrap();
+        for _ in 0..40 {
+            let revision = store.put("k", "v").unwrap();
+            assert!((100.min(revision - 1)..=164).contains(&kept_revisions(&store)), "at {revision}");
+        }
+    }
+}
+
+#[test]
+fn keeps_a_size_of_history() {
+    let (_dir, store) = new_store(&small().retention(Retention::Bytes(1_000_000)));
+    for _ in 0..1000 {
+        let revision = store.put("k", [b'v'; 10_000]).unwrap();
+        assert!((98.min(revision - 1)..=135).contains(&kept_revisions(&store)), "at {revision}");
+    }
+    // Writes that do not happen do not count.
+    let oldest = store.oldest_revision();
+    for _ in 0..10 {
+        assert_eq!(
+            store.write_if([Condition::absent("k")], Batch::new().put("k", [b'v'; 100_000])),
+            Ok(None)
+        );
+    }
+    assert_eq!(store.oldest_revision(), oldest);
+    store.defragment().unwrap();
+    assert!(store.database_bytes().unwrap() < 5_000_000, "{:?}", store.database_bytes());
+}
+
+#[test]
+fn keeps_a_size_of_history_across_runs_that_each_write_less_than_a_step() {
+    let options = small().retention(Retention::Bytes(1_000_000));
+    let dir = test_support::memory_dir();
+    for _ in 0..50 {
+        let store = options.open(&dir).unwrap();
+        let revision = store.put("k", vec![b'v'; 100_000]).unwrap();
+        assert!((9.min(revision - 1)..=20).contains(&kept_revisions(&store)), "at {revision}");
+    }
+}
+
+#[test]
+fn keeps_a_period_of_history() {
+    let clock = Clock::default();
+    let (_dir, store) = new_store(&clock.options().retention(Retention::Period(Duration::from_secs(3600))));
+    let old = store.put("k", "old").unwrap();
+    wait_until("the history is compacted", || {
+        clock.advance(360);
+        store.oldest_revision().unwrap() == old
+    });
+    store.put("k", "new").unwrap();
+    assert_eq!(store.view_at(old).unwrap().get("k"), Ok(Some(&b"old"[..])));
+}
+
+#[test]
+fn history_is_limited_by_default_including_that_of_earlier_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let value = vec![b'v'; 16 << 20];
+    let store = Options::new().retention(Retention::All).open(&dir).unwrap();
+    (0..16).for_each(|_| _ = store.put("k", &value).unwrap());
+    drop(store);
+
+    let store = Store::open(&dir).unwrap();
+    assert_eq!(store.oldest_revision(), Ok(1));
+    // One of these passes a step of 32 MiB.
+    (0..2).for_each(|_| _ = store.put("k", &value).unwrap());
+    assert!((16..=17).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
+}

@@ -1,0 +1,48 @@
+//! Stores for tests, and a clock that they can advance.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use graven::{Options, Store};
+use tempfile::TempDir;
+
+/// Options with small log segments.
+pub(crate) fn small() -> Options {
+    Options::new().member_options(|options| options.wal.segment_bytes = 1 << 20)
+}
+
+/// Bind the directory first, so that it is dropped last.
+pub(crate) fn new_store(options: &Options) -> (TempDir, Store) {
+    let dir = test_support::memory_dir();
+    let store = options.open(&dir).unwrap();
+    (dir, store)
+}
+
+pub(crate) fn contents(store: &Store) -> Vec<(String, String)> {
+    let view = store.view().unwrap();
+    view.range(..).map(Result::unwrap).map(|entry| (text(entry.key), text(entry.value))).collect()
+}
+
+pub(crate) fn text(bytes: &[u8]) -> String {
+    bytes.escape_ascii().to_string()
+}
+
+/// The real time plus an offset.
+#[derive(Clone, Default)]
+pub(crate) struct Clock(Arc<AtomicU64>);
+
+impl Clock {
+    pub(crate) fn options(&self) -> Options {
+        let seconds = Arc::clone(&self.0);
+        small().member_options(|options| {
+            options.tick = Duration::from_millis(5);
+            options.clock =
+                Arc::new(move || Instant::now() + Duration::from_secs(seconds.load(Ordering::SeqCst)));
+        })
+    }
+
+    pub(crate) fn advance(&self, seconds: u64) {
+        self.0.fetch_add(seconds, Ordering::SeqCst);
+    }
+}

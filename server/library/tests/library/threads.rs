@@ -1,0 +1,108 @@
+//! Several threads on one store.
+
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use fake_disk::{Hooked, Operation};
+use graven::{
+    Batch, Condition, Entry, Error, Event, Iter, KeyRange, Options, Retention, Store, View, Watcher,
+};
+
+use crate::setup::{contents, new_store, small};
+
+const _: () = {
+    const fn is_send_and_sync<T: Send + Sync>() {}
+    is_send_and_sync::<(Store, Options, View, Iter<'_>, Entry<'_>, Watcher, Event)>();
+    is_send_and_sync::<(Batch, Condition, KeyRange, Error)>();
+};
+
+#[test]
+fn threads_that_write_at_once_share_syncs() {
+    let syncs = Arc::new(Mutex::new(0));
+    let io = Hooked::new({
+        let syncs = Arc::clone(&syncs);
+        move |operation| {
+            if operation == Operation::WriteDurable {
+                // A disk that serves one write at a time, in 20 ms.
+                let mut syncs = syncs.lock().unwrap();
+                *syncs += 1;
+                thread::sleep(Duration::from_millis(20));
+            }
+            Ok(())
+        }
+    });
+    let (_dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
+    let take_count = || std::mem::take(&mut *syncs.lock().unwrap());
+    take_count();
+    (0..3).for_each(|_| _ = store.put("alone", "").unwrap());
+    assert!(take_count() >= 3, "a write returned without its sync");
+
+    thread::scope(|scope| {
+        for thread in 0..64_u8 {
+            let store = &store;
+            scope.spawn(move || (0..8).for_each(|put| _ = store.put([thread, put], "").unwrap()));
+        }
+    });
+    assert_eq!(store.revision(), Ok(4 + 512));
+    let syncs = take_count();
+    assert!(syncs <= 512 / 4, "{syncs} syncs");
+}
+
+/// Transfers keep the sum of the balances at 0, as every view and every watcher must see it.
+#[test]
+fn transfers_are_atomic_for_writers_readers_and_watchers() {
+    let (_dir, store) = new_store(&small().retention(Retention::All));
+    let number = |bytes: &[u8]| i64::from_le_bytes(bytes.try_into().unwrap());
+    store.write(Batch::new().put("a", [0; 8]).put("b", [0; 8])).unwrap();
+    let transfer = || loop {
+        let view = store.view().unwrap();
+        let [a, b] = ["a", "b"].map(|key| number(view.get(key).unwrap().unwrap()));
+        assert_eq!(a + b, 0);
+        let mut batch = Batch::new();
+        batch.put("a", (a + 1).to_le_bytes()).put("b", (b - 1).to_le_bytes());
+        if store.write_if([Condition::none_newer_than(.., view.revision())], &batch).unwrap().is_some() {
+            break;
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| (0..200).for_each(|_| transfer()));
+        }
+        // Each watcher starts where the last one stopped, while writes are in flight.
+        let mut revision = 2;
+        for round in 0..80 {
+            let mut watcher = store.watch_after(.., revision).unwrap();
+            for step in 1..=10 {
+                let events = watcher.recv_timeout(test_support::TIMEOUT).unwrap().unwrap();
+                let balances: Vec<_> = events.iter().map(|event| number(event.value().unwrap())).collect();
+                assert_eq!(balances, [10 * round + step, -10 * round - step]);
+            }
+            revision = watcher.revision();
+        }
+    });
+    assert_eq!(store.get("a").unwrap().as_deref().map(number), Some(800));
+}
+
+#[test]
+fn closing_during_writes_keeps_exactly_those_that_succeeded() {
+    let (dir, store) = new_store(&small());
+    let write = |thread| {
+        let mut keys = (0..).map(|put| format!("{thread}/{put:06}"));
+        let written = keys.by_ref().take_while(|key| match store.put(key, "") {
+            Ok(_) => true,
+            Err(Error::Closed) => false,
+            Err(error) => panic!("{error}"),
+        });
+        written.collect::<Vec<_>>()
+    };
+    let written: Vec<_> = thread::scope(|scope| {
+        let writers: Vec<_> = (0..4).map(|thread| scope.spawn(move || write(thread))).collect();
+        test_support::wait_until("some writes are done", || store.revision().unwrap() > 50);
+        store.clone().close().unwrap();
+        writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+    });
+    drop(store);
+    let stored: Vec<_> = contents(&small().open(&dir).unwrap()).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(stored, written);
+}
