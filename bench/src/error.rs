@@ -28,6 +28,8 @@ pub(crate) enum Error {
     Wal(#[from] wal::Error),
     #[error("the engine failed: {0}")]
     Engine(#[from] engine::Error),
+    #[error("the member failed: {0}")]
+    Member(#[from] state::local::Error),
     /// The system under test misbehaved or a system call failed, so the results would be meaningless.
     #[error("{0}")]
     Runtime(String),

@@ -6,8 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use engine::CheckpointPolicy;
 use measure::WalMethod;
-
-use super::member::MemberOptions;
+use state::local;
 
 /// Options of `graven-bench storage`.
 #[derive(Args, Clone, Debug)]
@@ -144,12 +143,13 @@ impl Sizes {
         }
     }
 
-    /// The options of a member with these sizes.
-    pub(crate) fn member(&self, method: wal::Method) -> MemberOptions {
-        MemberOptions {
-            wal: self.wal(method),
-            policy: CheckpointPolicy { dirty_bytes: self.dirty_bytes, ..CheckpointPolicy::default() },
-        }
+    /// The options of a member with these sizes. It defragments only when it is asked to.
+    pub(crate) fn member(&self, method: wal::Method) -> local::Options {
+        let mut options = local::Options::default();
+        options.wal = self.wal(method);
+        options.checkpoints.dirty_bytes = self.dirty_bytes;
+        options.auto_defragment = false;
+        options
     }
 
     /// The options of a WAL with these sizes.

@@ -6,19 +6,20 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use engine::KeyRange;
-use measure::WalMethod;
+use engine::{CheckpointPolicy, KeyRange};
+use measure::{WalMethod, cpu};
 use serde::{Deserialize, Serialize};
+use state::local::LocalMember;
 
 use super::Bench;
 use super::arguments::Sizes;
 use super::drive::{Pace, drive};
 use super::fill::{fill, random_puts};
 use super::load;
-use super::member::{Member, OpenStats};
 use crate::error::{Error, Result};
 use crate::terminal::print_line;
 use measure::Stop;
@@ -51,6 +52,13 @@ const VALUE: usize = 256;
 /// The number of requests between two progress lines.
 const REPORT_EVERY: u64 = 6_400;
 
+const NO_CHECKPOINTS: CheckpointPolicy = CheckpointPolicy {
+    dirty_bytes: usize::MAX / 16,
+    entries: u64::MAX,
+    spacing: Duration::from_secs(3600),
+    interval: Duration::from_secs(3600),
+};
+
 /// The results and timings of a recovery.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct RecoveryStats {
@@ -58,7 +66,7 @@ pub(crate) struct RecoveryStats {
     pub(crate) engine_seconds: f64,
     /// Reading the WAL and applying the entries after the last checkpoint.
     pub(crate) tail_seconds: f64,
-    /// The part of `tail_seconds` spent applying.
+    /// The CPU time of the thread that applies them.
     pub(crate) applying_seconds: f64,
     /// The number of changes applied.
     pub(crate) changes: u64,
@@ -70,41 +78,46 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
     // Exit with the parent, because no other process would kill this one.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let sizes = Sizes::plain(arguments.quick);
-    let options = sizes.member(arguments.wal_method.method());
+    let mut options = sizes.member(arguments.wal_method.method());
     match arguments.task {
         Task::Work => {
             let stop = Stop::default();
-            let mut member = Member::create(&arguments.dir, options)?;
-            fill(&stop, &mut member, 0, arguments.keys, VALUE)?;
+            let member = LocalMember::open(&arguments.dir, options, Arc::new(()))?;
+            fill(&stop, &member, 0, arguments.keys, VALUE)?;
             print_line("loaded");
             let next = random_puts(arguments.keys, VALUE, 31);
             let mut reported = 0;
-            drive(&mut member, Pace::Callers(64), &stop, next, |progress| {
+            drive(&member, Pace::Callers(64), &stop, next, |progress| {
                 if progress.requests >= reported + REPORT_EVERY {
                     reported = progress.requests;
-                    print_line(progress.member.revision());
+                    print_line(member.reader().view().revision());
                 }
                 false
             })?;
             Ok(())
         }
         Task::Look => {
-            let begun = Instant::now();
-            let (member, OpenStats { engine, tail, applying, changes }) =
-                Member::open(&arguments.dir, options)?;
-            let opened = begun.elapsed();
+            // Without a checkpoint, the next round has the same tail.
+            options.checkpoints = NO_CHECKPOINTS;
+            let (begun, cpu) = (Instant::now(), cpu::of_thread());
+            let member = LocalMember::open(&arguments.dir, options, Arc::new(()))?;
+            let (opened, applying) = (begun.elapsed(), cpu::of_thread() - cpu);
+            let (engine, changes) = (member.recovery().database, member.recovery().entries);
+            let tail = opened - engine;
             let view = member.reader().view();
             let keys = view.count(&KeyRange::prefix(load::PREFIX), 0)?;
             let count = begun.elapsed() - opened;
             let recovery = RecoveryStats {
                 engine_seconds: (engine + count).as_secs_f64(),
                 tail_seconds: tail.as_secs_f64(),
-                applying_seconds: applying.as_secs_f64(),
+                applying_seconds: applying.min(tail).as_secs_f64(),
                 changes,
                 keys,
                 revision: view.revision(),
             };
             print_line(serde_json::to_string(&recovery).expect("numbers always serialize"));
+            // Closing would write a last checkpoint.
+            std::mem::forget(member);
             Ok(())
         }
     }

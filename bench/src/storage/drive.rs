@@ -1,29 +1,30 @@
 //! Drives a load on an in-process member, in a closed or an open loop.
 
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use measure::Latencies;
+use measure::{Latencies, Stop, cpu};
+use state::local::{self, LocalMember};
 
-use super::entry::Batch;
 use super::load::Arrivals;
-use super::member::Member;
+use super::request::RequestBuffer;
 use crate::error::Result;
-use measure::Stop;
-use measure::cpu;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
-    /// Closed loop with this many callers. Each batch has one request from each.
+    /// Closed loop with this many callers, which share one thread like the connections of an event loop.
     Callers(usize),
     /// Open loop with Poisson arrivals at this rate. Latency is measured from the arrival.
     PerSecond(f64),
+    /// Closed loop with one caller that blocks, so that its thread also writes and applies.
+    Blocking,
 }
 
 pub(crate) struct LoadResult {
     pub(crate) requests: u64,
     pub(crate) took: Duration,
     pub(crate) latencies: Latencies,
-    /// CPU time of the committing thread.
+    /// CPU time of the thread that makes the requests.
     pub(crate) cpu: Duration,
     /// CPU time of the whole process, including checkpoints and segment preallocation.
     pub(crate) cpu_of_all: Duration,
@@ -33,115 +34,123 @@ impl LoadResult {
     pub(crate) fn per_second(&self) -> f64 {
         self.requests as f64 / self.took.as_secs_f64()
     }
+}
 
-    pub(crate) fn cpu_micros_each(&self) -> f64 {
-        self.cpu.as_secs_f64() * 1e6 / self.requests as f64
+/// The longest wait for a response, so that Ctrl-C and the end of the load are noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The requests without a response.
+struct InFlight<'m> {
+    member: &'m LocalMember,
+    count: usize,
+    sender: Sender<Completion>,
+    completions: Receiver<Completion>,
+    latencies: Latencies,
+}
+
+/// The start of a request, and its result.
+type Completion = (Instant, std::result::Result<(), local::Error>);
+
+impl InFlight<'_> {
+    fn send(&mut self, request: &RequestBuffer, since: Instant) -> Result<()> {
+        let sender = self.sender.clone();
+        // The receiver is gone if the load has failed.
+        self.member.propose_then(request.get(), move |result| _ = sender.send((since, result.map(drop))))?;
+        self.count += 1;
+        Ok(())
     }
 
-    pub(crate) fn cpu_of_all_micros_each(&self) -> f64 {
-        self.cpu_of_all.as_secs_f64() * 1e6 / self.requests as f64
+    /// Waits for a response, and takes all that have come.
+    fn receive(&mut self, timeout: Duration) -> Result<()> {
+        for (since, result) in
+            self.completions.recv_timeout(timeout).into_iter().chain(self.completions.try_iter())
+        {
+            result?;
+            self.latencies.record(since.elapsed());
+            self.count -= 1;
+        }
+        Ok(())
     }
 }
 
-/// The size limit of a batch, as in the server.
-const BATCH_BYTES: usize = 1 << 20;
-/// The longest sleep between two requests, so that maintenance runs and Ctrl-C is noticed.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// How often a blocked load checks whether the backpressure has ended.
-const BACKPRESSURE_POLL: Duration = Duration::from_millis(1);
-
-/// Drives the member until `is_done` returns true. `next` adds one request to a batch.
+/// Makes requests until `is_done` returns true, and waits for their responses. `next` encodes one request.
 pub(crate) fn drive(
-    member: &mut Member,
+    member: &LocalMember,
     pace: Pace,
     stop: &Stop,
-    mut next: impl FnMut(&mut Batch),
-    mut is_done: impl FnMut(&Progress<'_>) -> bool,
+    mut next: impl FnMut(&mut RequestBuffer),
+    mut is_done: impl FnMut(Progress) -> bool,
 ) -> Result<LoadResult> {
-    let mut batch = Batch::default();
-    let mut latencies = Latencies::new();
-    let mut arrived = Vec::new();
-    let mut requests = 0;
-    let (cpu, cpu_of_all) = (cpu::of_thread(), cpu::of_process());
-    let begun = Instant::now();
-    let mut arrivals = match pace {
-        Pace::PerSecond(rate) => Some(Arrivals::new(rate, begun, 11)),
-        Pace::Callers(_) => None,
-    };
-    // When the callers of the current batch sent their requests.
-    let mut sent_at = begun;
-    let mut has_maintenance = false;
-    while !is_done(&Progress { member, elapsed: begun.elapsed(), requests }) {
+    let (sender, completions) = channel();
+    let mut in_flight = InFlight { member, count: 0, sender, completions, latencies: Latencies::new() };
+    let (mut request, mut requests) = (RequestBuffer::default(), 0);
+    let (cpu, cpu_of_all, begun) = (cpu::of_thread(), cpu::of_process(), Instant::now());
+    let mut arrivals = None;
+    // Every figure needs at least one request.
+    while requests == 0 || !is_done(Progress { elapsed: begun.elapsed(), requests }) {
         stop.check()?;
-        wait_for_capacity(member, stop)?;
-        match (&mut arrivals, pace) {
-            (Some(arrivals), _) => {
-                let now = Instant::now();
-                arrived.clear();
-                while batch.bytes() < BATCH_BYTES
-                    && let Some(moment) = arrivals.take(now)
-                {
-                    arrived.push(moment);
-                    next(&mut batch);
-                }
-                if arrived.is_empty() && !has_maintenance {
-                    std::thread::sleep(arrivals.next().saturating_duration_since(now).min(POLL_INTERVAL));
-                    has_maintenance = member.maintenance()?;
-                    continue;
-                }
-            }
-            (None, Pace::Callers(count)) => {
-                for _ in 0..count {
-                    next(&mut batch);
-                }
-            }
-            (None, Pace::PerSecond(_)) => unreachable!("a rate has arrivals"),
-        }
-        let count = batch.len() as u64;
-        member.commit(&mut batch)?;
         let now = Instant::now();
-        if arrivals.is_some() {
-            arrived.iter().for_each(|&moment| latencies.record(now - moment));
-        } else {
-            latencies.record_many(now - sent_at, count);
-            sent_at = now;
+        match pace {
+            Pace::Callers(callers) => {
+                while in_flight.count < callers {
+                    next(&mut request);
+                    in_flight.send(&request, now)?;
+                    requests += 1;
+                }
+                in_flight.receive(POLL_INTERVAL)?;
+            }
+            Pace::PerSecond(rate) => {
+                let arrivals = arrivals.get_or_insert_with(|| Arrivals::new(rate, begun, 11));
+                while let Some(arrived) = arrivals.take(now) {
+                    next(&mut request);
+                    in_flight.send(&request, arrived)?;
+                    requests += 1;
+                }
+                in_flight
+                    .receive(arrivals.next().saturating_duration_since(Instant::now()).min(POLL_INTERVAL))?;
+            }
+            Pace::Blocking => {
+                next(&mut request);
+                member.propose(request.get())?;
+                in_flight.latencies.record(now.elapsed());
+                requests += 1;
+            }
         }
-        requests += count;
-        has_maintenance = member.maintenance()?;
+    }
+    while in_flight.count > 0 {
+        stop.check()?;
+        in_flight.receive(POLL_INTERVAL)?;
     }
     Ok(LoadResult {
         requests,
         took: begun.elapsed(),
-        latencies,
+        latencies: in_flight.latencies,
         cpu: cpu::of_thread() - cpu,
         cpu_of_all: cpu::of_process() - cpu_of_all,
     })
 }
 
-/// Waits while the member is backpressured. The server would reject requests in that state.
-pub(crate) fn wait_for_capacity(member: &mut Member, stop: &Stop) -> Result<()> {
-    while member.is_backpressured() {
-        stop.check()?;
-        if !member.maintenance()? {
-            std::thread::sleep(BACKPRESSURE_POLL);
-        }
-    }
-    Ok(())
-}
-
-pub(crate) struct Progress<'m> {
-    pub(crate) member: &'m Member,
+#[derive(Clone, Copy)]
+pub(crate) struct Progress {
     pub(crate) elapsed: Duration,
+    /// The requests made so far.
     pub(crate) requests: u64,
 }
 
 /// For [`drive`]: stops after `duration`.
-pub(crate) fn for_duration(duration: Duration) -> impl FnMut(&Progress<'_>) -> bool {
+pub(crate) fn for_duration(duration: Duration) -> impl FnMut(Progress) -> bool {
     move |progress| progress.elapsed >= duration
 }
 
-/// For [`drive`]: stops after the batch that reaches `count` requests.
-pub(crate) fn for_requests(count: u64) -> impl FnMut(&Progress<'_>) -> bool {
+/// For [`drive`]: stops after `count` requests, and at most one more for each caller.
+pub(crate) fn for_requests(count: u64) -> impl FnMut(Progress) -> bool {
     move |progress| progress.requests >= count
+}
+
+/// Finishes the compaction and writes everything to disk.
+pub(crate) fn flush(member: &LocalMember) -> Result<()> {
+    member.wait_for_compaction()?;
+    // The first checkpoint writes the state, and the second records the space that the first one freed.
+    member.checkpoint()?;
+    Ok(member.checkpoint()?)
 }

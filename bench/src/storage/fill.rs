@@ -2,21 +2,21 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use state::local::LocalMember;
 
 use super::drive::{LoadResult, Pace, drive, for_requests};
-use super::entry::Batch;
 use super::load::{self, Values};
-use super::member::Member;
+use super::request::RequestBuffer;
 use crate::error::Result;
 use measure::Stop;
 
-/// The batch size while filling, where latency does not matter.
+/// The requests in flight while filling, where latency does not matter.
 const CALLERS: usize = 256;
 
-/// Puts `count` keys, starting at number `from`. A few of the first keys are put twice to complete the last batch.
+/// Puts `count` keys, starting at number `from`. A few of the first keys may be put twice.
 pub(crate) fn fill(
     stop: &Stop,
-    member: &mut Member,
+    member: &LocalMember,
     from: u64,
     count: u64,
     value_bytes: usize,
@@ -30,17 +30,40 @@ pub(crate) fn fill(
 }
 
 /// For [`drive`]: puts to random keys among the first `keys`.
-pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMut(&mut Batch) {
+pub(crate) fn random_puts(keys: u64, value_bytes: usize, seed: u64) -> impl FnMut(&mut RequestBuffer) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     puts(value_bytes, move || rng.random_range(0..keys))
 }
 
+/// For [`drive`]: transactions that put `count` different random keys among the first `keys`.
+pub(crate) fn random_txns(
+    keys: u64,
+    count: usize,
+    value_bytes: usize,
+    seed: u64,
+) -> impl FnMut(&mut RequestBuffer) {
+    let (mut rng, mut values) = (ChaCha8Rng::seed_from_u64(seed), Values::new(3));
+    let (mut key, mut numbers) = (Vec::new(), Vec::new());
+    move |request| {
+        request.txn();
+        numbers.clear();
+        while numbers.len() < count {
+            let number = rng.random_range(0..keys);
+            if !numbers.contains(&number) {
+                numbers.push(number);
+                load::key(number, &mut key);
+                request.put_in_txn(&key, values.next(value_bytes));
+            }
+        }
+    }
+}
+
 /// For [`drive`]: puts to the key numbers that `next` returns.
-fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut Batch) {
+fn puts(value_bytes: usize, mut next: impl FnMut() -> u64) -> impl FnMut(&mut RequestBuffer) {
     let mut values = Values::new(3);
     let mut key = Vec::new();
-    move |batch| {
+    move |request| {
         load::key(next(), &mut key);
-        batch.put(&key, values.next(value_bytes));
+        request.put(&key, values.next(value_bytes));
     }
 }

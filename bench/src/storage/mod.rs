@@ -1,4 +1,5 @@
-//! `graven-bench storage`: measures the WAL and the engine against their goals.
+//! `graven-bench storage`: measures the WAL and the engine against their goals. Except for the rows of the WAL alone,
+//! it uses the server's own state machine and maintenance, in a member without a network (`state::local`).
 //!
 //! Each row of the goals is one file in `rows/`. A row is measured in rounds, and the variants that it compares are
 //! interleaved within a round. The disk is probed between rounds (`measure::DiskBaseline`). If its speed changes by
@@ -11,19 +12,17 @@
 mod arguments;
 mod child;
 mod drive;
-mod entry;
 mod fill;
 mod load;
-mod maintenance;
-mod member;
-mod prefetcher;
-mod replay;
 mod report;
+mod request;
 mod rounds;
 mod rows;
+mod timings;
 mod writers;
 
 use std::path::Path;
+use std::sync::Arc;
 
 pub(crate) use arguments::Arguments;
 use arguments::Sizes;
@@ -33,6 +32,8 @@ use measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_
 use report::FORMAT;
 pub(crate) use report::Report;
 use rows::RowKind;
+use state::local::LocalMember;
+use timings::Recorder;
 
 use crate::error::{Error, Result};
 use crate::terminal::{note, print_line};
@@ -52,6 +53,17 @@ impl Bench {
     /// Probes the disk baseline once.
     fn probe(&mut self) -> Result<Probe> {
         Ok(self.baseline.probe(self.sizes.probe, &self.stop)?)
+    }
+
+    fn open_member(&self, dir: &Path) -> Result<LocalMember> {
+        Ok(LocalMember::open(dir, self.sizes.member(self.method), Arc::new(()))?)
+    }
+
+    /// Also records the member's longest pauses, which costs a system call for each reading of its clock.
+    fn open_timed_member(&self, dir: &Path) -> Result<(LocalMember, Recorder)> {
+        let mut options = self.sizes.member(self.method);
+        let recorder = Recorder::attach(&mut options);
+        Ok((LocalMember::open(dir, options, Arc::new(()))?, recorder))
     }
 }
 

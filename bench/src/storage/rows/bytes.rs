@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use state::local::LocalMember;
+
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, Progress, drive};
+use crate::storage::drive::{Pace, Progress, drive, flush};
 use crate::storage::fill::{fill, random_puts};
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use measure::machine::own_written_bytes;
@@ -81,10 +82,10 @@ struct Written {
 }
 
 /// For [`drive`]: stops at the first checkpoint that completes after `min_duration`.
-fn until_checkpoint(min_duration: Duration) -> impl FnMut(&Progress<'_>) -> bool {
+fn until_checkpoint(member: &LocalMember, min_duration: Duration) -> impl FnMut(Progress) -> bool {
     let mut at_least = None;
     move |progress| {
-        let checkpoints = progress.member.counters().checkpoints;
+        let checkpoints = member.maintenance().checkpoints;
         progress.elapsed >= min_duration && checkpoints > *at_least.get_or_insert(checkpoints)
     }
 }
@@ -92,23 +93,25 @@ fn until_checkpoint(min_duration: Duration) -> impl FnMut(&Progress<'_>) -> bool
 fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
     let dir = measure::ScratchDir::create(dir.join("member"))?;
     let keys = bench.sizes.million;
-    let mut member = Member::create(dir.path(), bench.sizes.member(bench.method))?;
-    fill(&bench.stop, &mut member, 0, keys, value_bytes)?;
-    member.flush_all()?;
+    let member = bench.open_member(dir.path())?;
+    fill(&bench.stop, &member, 0, keys, value_bytes)?;
+    flush(&member)?;
     // Warm up until the WAL has its steady length, because each new segment is first filled with zeros. Then measure
     // from the end of one checkpoint to the end of another, so that each put pays only its share of a checkpoint.
     let part = Duration::from_secs_f64(bench.sizes.round.as_secs_f64() * PART_ROUNDS);
     let next = random_puts(keys, value_bytes, 8);
-    drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(part))?;
+    drive(&member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&member, part))?;
     let count = || {
         let device = bench.device.as_ref().and_then(|device| device.written_bytes());
         [device, own_written_bytes()].map(|bytes| bytes.map_or(f64::NAN, |bytes| bytes as f64))
     };
-    let (before, log_before, checkpoints) = (count(), member.log_bytes(), member.counters().checkpoints);
+    let log_bytes = || member.log_stats().map_or(0, |stats| stats.bytes);
+    let (before, log_before, checkpoints) = (count(), log_bytes(), member.maintenance().checkpoints);
     let next = random_puts(keys, value_bytes, 9);
-    let load_result = drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(part))?;
-    let (after, log) = (count(), member.log_bytes() - log_before);
-    let checkpoints = member.counters().checkpoints - checkpoints;
+    let load_result =
+        drive(&member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(&member, part))?;
+    let (after, log) = (count(), log_bytes() - log_before);
+    let checkpoints = member.maintenance().checkpoints - checkpoints;
     member.close()?;
     let each = |position: usize| (after[position] - before[position]) / load_result.requests as f64;
     let requests = load_result.requests as f64;

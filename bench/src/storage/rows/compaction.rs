@@ -7,12 +7,11 @@ use measure::Latencies;
 
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, drive, for_duration};
+use crate::storage::drive::{Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};
-use crate::storage::maintenance::Counters;
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::timings::Timings;
 
 pub(super) const KIND: RowKind = RowKind {
     name: "compaction",
@@ -49,28 +48,28 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (rounds, keys, minute) = (bench.sizes.long_rounds, bench.sizes.million, bench.sizes.minute);
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 20;
-    let mut slices = Counters::default();
+    let mut slices = Timings::default();
     rows.measure(rounds, Repeat::No, |bench| {
         let scratch = bench.dir.scratch_dir(kind.name)?;
-        let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
+        let (member, timings) = bench.open_timed_member(scratch.path())?;
         let (stop, round) = (&bench.stop, bench.sizes.round);
         // Write each key twice, so that the compaction has one obsolete record per key.
-        fill(stop, &mut member, 0, keys, VALUE)?;
-        fill(stop, &mut member, 0, keys, VALUE)?;
-        let compact_to = member.revision();
-        member.flush_all()?;
+        fill(stop, &member, 0, keys, VALUE)?;
+        fill(stop, &member, 0, keys, VALUE)?;
+        let compact_to = member.reader().view().revision();
+        flush(&member)?;
         seed += 1;
         let mut next = random_puts(keys, VALUE, seed);
-        let peak = drive(&mut member, Pace::Callers(64), stop, &mut next, for_duration(round))?;
+        let peak = drive(&member, Pace::Callers(64), stop, &mut next, for_duration(round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
-        member.reset_max_times();
-        let before = drive(&mut member, load, stop, &mut next, for_duration(minute))?;
-        let (dropped, longest_before) = (member.counters().dropped, member.longest());
-        member.reset_max_times();
+        timings.take();
+        let before = drive(&member, load, stop, &mut next, for_duration(minute))?;
+        let longest_before = timings.take();
         member.compact(compact_to)?;
-        let during = drive(&mut member, load, stop, &mut next, |progress| !progress.member.is_compacting())?;
-        let (ended, longest) = (member.counters(), member.longest());
-        slices = ended;
+        let is_compacted = |_| member.maintenance().compacted_revision >= compact_to;
+        let during = drive(&member, load, stop, &mut next, is_compacted)?;
+        let longest = timings.take();
+        slices = longest;
         member.close()?;
         let micros = |time: Duration| time.as_nanos() as f64 / 1e3;
         let p99 = |latencies: &Latencies| latencies.micros(0.99);
@@ -80,16 +79,16 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             p99(&during.latencies),
             micros(before.latencies.max()),
             micros(during.latencies.max()),
-            micros(longest_before.append),
-            micros(longest.append),
-            micros(longest_before.maintenance),
-            micros(longest.maintenance),
-            (ended.dropped - dropped) as f64,
+            micros(longest_before.write),
+            micros(longest.write),
+            micros(longest_before.step),
+            micros(longest.step),
+            longest.dropped as f64,
             during.took.as_secs_f64(),
             peak.per_second() / 2.0,
         ])
     })?;
-    let Counters { swap, compact, .. } = slices;
+    let Timings { swap, compact, .. } = slices;
     Ok(rows.end(
         kind.name,
         kind.title,

@@ -6,16 +6,17 @@ use std::time::{Duration, Instant};
 use engine::{End, KeyRange, View};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use state::local::LocalMember;
 
 use super::read::{page, warm};
 use super::{RowKind, Space};
 use crate::error::{Error, Result};
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, drive, for_requests};
+use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::fill::fill;
 use crate::storage::load::{self, Values};
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
+use crate::storage::request::RequestBuffer;
 use crate::storage::rounds::{Repeat, RowBuilder};
 
 pub(super) const KIND: RowKind = RowKind {
@@ -43,11 +44,11 @@ const SPECS: [Spec; 4] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-    fill(&bench.stop, &mut member, 0, keys, VALUE)?;
-    member.flush_all()?;
-    let then = member.revision();
-    change(bench, &mut member, keys)?;
+    let member = bench.open_member(scratch.path())?;
+    fill(&bench.stop, &member, 0, keys, VALUE)?;
+    flush(&member)?;
+    let then = member.reader().view().revision();
+    change(bench, &member, keys)?;
     let view = member.reader().view();
     let back = view.revision() - BACK;
     assert!(back >= then && back < view.revision(), "the changes cover the past revision");
@@ -75,25 +76,25 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// Updates, creates and deletes keys, as a live cluster does.
-fn change(bench: &Bench, member: &mut Member, keys: u64) -> Result<()> {
+fn change(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut values = Values::new(8);
     let (mut key, mut number) = (Vec::new(), 0);
-    let next = |batch: &mut crate::storage::entry::Batch| {
+    let next = |request: &mut RequestBuffer| {
         number += 1;
         match number % 10 {
             0 => {
                 load::key(keys + number, &mut key);
-                batch.put(&key, values.next(VALUE));
+                request.put(&key, values.next(VALUE));
             }
             5 => {
                 // Delete each key at most once, so that every delete finds its key and creates a revision.
                 load::key(number / 10, &mut key);
-                batch.delete(&key);
+                request.delete(&key);
             }
             _ => {
                 load::key(rng.random_range(keys / 2..keys), &mut key);
-                batch.put(&key, values.next(VALUE));
+                request.put(&key, values.next(VALUE));
             }
         }
     };

@@ -1,14 +1,16 @@
 //! The effect of a defragmentation on put latency, and the disk space that it needs.
 
+use std::thread;
 use std::time::Duration;
+
+use state::local::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;
-use crate::storage::drive::{Pace, drive, for_duration, for_requests};
-use crate::storage::entry::Batch;
+use crate::storage::drive::{Pace, drive, flush, for_duration, for_requests};
 use crate::storage::fill::{fill, random_puts};
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
+use crate::storage::request::RequestBuffer;
 use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::{Bench, load};
 use measure::fio;
@@ -67,28 +69,35 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
         let stop = &bench.stop;
-        let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-        fill(stop, &mut member, 0, keys, LARGE_VALUE)?;
-        delete_most(bench, &mut member, keys)?;
-        member.compact(member.revision())?;
-        member.flush_all()?;
+        let (member, timings) = bench.open_timed_member(scratch.path())?;
+        fill(stop, &member, 0, keys, LARGE_VALUE)?;
+        delete_most(bench, &member, keys)?;
+        member.compact(member.reader().view().revision())?;
+        flush(&member)?;
 
         let mut next = random_puts(keys / KEEP_EVERY, VALUE, 61);
-        let peak = drive(&mut member, Pace::Callers(64), stop, &mut next, for_duration(bench.sizes.round))?;
+        let peak = drive(&member, Pace::Callers(64), stop, &mut next, for_duration(bench.sizes.round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
-        member.reset_max_times();
-        let before = drive(&mut member, load, stop, &mut next, for_duration(minute))?;
-        let (at_first, longest_before) = (member.sizes(), member.longest());
-        member.reset_max_times();
+        timings.take();
+        let before = drive(&member, load, stop, &mut next, for_duration(minute))?;
+        let (at_first, longest_before) = (member.sizes(), timings.take());
         let written = Written::by(&member);
-        member.defragment();
         let mut largest = at_first.file_bytes;
-        let during = drive(&mut member, load, stop, &mut next, |progress| {
-            largest = largest.max(progress.member.sizes().file_bytes);
-            !progress.member.is_defragmenting()
+        let during = thread::scope(|scope| {
+            let defragmentation = scope.spawn(|| member.defragment());
+            let during = drive(&member, load, stop, &mut next, |_| {
+                largest = largest.max(member.sizes().file_bytes);
+                defragmentation.is_finished()
+            });
+            if during.is_err() {
+                // Ends the wait of the other thread.
+                let _ = member.close();
+            }
+            let defragmented =
+                defragmentation.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            during.and_then(|during| Ok(defragmented.map(|()| during)?))
         })?;
-        let at_last = member.sizes();
-        let (counters, longest_parts) = (member.counters(), member.longest());
+        let (at_last, meanwhile) = (member.sizes(), timings.take());
         let steady = Written::by(&member).since(&written, during.took);
         member.close()?;
         let fio = match fio::is_installed() {
@@ -114,13 +123,13 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             at_first.file_bytes as f64 / 1e6,
             at_last.file_bytes as f64 / 1e6,
             at_last.file_bytes as f64 / at_last.live_bytes as f64,
-            micros(longest_before.append),
-            micros(longest_parts.append),
+            micros(longest_before.write),
+            micros(meanwhile.write),
             fio.longest_us,
             fio.p999_us,
-            micros(longest_parts.maintenance),
-            micros(counters.defragment.cpu.max(counters.swap.cpu)),
-            micros(counters.defragment.time.max(counters.swap.time)),
+            micros(meanwhile.step),
+            micros(meanwhile.defragment.cpu.max(meanwhile.swap.cpu)),
+            micros(meanwhile.defragment.time.max(meanwhile.swap.time)),
         ])
     })?;
     Ok(rows.end(
@@ -141,12 +150,9 @@ struct Written {
 }
 
 impl Written {
-    fn by(member: &Member) -> Written {
-        Written {
-            appends: member.appends(),
-            log: member.log_bytes(),
-            all: own_written_bytes().unwrap_or_default(),
-        }
+    fn by(member: &LocalMember) -> Written {
+        let (appends, log) = member.log_stats().map_or((0, 0), |stats| (stats.batches, stats.bytes));
+        Written { appends, log, all: own_written_bytes().unwrap_or_default() }
     }
 
     /// The writes since `before`, as a load for fio.
@@ -161,17 +167,17 @@ impl Written {
     }
 }
 
-fn delete_most(bench: &Bench, member: &mut Member, keys: u64) -> Result<()> {
+fn delete_most(bench: &Bench, member: &LocalMember, keys: u64) -> Result<()> {
     let deleted = keys - keys.div_ceil(KEEP_EVERY);
     let (mut number, mut key) = (0, Vec::new());
-    let next = |batch: &mut Batch| {
+    let next = |request: &mut RequestBuffer| {
         number += 1;
         if number % KEEP_EVERY == 0 {
             number += 1;
         }
-        // The last batch may run past the last key. Those deletes find nothing.
+        // The last requests may run past the last key. Those deletes find nothing.
         load::key(number, &mut key);
-        batch.delete(&key);
+        request.delete(&key);
     };
     drive(member, Pace::Callers(256), &bench.stop, next, for_requests(deleted)).map(drop)
 }

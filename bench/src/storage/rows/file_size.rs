@@ -1,15 +1,15 @@
 //! The file size after many overwrites, without a manual defragmentation.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::AutoDefragment;
+use state::local::LocalMember;
 
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, drive, for_requests};
+use crate::storage::drive::{Pace, drive, flush, for_requests};
 use crate::storage::fill::{fill, random_puts};
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 
@@ -26,8 +26,7 @@ pub(super) const KIND: RowKind = RowKind {
 
 const KEY: usize = 48;
 const VALUE: usize = 256;
-/// The sleep between two maintenance iterations of an idle member.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The row ends when automatic defragmentation has been idle for this long. It exceeds that mode's initial delay.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,15 +44,17 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (overwrites, keys) = (bench.sizes.overwrites, bench.sizes.overwritten_keys);
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
-        let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-        fill(&bench.stop, &mut member, 0, keys, VALUE)?;
+        let mut options = bench.sizes.member(bench.method);
+        options.auto_defragment = true;
+        let member = LocalMember::open(scratch.path(), options, Arc::new(()))?;
+        fill(&bench.stop, &member, 0, keys, VALUE)?;
         let next = random_puts(keys, VALUE, 41);
-        drive(&mut member, Pace::Callers(256), &bench.stop, next, for_requests(overwrites))?;
-        member.flush_all()?;
+        drive(&member, Pace::Callers(256), &bench.stop, next, for_requests(overwrites))?;
+        flush(&member)?;
         let before = member.sizes();
-        member.compact(member.revision())?;
-        member.flush_all()?;
-        auto_defragment(bench, &mut member)?;
+        member.compact(member.reader().view().revision())?;
+        flush(&member)?;
+        wait_until_idle(bench, &member)?;
         let after = member.sizes();
         member.close()?;
         let (file, live) = (after.file_bytes as f64, after.live_bytes as f64);
@@ -68,24 +69,14 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// Runs automatic defragmentation as the server does, until it has nothing more to do.
-fn auto_defragment(bench: &Bench, member: &mut Member) -> Result<()> {
+/// Waits until automatic defragmentation has nothing more to do.
+fn wait_until_idle(bench: &Bench, member: &LocalMember) -> Result<()> {
     let mut idle_since = Instant::now();
-    let mut auto = AutoDefragment::new(idle_since);
-    let mut run = None;
     while idle_since.elapsed() < IDLE_TIMEOUT {
-        bench.stop.check()?;
-        let (now, sizes) = (Instant::now(), member.sizes());
-        if member.is_defragmenting() {
-            idle_since = now;
-        } else if let Some(before) = run.take() {
-            auto.ended(now, before, sizes);
-        } else if auto.is_due(now, sizes, member.revision()) {
-            run = Some(sizes);
-            member.defragment();
-        }
-        if !member.maintenance()? {
-            std::thread::sleep(POLL_INTERVAL);
+        bench.stop.sleep(POLL_INTERVAL)?;
+        member.check()?;
+        if member.maintenance().is_defragmenting {
+            idle_since = Instant::now();
         }
     }
     Ok(())

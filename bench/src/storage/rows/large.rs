@@ -1,11 +1,12 @@
 //! Put latency and memory use with 30 times the data.
 
+use state::local::LocalMember;
+
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{LoadResult, Pace, drive, for_duration};
+use crate::storage::drive::{LoadResult, Pace, drive, flush, for_duration};
 use crate::storage::fill::{fill, random_puts};
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 use measure::machine::status_bytes;
@@ -46,16 +47,16 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let each = bench.sizes.minute / 2;
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
-        let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-        fill(&bench.stop, &mut member, 0, small, VALUE)?;
+        let member = bench.open_member(scratch.path())?;
+        fill(&bench.stop, &member, 0, small, VALUE)?;
         let next = random_puts(small, VALUE, 50);
         // Measure the peak for as long as the other phases. A short burst goes only to memory, and half of that peak
         // could exceed what the disk sustains.
-        let peak = drive(&mut member, Pace::Callers(64), &bench.stop, next, for_duration(each))?;
+        let peak = drive(&member, Pace::Callers(64), &bench.stop, next, for_duration(each))?;
         let load = peak.per_second() / 2.0;
-        let (at_small, small_memory) = part(bench, &mut member, small, load)?;
-        fill(&bench.stop, &mut member, small, large - small, VALUE)?;
-        let (at_large, large_memory) = part(bench, &mut member, large, load)?;
+        let (at_small, small_memory) = part(bench, &member, small, load)?;
+        fill(&bench.stop, &member, small, large - small, VALUE)?;
+        let (at_large, large_memory) = part(bench, &member, large, load)?;
         member.close()?;
         let p99 = |load_result: &LoadResult| load_result.latencies.micros(0.99);
         Ok([
@@ -79,12 +80,14 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// Runs the load on `keys` keys. Also returns the anonymous memory in MB after a flush.
-fn part(bench: &Bench, member: &mut Member, keys: u64, load: f64) -> Result<(LoadResult, f64)> {
-    member.flush_all()?;
+fn part(bench: &Bench, member: &LocalMember, keys: u64, load: f64) -> Result<(LoadResult, f64)> {
+    flush(member)?;
     let next = random_puts(keys, VALUE, 51);
     let load_result =
         drive(member, Pace::PerSecond(load), &bench.stop, next, for_duration(bench.sizes.minute / 2))?;
-    member.flush_all()?;
+    flush(member)?;
+    // Maintenance returns the memory in slices.
+    bench.stop.sleep(bench.sizes.probe)?;
     let memory = status_bytes("self", "RssAnon").map_or(f64::NAN, |bytes| bytes as f64 / 1e6);
     Ok((load_result, memory))
 }

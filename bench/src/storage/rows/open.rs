@@ -47,7 +47,7 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
     let first = recover(bench, scratch.path(), keys)?;
     let first = first.engine_seconds + first.tail_seconds;
     let mut rows = RowBuilder::begin(bench, specs)?;
-    // Recovery does not modify the files, so every round does the same work.
+    // A recovery only appends the empty entry of its term, so every round does the same work.
     rows.measure(rounds, Repeat::Yes, |bench| {
         let recovery = recover(bench, scratch.path(), keys)?;
         if recovery.revision < acknowledged || recovery.keys != keys {

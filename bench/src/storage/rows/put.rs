@@ -1,15 +1,14 @@
-//! The cost of a put in the engine and the WAL, with checkpoints but without network and raft.
+//! The cost of a put in a member without a network, with checkpoints.
+
+use std::time::Duration;
 
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, drive, for_duration, wait_for_capacity};
-use crate::storage::entry::Batch;
-use crate::storage::fill::{fill, random_puts};
-use crate::storage::member::{Apply, Member};
+use crate::storage::drive::{Pace, drive, flush, for_duration};
+use crate::storage::fill::{fill, random_puts, random_txns};
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
-use crate::storage::writers::with_handoff;
 use measure::machine::own_major_faults;
 
 pub(super) const KIND: RowKind = RowKind {
@@ -50,36 +49,34 @@ const SPECS: [Spec; 13] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-    fill(&bench.stop, &mut member, 0, keys, VALUE)?;
-    member.flush_all()?;
+    let member = bench.open_member(scratch.path())?;
+    fill(&bench.stop, &member, 0, keys, VALUE)?;
+    flush(&member)?;
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 0;
     rows.measure(rounds, Repeat::Yes, |bench| {
         seed += 1;
-        let next = random_puts(keys, VALUE, seed);
+        let gathered = |seed| {
+            let next = random_txns(keys, CALLERS, VALUE, seed);
+            drive(&member, Pace::Blocking, &bench.stop, next, for_duration(round))
+        };
         let faults = own_major_faults();
-        let own = drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, for_duration(round))?;
+        let own = gathered(seed)?;
+        let puts = (own.requests * CALLERS as u64) as f64;
         let faults = match (own_major_faults(), faults) {
-            (Some(after), Some(before)) => (after - before) as f64 * 1000.0 / own.requests as f64,
+            (Some(after), Some(before)) => (after - before) as f64 * 1000.0 / puts,
             _ => f64::NAN,
         };
-        let mut next = random_puts(keys, VALUE, seed + 1000);
-        let mut batch = Batch::default();
-        let other = with_handoff(CALLERS, round, &bench.stop, |count| {
-            wait_for_capacity(&mut member, &bench.stop)?;
-            (0..count).for_each(|_| next(&mut batch));
-            member.commit(&mut batch)?;
-            member.maintenance().map(drop)
-        })?;
-        let next = random_puts(keys, VALUE, seed + 2000);
-        member.set_apply(Apply::AfterWritten);
-        let after = drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, for_duration(round))?;
-        member.set_apply(Apply::WhileWritten);
+        let next = random_puts(keys, VALUE, seed + 1000);
+        let other = drive(&member, Pace::Callers(CALLERS), &bench.stop, next, for_duration(round))?;
+        member.set_early_apply(false);
+        let after = gathered(seed + 2000)?;
+        member.set_early_apply(true);
+        let micros_each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / puts;
         Ok([
-            own.per_second(),
-            own.cpu_micros_each(),
-            own.cpu_of_all_micros_each(),
+            own.per_second() * CALLERS as f64,
+            micros_each(own.cpu),
+            micros_each(own.cpu_of_all),
             own.latencies.micros(0.5),
             own.latencies.micros(0.99),
             own.latencies.micros(0.999),
@@ -87,16 +84,19 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             other.per_second(),
             other.latencies.micros(0.5),
             other.latencies.micros(0.99),
-            after.per_second(),
+            after.per_second() * CALLERS as f64,
             after.latencies.micros(0.5),
             after.latencies.micros(0.99),
         ])
     })?;
-    let checkpoints = member.counters().checkpoints;
+    let checkpoints = member.maintenance().checkpoints;
     member.close()?;
     Ok(rows.end(
         kind.name,
         kind.title,
-        format!("random puts on {keys} keys of 48 B, rounds of {round:?}, {checkpoints} checkpoints in all"),
+        format!(
+            "random puts on {keys} keys of 48 B, gathered as one transaction, rounds of {round:?}, {checkpoints} checkpoints \
+             in all"
+        ),
     ))
 }

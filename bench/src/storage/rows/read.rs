@@ -11,9 +11,9 @@ use rand_chacha::ChaCha8Rng;
 use super::{RowKind, Space};
 use crate::error::{Error, Result};
 use crate::storage::Bench;
+use crate::storage::drive::flush;
 use crate::storage::fill::fill;
 use crate::storage::load;
-use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
 
@@ -41,9 +41,9 @@ const SPECS: [Spec; 2] = [
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
-    let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
-    fill(&bench.stop, &mut member, 0, keys, VALUE)?;
-    member.flush_all()?;
+    let member = bench.open_member(scratch.path())?;
+    fill(&bench.stop, &member, 0, keys, VALUE)?;
+    flush(&member)?;
     let view = member.reader().view();
     warm(&view)?;
     let mut rng = ChaCha8Rng::seed_from_u64(5);
