@@ -1,7 +1,7 @@
 //! A second open, closing, poisoning, and errors that name the file and the cause.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -89,7 +89,7 @@ fn a_failed_write_poisons_the_store_and_its_watchers() {
         let is_failing = Arc::clone(&is_failing);
         move |operation| match operation {
             Operation::WriteDurable if is_failing.load(Ordering::SeqCst) => {
-                Err(io::Error::new(ErrorKind::TimedOut, "the device is gone"))
+                Err(rustix::io::Errno::TIMEDOUT.into())
             }
             _ => Ok(()),
         }
@@ -104,7 +104,7 @@ fn a_failed_write_poisons_the_store_and_its_watchers() {
     assert!(matches!(error, Error::Io { kind: ErrorKind::TimedOut, .. }), "{error:?}");
     let message = error.to_string();
     assert!(
-        message.contains(dir.path().to_str().unwrap()) && message.contains("the device is gone"),
+        message.contains(dir.path().to_str().unwrap()) && message.contains("timed out (os error"),
         "{message}"
     );
     is_failing.store(false, Ordering::SeqCst);
