@@ -127,7 +127,16 @@ pub struct DataDir {
     markers: Vec<(PathBuf, File)>,
     /// The marker in `member/`, if this process has created it.
     created_marker: OnceLock<File>,
-    _locks: Vec<File>,
+    locks: Vec<File>,
+}
+
+/// Closing the files is not enough: a child process that another thread is starting has copies of them until it executes.
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        let markers = self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get());
+        // If this fails, closing the last copy unlocks the file.
+        markers.chain(&self.locks).for_each(|file| _ = file.unlock());
+    }
 }
 
 impl DataDir {
@@ -182,7 +191,7 @@ impl DataDir {
             );
         }
         warn_of_other_entries(path, &wal);
-        Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, _locks: locks })
+        Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, locks })
     }
 
     /// Syncs the directories. Without this, a synced file can lose its name in a crash.
