@@ -20,6 +20,7 @@ mod doctor;
 mod gateway;
 mod import_export;
 mod kill9;
+mod library;
 mod member;
 mod parsers;
 mod process;

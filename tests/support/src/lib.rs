@@ -4,12 +4,14 @@
 //! - [`Process`] runs a command, collects its log, and waits for log lines and for its exit.
 //! - [`Server`] is a single-member cluster in a [`Process`], with its own data directory and [`Port`]s.
 //! - [`Proxy`] is a gateway or a gRPC proxy in a [`Process`].
+//! - [`child_command`] and [`assert_process_unchanged`] run a part of a test in a process of its own.
 //! - [`http`] sends requests byte for byte over any blocking stream.
 //!
 //! Many threads and many test processes may use the harness at the same time.
 
 mod binary;
 pub mod http;
+mod own_process;
 mod port;
 mod process;
 mod proxy;
@@ -18,6 +20,7 @@ mod server;
 use std::time::{Duration, Instant};
 
 pub use binary::{binary, is_graven, server_binary};
+pub use own_process::{assert_process_unchanged, child_argument, child_command};
 pub use port::Port;
 pub use process::{Process, Signal};
 pub use proxy::Proxy;

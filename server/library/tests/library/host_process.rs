@@ -2,6 +2,8 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use graven::Error;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -46,4 +48,22 @@ fn corruption_is_returned() {
         assert!(matches!(&error, Error::Corrupt { path: file, .. } if *file == path), "{error:?}");
         assert_poisoned(store, dir.path(), &error);
     });
+}
+
+#[test]
+fn a_child_process_that_is_starting_does_not_keep_the_lock() {
+    let (dir, is_done) = (test_support::memory_dir(), AtomicBool::new(false));
+    let reopened = std::thread::scope(|scope| {
+        for _ in 0..2 {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    Command::new("true").status().unwrap();
+                }
+            });
+        }
+        let reopened = (0..50).try_for_each(|_| workload::options().open(&dir).map(drop));
+        is_done.store(true, Ordering::Relaxed);
+        reopened
+    });
+    assert_eq!(reopened, Ok(()));
 }

@@ -12,7 +12,9 @@ fn write_until_killed(dir: &str) {
     let store = workload::options().open(dir).unwrap();
     // One write for each line, so that the kill cannot cut it. The harness does not end its own line.
     let print = |record| std::io::stdout().write_all(format!("\n{record:?}\n").as_bytes()).unwrap();
-    panic!("{:?}", workload::run(&store, u64::MAX, &print));
+    // Bounded, in case the parent is killed first.
+    assert_eq!(workload::run(&store, 10_000, &print), []);
+    std::thread::sleep(test_support::TIMEOUT);
 }
 
 fn records_of(process: &Process) -> Vec<Record> {

@@ -117,7 +117,8 @@ impl EmbeddedServer {
     /// Returns the error that had stopped the member, or that of its last checkpoint.
     pub fn stop(mut self) -> Result<(), EmbeddedError> {
         self.supervisor.stop();
-        self.check()
+        // A thread that was still reading may have failed after the phase had ended.
+        self.supervisor.state.failure().map_or_else(|| result_of(self.supervisor.phase()), Err)
     }
 
     fn member(&self) -> Result<Arc<Member>, EmbeddedError> {

@@ -1,0 +1,213 @@
+//! The library's directory is that of a cluster's only member.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
+use cluster_tests::{Member, Plan, Role, eventually};
+use graven::{Batch, Condition, Error, KeyRange, Store};
+use test_support::{Process, Server, binary, child_argument, child_command, server_binary};
+use tests::{dir_contents, enable_auth, visible_state};
+
+use super::contents::Contents;
+use crate::member::LONG_TIMEOUTS;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Writes of every kind, of which some are compacted.
+fn fill(store: &Store, prefix: &str) -> Result<()> {
+    let key = |name: &str| format!("{prefix}/{name}");
+    store.put(key("a"), "compacted")?;
+    let compacted = store.put(key("a"), "old")?;
+    let (kept, revoked) = (store.grant_lease(DAY)?, store.grant_lease(DAY)?);
+    store.write(Batch::new().put(key("a"), "new").put(key("b/1"), "").put_with_lease(
+        key("c"),
+        "leased",
+        kept,
+    ))?;
+    store.put_with_lease(key("d"), "revoked", revoked)?;
+    store.write_if([Condition::value(key("a"), "new")], Batch::new().put(key("b/2"), [0, 255]))?.unwrap();
+    store.revoke_lease(revoked)?;
+    store.delete_range(KeyRange::prefix(key("b/")))?;
+    Ok(store.compact(compacted)?)
+}
+
+/// Returns the members that the error names.
+pub(super) fn assert_rejected_as_member(dir: &Path) -> Vec<String> {
+    let before = dir_contents(dir);
+    let error = Store::open(dir).unwrap_err();
+    assert!(error.to_string().contains(dir.to_str().unwrap()), "{error}");
+    assert!(dir_contents(dir) == before, "the directory has changed");
+    let Error::InCluster { members, .. } = error else { panic!("{error}") };
+    members
+}
+
+/// The library has listed the member with the default peer URL.
+async fn publish_peer_url(member: &Member) -> Result<()> {
+    let update = MemberUpdateRequest { id: member.id().await?, peer_urls: vec![member.peer_url()] };
+    eventually("an update", async || Ok(member.client().cluster().member_update(update.clone()).await?))
+        .await
+        .map(drop)
+}
+
+#[tokio::test]
+async fn goes_to_the_server_to_three_members_and_back() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
+    let dir = cluster[0].data_dir();
+    let store = Store::open(&dir)?;
+    fill(&store, "library")?;
+    let written = Contents::of_store(&store)?;
+    ensure!(written.history.len() == 6 && written.leases.len() == 1, "{written:?}");
+    store.close()?;
+
+    cluster.start().await?;
+    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, written);
+    assert!(matches!(Store::open(&dir), Err(Error::Locked { .. })));
+
+    publish_peer_url(&cluster[0]).await?;
+    for _ in 1..3 {
+        let new = cluster.join(server_binary(), Role::Learner).await?;
+        cluster.promote(new).await?;
+        assert_eq!(Contents::of_server(&cluster[new].endpoint()).await?, written);
+    }
+
+    let ids = [cluster[0].id().await?, cluster[1].id().await?, cluster[2].id().await?];
+    cluster.move_leader(1).await?;
+    cluster[0].kill()?;
+    let named = assert_rejected_as_member(&dir);
+    assert!(
+        ids.iter().all(|id| named.iter().any(|member| member.ends_with(&format!("{id:x}")))),
+        "{named:?}"
+    );
+    let client = cluster[2].client();
+    eventually("a lease with a key", async || {
+        // An earlier attempt may have granted it.
+        let _ = client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 3600 }).await;
+        Ok(client.kv().put(PutRequest { key: "cluster".into(), lease: 7, ..Default::default() }).await?)
+    })
+    .await?;
+    cluster.start().await?;
+    cluster.converged().await?;
+    let grown = Contents::of_server(&cluster[2].endpoint()).await?;
+    assert!(
+        written.history.iter().all(|(revision, keys)| grown.history[revision] == *keys) && grown != written
+    );
+
+    cluster.move_leader(0).await?;
+    for n in [2, 1] {
+        cluster.remove(n).await?;
+        cluster[n].kill()?;
+    }
+    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, grown);
+    cluster[0].terminate().await?;
+    assert_eq!(Contents::of_dir(&dir)?, grown);
+    // The directory of a removed member is not a store of its own.
+    assert!(matches!(
+        Store::open(cluster[2].data_dir()),
+        Err(Error::InCluster { .. } | Error::Unusable { .. })
+    ));
+
+    fill(&Store::open(&dir)?, "again")?;
+    let last = Contents::of_dir(&dir)?;
+    cluster.start().await?;
+    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, last);
+    cluster.close();
+    Ok(())
+}
+
+#[tokio::test]
+async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
+    if let Some(dir) = child_argument() {
+        let store = Store::open(dir)?;
+        ensure!(store.get("server")?.is_some());
+        fill(&store, "library")?;
+        println!("\ncontents: {:?}", Contents::of_store(&store)?);
+        return std::future::pending().await;
+    }
+    let mut server = Server::start(&[LONG_TIMEOUTS, "--bcrypt-cost=4"])?;
+    enable_auth(&server.endpoint()).await?;
+    let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
+    anonymous.login("root", "root").await?.put("server", "by root").await?;
+    // The log has these entries, which must be rejected again when the library replays them.
+    ensure!(anonymous.login("ann", "ann").await?.put("server", "by ann").await.is_err());
+    let before = visible_state(&server.endpoint()).await?;
+    server.kill()?;
+
+    let test = "library::directory::is_shared_with_a_server_that_has_users_across_kills";
+    let mut child = Process::spawn(&mut child_command(test, server.data_dir()))?;
+    let written = child.wait_for_line("contents: ")?;
+    child.kill()?;
+
+    server.restart()?;
+    assert_eq!(format!("contents: {:?}", Contents::of_server(&server.endpoint()).await?), written);
+    assert!(written.contains("by root") && written.contains("library/a"), "{written}");
+    let after = visible_state(&server.endpoint()).await?;
+    assert_eq!((after.auth, after.users, after.roles), (true, before.users, before.roles));
+    let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
+    assert_eq!(anonymous.get("library/a").await.unwrap_err().message(), "etcdserver: user name is empty");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Result<()> {
+    // Each put splits the deleted range, so the log entry has three times the size of the batch.
+    let mut batch = Batch::new();
+    batch.delete_range(..);
+    while batch.size_bytes() + 10_032 <= graven::MAX_WRITE_BYTES {
+        batch.put(format!("{:<10000}", batch.len()), "");
+    }
+    if let Some(dir) = child_argument() {
+        let no_checkpoints =
+            graven::Options::new().member_options(|member| member.checkpoints.dirty_bytes = 1 << 30);
+        let store = no_checkpoints.open(dir)?;
+        store.write(&batch)?;
+        println!("\nwritten");
+        return std::future::pending().await;
+    }
+    let mut cluster = Plan::of(1).prepare()?;
+    let test = "library::directory::a_server_replays_the_largest_write_and_sends_it_to_a_new_peer";
+    let mut child = Process::spawn(&mut child_command(test, cluster[0].data_dir()))?;
+    child.wait_for_line("written")?;
+    child.kill()?;
+
+    cluster.start().await?;
+    assert!(
+        cluster[0].log().contains(r#""applied-index":0,"revision":1"#),
+        "the write was not only in the log"
+    );
+    publish_peer_url(&cluster[0]).await?;
+    let new = cluster.join(server_binary(), Role::Learner).await?;
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        count_only: true,
+        serializable: true,
+        ..Default::default()
+    };
+    assert_eq!(cluster[new].client().kv().range(all).await?.into_inner().count as usize, batch.len() - 1);
+    cluster.close();
+    Ok(())
+}
+
+#[tokio::test]
+async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (store, file) = (Store::open(dir.path().join("source"))?, dir.path().join("snapshot"));
+    fill(&store, "library")?;
+    let written = Contents::of_store(&store)?;
+    store.snapshot(&file)?;
+    store.put("later", "is not in the snapshot")?;
+
+    let server = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |restored| {
+        let mut command = Command::new(binary("gravenutl"));
+        let output =
+            command.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(restored).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        assert_eq!(Contents::of_dir(restored)?, written);
+        Ok(())
+    })?;
+    assert_eq!(Contents::of_server(&server.endpoint()).await?, written);
+    Ok(())
+}

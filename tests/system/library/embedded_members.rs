@@ -1,0 +1,110 @@
+//! Several members in one process.
+
+use std::fs;
+
+use api::etcdserverpb::MemberRemoveRequest;
+use cluster_tests::{Client, eventually};
+use graven::{Server, ServerError};
+use test_support::{Port, TIMEOUT, assert_process_unchanged, http, wait_until};
+
+use super::embedded::{address, block_on, corrupt, data_dir};
+
+const NO_FLAGS: [&str; 0] = [];
+
+fn put(server: &Server, key: &str, value: &str) {
+    block_on(async {
+        let client = Client::at(address(server));
+        eventually("a put", async || Ok(client.put(key, value).await?)).await.unwrap();
+    });
+}
+
+fn assert_value(server: &Server, key: &str, value: &str) {
+    block_on(async {
+        let client = Client::at(address(server));
+        let found = eventually("a get", async || Ok(client.get(key).await?)).await.unwrap();
+        assert_eq!(found.as_deref(), Some(value));
+    });
+}
+
+#[test]
+fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
+    let test = "library::embedded_members::three_members_form_a_cluster_and_repair_one_at_its_next_start";
+    assert_process_unchanged(test, &[], || {
+        let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| Port::reserve().unwrap()));
+        let url = |n: usize| format!("http://{}", ports[n].address());
+        let spawn = |n: usize| {
+            let flags = [
+                format!("--name=m{n}"),
+                data_dir(&dir.path().join(n.to_string())),
+                format!("--listen-peer-urls={}", url(n)),
+                format!("--initial-cluster=m0={},m1={},m2={}", url(0), url(1), url(2)),
+                "--scrub-interval=1s".to_owned(),
+            ];
+            Server::spawn(flags).unwrap()
+        };
+        let ready = |server: Server| server.wait_until_ready(TIMEOUT).map(|()| server).unwrap();
+        let [first, second, third] = [0, 1, 2].map(spawn).map(ready);
+        put(&first, "key", "the first value");
+        assert_value(&third, "key", "the first value");
+        let peers = third.data_dir().join("member/peers");
+        wait_until("it knows its peers", || {
+            fs::read_to_string(&peers).is_ok_and(|text| text.contains(&url(1)))
+        });
+        // A stop writes the database.
+        third.stop().unwrap();
+
+        let third = ready(spawn(2));
+        corrupt(third.data_dir(), "the first value");
+        let error = third.wait();
+        assert!(matches!(&error, ServerError::Repair(reason) if reason.contains("member/db")), "{error}");
+        assert_eq!(third.stop(), Err(error));
+        put(&second, "later", "without the third");
+
+        let third = ready(spawn(2));
+        assert!(third.data_dir().join("member/damaged").exists());
+        assert_value(&third, "key", "the first value");
+        assert_value(&third, "later", "without the third");
+    });
+}
+
+#[test]
+fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
+    let test = "library::embedded_members::an_added_member_takes_a_snapshot_and_stops_when_it_is_removed";
+    assert_process_unchanged(test, &[], || {
+        let dir = tempfile::tempdir().unwrap();
+        let short_log =
+            ["--snapshot-catchup-entries=1", "--snapshot-count=1", "--strict-reconfig-check=false"];
+        let start = || Server::start_with([&[&*data_dir(dir.path())], &short_log[..]].concat()).unwrap();
+        let first = start();
+        (0..10).for_each(|n| put(&first, "key", &n.to_string()));
+        first.stop().unwrap();
+        // It has other ports now.
+        let first = start();
+
+        let error = first.add_member([
+            "--cert-file=/no/such/file",
+            "--key-file=/no/such/file",
+            "--listen-client-urls=https://127.0.0.1:0",
+        ]);
+        assert!(matches!(error, Err(ServerError::Start(_))), "{error:?}");
+        let error = first.add_member([data_dir(dir.path())]);
+        assert!(matches!(error, Err(ServerError::Flags(_))), "{error:?}");
+
+        let second = first.add_member(NO_FLAGS).unwrap();
+        assert_value(&second, "key", "9");
+        let metrics = http::get(address(&second), "/metrics").unwrap().body;
+        assert!(
+            metrics.contains("\netcd_snap_db_save_total_duration_seconds_count 1\n"),
+            "it took no snapshot"
+        );
+        block_on(async {
+            let client = Client::at(address(&first));
+            let members = client.members().await.unwrap();
+            assert!(members.len() == 2 && members.iter().all(|member| !member.is_learner), "{members:?}");
+            let id = members.iter().find(|member| member.name == "member-2").unwrap().id;
+            client.cluster().member_remove(MemberRemoveRequest { id }).await.unwrap();
+        });
+        assert_eq!((second.wait(), second.stop()), (ServerError::Removed, Err(ServerError::Removed)));
+        put(&first, "key", "alone again");
+    });
+}

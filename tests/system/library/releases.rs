@@ -1,0 +1,96 @@
+//! The library opens the data directories of earlier releases (`tests/formats`).
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::{HashKvRequest, RangeRequest};
+use cluster_tests::Client;
+use graven::{LeaseId, Store};
+use test_support::{Server, server_binary};
+
+use super::contents::key_values;
+use super::directory::assert_rejected_as_member;
+use crate::member::LONG_TIMEOUTS;
+
+/// Unpacks `RELEASE/NAME` to `dir`, and returns the lines of its expectations as words.
+fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
+    let (path, parent) =
+        (Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(archive), dir.parent().unwrap());
+    let mut tar = Command::new("tar");
+    ensure!(
+        tar.args(["--zstd", "-xf"])
+            .arg(path.with_extension("tar.zst"))
+            .arg("-C")
+            .arg(parent)
+            .status()?
+            .success()
+    );
+    fs::rename(parent.join(path.with_extension("graven").file_name().unwrap()), dir)?;
+    let expected = fs::read_to_string(path.with_extension("expected"))?;
+    Ok(expected.lines().map(|line| line.split(' ').map(str::to_owned).collect()).collect())
+}
+
+/// The numbers of each line that begins with `name`.
+fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
+    let lines = expected.iter().filter(|words| words[0] == name);
+    lines.map(|words| words.iter().filter_map(|word| word.parse().ok()).collect()).collect()
+}
+
+fn check(store: &Store, expected: &[Vec<String>]) -> Result<()> {
+    assert_eq!(numbers(expected, "revision"), [[store.revision()?]]);
+    assert_eq!(numbers(expected, "keys"), [[store.view()?.count(..)?.cast_signed()]]);
+    let lease = LeaseId::new(numbers(expected, "lease")[0][0]).unwrap();
+    assert_eq!(
+        (store.keep_alive(lease)?.as_secs(), store.lease_keys(lease)?),
+        (1_000_000, vec!["fix/leased".into()])
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn opens_the_data_of_a_sole_member() -> Result<()> {
+    for name in ["young", "stopped", "killed", "killed-small-segments"] {
+        let (mut expected, mut read) = (Vec::new(), Vec::new());
+        let server = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |dir| {
+            expected = unpack(&format!("5a968d9/{name}"), dir)?;
+            let store = Store::open(dir)?;
+            check(&store, &expected)?;
+            for revision in [40, store.revision()?] {
+                read.push((revision, key_values(&store.view_at(revision)?)?));
+            }
+            store.put("by the library", "")?;
+            Ok(store.close()?)
+        })?;
+        // The hashes show that the history is the release's, and the ranges that the library has read it correctly.
+        let client = Client::at(server.endpoint().parse()?);
+        for line in numbers(&expected, "hash") {
+            let response = client.maintenance().hash_kv(HashKvRequest { revision: line[0] }).await?;
+            assert_eq!(i64::from(response.into_inner().hash), line[1], "{name} at revision {}", line[0]);
+        }
+        for (revision, keys) in read {
+            let all =
+                RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+            assert!(client.kv().range(all).await?.into_inner().kvs == keys, "{name} at revision {revision}");
+        }
+        assert!(client.get("by the library").await?.is_some());
+    }
+    Ok(())
+}
+
+#[test]
+fn opens_the_data_of_a_cluster_member_once_it_is_alone() -> Result<()> {
+    for name in ["leader", "joined"] {
+        let mut expected = Vec::new();
+        let server =
+            Server::start_prepared(server_binary(), &[LONG_TIMEOUTS, "--force-new-cluster"], |dir| {
+                expected = unpack(&format!("cc8e807/{name}"), dir)?;
+                ensure!(assert_rejected_as_member(dir).len() > 1);
+                Ok(())
+            })?;
+        server.kill()?;
+        check(&Store::open(server.data_dir())?, &expected)?;
+    }
+    Ok(())
+}
