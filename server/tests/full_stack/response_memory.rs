@@ -413,7 +413,7 @@ fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
         let member = Running::start(dir.path());
         let (budget, mut kv) = (budget(&member, 2 * MIB), client(&member).await);
         let mut stalled = Vec::new();
-        for number in 1..=12 {
+        for _ in 0..12 {
             let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
             let (sender, connection) = h2::client::handshake(socket).await.unwrap();
             tokio::spawn(connection);
@@ -424,9 +424,11 @@ fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
             let mut message = vec![0; MIB];
             message[1..5].copy_from_slice(&(MIB as u32).to_be_bytes());
             body.send_data(message.into(), false).unwrap();
-            let (response, sent) = (tokio::spawn(response), number * (MIB - LARGE_RESPONSE_BYTES));
-            until("it is held or reset", || response.is_finished() || budget.request_bytes() >= sent).await;
-            stalled.push((response, body));
+            stalled.push((tokio::spawn(response), body));
+            // On a busy machine the first requests may already have expired.
+            let held = || stalled.iter().filter(|(response, _)| !response.is_finished()).count();
+            until("it is held or reset", || budget.request_bytes() >= held() * (MIB - LARGE_RESPONSE_BYTES))
+                .await;
         }
         assert!(budget.request_bytes() <= 4 * MIB + 2 * LARGE_RESPONSE_BYTES);
         kv.put(put("small", "")).await.unwrap();
