@@ -177,7 +177,7 @@ mod tests {
             builder.buffer().put_bytes(7, size);
             assert_eq!(builder.finish().len(), PREFIX_BYTES + size);
             assert!(
-                arena.capacity() <= MAX_ARENA_BYTES,
+                arena.capacity() <= 64 << 10,
                 "{} bytes after a message of {size}",
                 arena.capacity()
             );
