@@ -54,8 +54,8 @@ impl Condition {
         Condition::new(range.into(), CompareResult::Equal, TargetUnion::Version(0))
     }
 
-    /// No key in the range has a mod revision above `revision`. This does not detect deletions. It reads all keys of the
-    /// range, and other writes wait meanwhile.
+    /// No key in the range has a mod revision above `revision`. This does not detect deletions. It reads all keys of
+    /// the range, and other writes wait meanwhile.
     pub fn none_newer_than(range: impl Into<KeyRange>, revision: Revision) -> Condition {
         Condition::new(
             range.into(),

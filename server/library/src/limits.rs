@@ -16,6 +16,6 @@ pub(crate) const MAX_QUEUED_BYTES: usize = 256 << 10;
 /// The records that a watcher reads from the history in one step: about a millisecond.
 pub(crate) const SLICE_RECORDS: usize = 4096;
 
-// In `last_write.rs` each put may split a deleted range, which adds an operation with the put's key twice. The log entry
-// must still be one that a server could have written.
+// In `last_write.rs` each put may split a deleted range, which adds an operation with the put's key twice. The log
+// entry must still be one that a server could have written.
 const _: () = assert!(3 * MAX_WRITE_BYTES + (1 << 20) <= state::limits::MAX_REQUEST_BYTES);

@@ -71,8 +71,8 @@ impl Hub {
         state.revision = state.revision.max(revision);
     }
 
-    /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the revisions
-    /// that the watcher must read from the history.
+    /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the
+    /// revisions that the watcher must read from the history.
     pub(super) fn register(
         &self,
         range: &KeyRange,

@@ -8,15 +8,15 @@
 //!     no room: extend the unread revisions --------> reads them from the history, a slice at a time
 //! ```
 //!
-//! A watcher's changes are in three places, from the oldest to the newest: its own buffer, its queue in the hub, and the
-//! history. While it has unread revisions in the history nothing is queued, so the order is kept.
+//! A watcher's changes are in three places, from the oldest to the newest: its own buffer, its queue in the hub, and
+//! the history. While it has unread revisions in the history nothing is queued, so the order is kept.
 //!
-//! Only a change in a watcher's range touches its state. So a watcher on a quiet range costs a write nothing, and has no
-//! cursor that a compaction could overtake.
+//! Only a change in a watcher's range touches its state. So a watcher on a quiet range costs a write nothing, and has
+//! no cursor that a compaction could overtake.
 //!
-//! A watcher registers under the hub's lock. The hub then knows the last revision that it has published: earlier changes
-//! are in the history, and later ones will be published to the watcher. A view is published before its changes, so the
-//! newest view always has the unread revisions.
+//! A watcher registers under the hub's lock. The hub then knows the last revision that it has published: earlier
+//! changes are in the history, and later ones will be published to the watcher. A view is published before its changes,
+//! so the newest view always has the unread revisions.
 
 mod event;
 mod hub;
