@@ -70,8 +70,8 @@ fn observe(body: impl FnOnce()) -> io::Result<()> {
 }
 
 fn describe() -> io::Result<Vec<String>> {
-    let text = fs::read_to_string("/proc/self/status")? + &fs::read_to_string("/proc/self/limits")?;
-    let names = ["Name:", "Umask:", "Threads:", "SigBlk:", "SigIgn:", "SigCgt:", "Max "];
+    let text = fs::read_to_string("/proc/thread-self/status")? + &fs::read_to_string("/proc/self/limits")?;
+    let names = ["Umask:", "Threads:", "SigBlk:", "SigIgn:", "SigCgt:", "Max "];
     let lines = text.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
     let mut lines: Vec<_> = lines.map(str::to_owned).collect();
     for descriptor in fs::read_dir("/proc/self/fd")? {

@@ -111,7 +111,8 @@ async fn goes_to_the_server_to_three_members_and_back() -> Result<()> {
 
     fill(&Store::open(&dir)?, "again")?;
     let last = Contents::of_dir(&dir)?;
-    cluster.start().await?;
+    cluster[0].start()?;
+    cluster[0].ready().await?;
     assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, last);
     cluster.close();
     Ok(())

@@ -28,6 +28,13 @@ pub(super) fn block_on(body: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body);
 }
 
+/// Asserts that `body` leaves its process unchanged.
+pub(super) fn in_own_process(test: &str, variables: &[(&str, &str)], body: impl FnOnce()) {
+    // The first runtime of a process creates a pair of sockets, which tokio keeps.
+    block_on(async {});
+    assert_process_unchanged(test, variables, body);
+}
+
 /// Changes one byte of each occurrence of `text` in the database.
 pub(super) fn corrupt(data_dir: &Path, text: &str) {
     let path = data_dir.join("member/db");
@@ -41,7 +48,7 @@ pub(super) fn corrupt(data_dir: &Path, text: &str) {
 #[test]
 fn serves_inside_a_runtime_and_ignores_the_environment() {
     let test = "library::embedded::serves_inside_a_runtime_and_ignores_the_environment";
-    assert_process_unchanged(test, &[("ETCD_NAME", "other"), ("ETCD_MAX_TXN_OPS", "invalid")], || {
+    in_own_process(test, &[("ETCD_NAME", "other"), ("ETCD_MAX_TXN_OPS", "invalid")], || {
         // The program `graven` would raise this limit.
         let limit = getrlimit(Resource::Nofile);
         let lowered = Rlimit { current: Some(500), ..limit };
@@ -64,7 +71,7 @@ fn serves_inside_a_runtime_and_ignores_the_environment() {
 #[test]
 fn stop_ends_the_threads_that_requests_have_started() {
     let test = "library::embedded::stop_ends_the_threads_that_requests_have_started";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         block_on(async {
             let server = Server::start_with([LONG_TIMEOUTS, "--bcrypt-cost=4"]).unwrap();
             let (client, value) = (Client::at(address(&server)), "v".repeat(1 << 20));
@@ -95,7 +102,7 @@ fn thread_names() -> Vec<String> {
 #[test]
 fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
     let test = "library::embedded::a_hundred_starts_on_one_port_and_directory_leak_nothing";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         let (dir, port) = (memory_dir(), Port::reserve().unwrap());
         let listen = format!("--listen-client-urls=http://{}", port.address());
         for round in 0..100 {
@@ -115,7 +122,7 @@ fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
 #[test]
 fn a_failed_write_stops_the_member_and_not_the_process() {
     let test = "library::embedded::a_failed_write_stops_the_member_and_not_the_process";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         let dir = tempfile::tempdir().unwrap();
         let flags = [&data_dir(dir.path()), LONG_TIMEOUTS];
         block_on(async {
@@ -147,11 +154,18 @@ fn a_failed_write_stops_the_member_and_not_the_process() {
 #[test]
 fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
     let test = "library::embedded::corruption_that_a_read_finds_stops_the_member_and_not_the_process";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         let (dir, value) = (tempfile::tempdir().unwrap(), "the value ".repeat(2000));
         let flags = [&data_dir(dir.path()), "--scrub-interval=0", LONG_TIMEOUTS];
         let server = Server::start_with(flags).unwrap();
-        block_on(async { _ = Client::at(address(&server)).put("key", &value).await.unwrap() });
+        block_on(async {
+            let client = Client::at(address(&server));
+            client.put("key", &value).await.unwrap();
+            // A start reads the newest records.
+            for _ in 0..4 {
+                client.put("newer", &"n".repeat(256 << 10)).await.unwrap();
+            }
+        });
         server.stop().unwrap();
         corrupt(dir.path(), "the value ");
 
@@ -168,7 +182,7 @@ fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
 
 #[test]
 fn a_start_that_fails_returns_the_reason() {
-    assert_process_unchanged("library::embedded::a_start_that_fails_returns_the_reason", &[], || {
+    in_own_process("library::embedded::a_start_that_fails_returns_the_reason", &[], || {
         for (flag, text) in [
             ("--no-such-flag", "flag provided but not defined: -no-such-flag"),
             ("--max-txn-ops=0", "--max-txn-ops must be >0"),
@@ -199,26 +213,18 @@ fn a_start_that_fails_returns_the_reason() {
 
 #[test]
 fn stop_cancels_a_start_that_waits_for_other_members() {
-    assert_process_unchanged(
-        "library::embedded::stop_cancels_a_start_that_waits_for_other_members",
-        &[],
-        || {
-            let ports = [(); 2].map(|()| Port::reserve().unwrap());
-            let [own, absent] = ports.each_ref().map(|port| format!("http://{}", port.address()));
-            let both = format!("--initial-cluster=absent={absent},default={own}");
-            let service = format!("--discovery-endpoints={absent}");
-            for flags in [vec![&*both], vec![&both, "--auto-join"], vec![&service, "--discovery-token=t"]] {
-                let server =
-                    Server::spawn([&[&*format!("--listen-peer-urls={own}")], &flags[..]].concat()).unwrap();
-                assert_eq!(server.wait_until_ready(Duration::from_millis(100)), Err(ServerError::NotReady));
-                assert_eq!(
-                    (server.check(), server.stop()),
-                    (Err(ServerError::NotReady), Ok(())),
-                    "{flags:?}"
-                );
-            }
-        },
-    );
+    in_own_process("library::embedded::stop_cancels_a_start_that_waits_for_other_members", &[], || {
+        let ports = [(); 2].map(|()| Port::reserve().unwrap());
+        let [own, absent] = ports.each_ref().map(|port| format!("http://{}", port.address()));
+        let both = format!("--initial-cluster=absent={absent},default={own}");
+        let service = format!("--discovery-endpoints={absent}");
+        for flags in [vec![&*both], vec![&both, "--auto-join"], vec![&service, "--discovery-token=t"]] {
+            let server =
+                Server::spawn([&[&*format!("--listen-peer-urls={own}")], &flags[..]].concat()).unwrap();
+            assert_eq!(server.wait_until_ready(Duration::from_millis(100)), Err(ServerError::NotReady));
+            assert_eq!((server.check(), server.stop()), (Err(ServerError::NotReady), Ok(())), "{flags:?}");
+        }
+    });
 }
 
 /// Prints how long a start in a new directory below `TMPDIR` takes, until the first put is acknowledged.

@@ -5,9 +5,9 @@ use std::fs;
 use api::etcdserverpb::MemberRemoveRequest;
 use cluster_tests::{Client, eventually};
 use graven::{Server, ServerError};
-use test_support::{Port, TIMEOUT, assert_process_unchanged, http, wait_until};
+use test_support::{Port, TIMEOUT, http, wait_until};
 
-use super::embedded::{address, block_on, corrupt, data_dir};
+use super::embedded::{address, block_on, corrupt, data_dir, in_own_process};
 
 const NO_FLAGS: [&str; 0] = [];
 
@@ -29,7 +29,7 @@ fn assert_value(server: &Server, key: &str, value: &str) {
 #[test]
 fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
     let test = "library::embedded_members::three_members_form_a_cluster_and_repair_one_at_its_next_start";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| Port::reserve().unwrap()));
         let url = |n: usize| format!("http://{}", ports[n].address());
         let spawn = |n: usize| {
@@ -70,7 +70,7 @@ fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
 #[test]
 fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
     let test = "library::embedded_members::an_added_member_takes_a_snapshot_and_stops_when_it_is_removed";
-    assert_process_unchanged(test, &[], || {
+    in_own_process(test, &[], || {
         let dir = tempfile::tempdir().unwrap();
         let short_log =
             ["--snapshot-catchup-entries=1", "--snapshot-count=1", "--strict-reconfig-check=false"];

@@ -37,7 +37,11 @@ fn a_failed_write_is_returned() {
 fn corruption_is_returned() {
     assert_process_unchanged("host_process::corruption_is_returned", &[], || {
         let (dir, text) = (tempfile::tempdir().unwrap(), "the value ");
-        workload::options().open(&dir).unwrap().put("key", text.repeat(2000)).unwrap();
+        let store = graven::Store::open(&dir).unwrap();
+        store.put("key", text.repeat(2000)).unwrap();
+        // Opening reads the newest records.
+        (0..4).for_each(|_| _ = store.put("newer", "n".repeat(256 << 10)).unwrap());
+        store.close().unwrap();
         let path = dir.path().join("member/db");
         let at = fs::read(&path).unwrap().windows(text.len()).rposition(|found| found == text.as_bytes());
         File::options().write(true).open(&path).unwrap().write_all_at(b"?", at.unwrap() as u64).unwrap();
