@@ -61,7 +61,8 @@ pub use deprecated::{root::*, upkeep};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
 pub use run::{
-    Components, EmbeddedError, EmbeddedServer, Hooks, Removal, Removed, Server, allow_repair, is_failed_start_fatal, log_settings,
+    Components, EmbeddedError, EmbeddedServer, Hooks, Removal, Removed, Server, allow_repair,
+    is_failed_start_fatal, log_settings,
 };
 pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};

@@ -53,6 +53,8 @@ mod store;
 mod view;
 mod watch;
 
+#[cfg(feature = "server")]
+pub use self::server::{Server, ServerError};
 pub use batch::Batch;
 pub use condition::Condition;
 pub use entry::Entry;
@@ -63,8 +65,6 @@ pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use retention::Retention;
-#[cfg(feature = "server")]
-pub use self::server::{Server, ServerError};
 pub use store::Store;
 pub use view::View;
 pub use watch::{Event, Watcher};

@@ -176,11 +176,7 @@ mod tests {
             let mut builder = Frame::build(&mut arena);
             builder.buffer().put_bytes(7, size);
             assert_eq!(builder.finish().len(), PREFIX_BYTES + size);
-            assert!(
-                arena.capacity() <= 64 << 10,
-                "{} bytes after a message of {size}",
-                arena.capacity()
-            );
+            assert!(arena.capacity() <= 64 << 10, "{} bytes after a message of {size}", arena.capacity());
         }
     }
 
