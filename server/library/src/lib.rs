@@ -35,6 +35,7 @@
 
 mod batch;
 mod condition;
+mod directories;
 mod entry;
 mod error;
 mod iter;

@@ -7,6 +7,8 @@
 //! does the replay, so such a database is opened before the log is verified. Any other database file is touched only
 //! afterward. An intact log may have its spare segments rearranged even if its state is rejected.
 
+#![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

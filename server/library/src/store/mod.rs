@@ -16,7 +16,7 @@ use crate::request::ValidRequest;
 use crate::retention::Compactor;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
-use crate::{Batch, Condition, Error, KeyRange, Options, Result, Revision, View, Watcher};
+use crate::{Batch, Condition, Error, KeyRange, Options, Result, Revision, View, Watcher, directories};
 
 /// An open store. Clones share it, and any thread may use it.
 ///
@@ -48,8 +48,9 @@ impl Drop for Shared {
 impl Options {
     /// Like [`Store::open`], with these options.
     pub fn open(&self, dir: impl AsRef<Path>) -> Result<Store> {
-        let options = self.for_member()?;
-        let dir = std::path::absolute(&dir).map_err(|error| Error::io(dir.as_ref().to_owned(), &error))?;
+        let (mut options, dir) = (self.for_member()?, directories::absolute(dir.as_ref())?);
+        options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
+        directories::check_new(&dir, options.wal_dir.as_deref())?;
         let hub = Arc::new(Hub::default());
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
         let compactor = Compactor::new(self.retention, &member);

@@ -162,3 +162,16 @@ fn a_store_with_its_own_log_directory_does_not_open_without_it() {
     assert!(message.contains(dir.path().to_str().unwrap()) && message.contains("log"), "{message}");
     assert_eq!(small().wal_dir(log.path()).open(&dir).unwrap().get("k").unwrap().unwrap(), b"v");
 }
+
+#[test]
+fn a_new_store_neither_takes_the_log_of_another_nor_hides_in_it() {
+    let (dir, log) = (test_support::memory_dir(), test_support::memory_dir());
+    let (first, second) = (dir.path().join("first"), dir.path().join("second"));
+    small().wal_dir(log.path()).open(&first).unwrap().put("k", "v").unwrap();
+    let message = small().wal_dir(log.path()).open(&second).unwrap_err().to_string();
+    assert!(message.contains(&format!("{} holds the log", log.path().display())), "{message}");
+    let message = small().open(first.join("member")).unwrap_err().to_string();
+    assert!(message.contains(&format!("a part of the store in {};", first.display())), "{message}");
+    assert!(!second.exists() && !first.join("member/member").exists());
+    assert!(small().open("").unwrap_err().to_string().contains("the path is empty"));
+}
