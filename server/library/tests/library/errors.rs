@@ -118,7 +118,8 @@ fn a_failed_write_poisons_the_store_and_its_watchers() {
 
 #[test]
 fn corruption_that_any_read_finds_poisons_the_store() {
-    const VALUE: [u8; 40_000] = [b'#'; 40_000];
+    type Read<'a> = &'a dyn Fn(&Store) -> Option<Error>;
+    static VALUE: [u8; 40_000] = [b'#'; 40_000];
     let options = small().member_options(|options| options.scrub_interval = None);
     let (dir, store) = new_store(&options);
     store.put("corrupt", VALUE).unwrap();
@@ -133,7 +134,7 @@ fn corruption_that_any_read_finds_poisons_the_store() {
     fs::write(&database, bytes).unwrap();
 
     let target = test_support::memory_dir();
-    let reads: [&dyn Fn(&Store) -> Option<Error>; 6] = [
+    let reads: [Read<'_>; 6] = [
         &|store| store.get("corrupt").err(),
         &|store| store.view().unwrap().get("corrupt").err(),
         &|store| store.view().unwrap().range(..).find_map(Result::err),
