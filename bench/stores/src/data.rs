@@ -1,0 +1,63 @@
+//! The keys and values, and the checksum of what a store returns.
+
+pub const KEY_BYTES: usize = 48;
+pub const VALUE_BYTES: usize = 256;
+
+pub type Key = [u8; KEY_BYTES];
+pub type Value = [u8; VALUE_BYTES];
+
+/// SplitMix64's output function. Different inputs give different outputs.
+fn mix(input: u64) -> u64 {
+    let x = input.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let x = (x ^ x >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let x = (x ^ x >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ x >> 31
+}
+
+/// The name of a pod in one of 4,096 namespaces. Consecutive numbers give keys in random order.
+pub fn key(number: u64) -> Key {
+    fn hex(digits: &mut [u8], bits: u64) {
+        for (at, digit) in digits.iter_mut().enumerate() {
+            *digit = b"0123456789abcdef"[(bits >> (4 * at) & 15) as usize];
+        }
+    }
+    let mut key = *b"/registry/pods/ns-000/pod-0000000000000000000000";
+    let (unique, other) = (mix(number), mix(mix(number)));
+    hex(&mut key[18..21], other);
+    hex(&mut key[26..42], unique);
+    hex(&mut key[42..], other >> 12);
+    key
+}
+
+/// A key and its value, which does not compress.
+pub fn pair(number: u64) -> (Key, Value) {
+    let mut value = [0; VALUE_BYTES];
+    for (at, word) in value.as_chunks_mut::<8>().0.iter_mut().enumerate() {
+        *word = mix(number * VALUE_BYTES as u64 + at as u64).to_le_bytes();
+    }
+    (key(number), value)
+}
+
+/// An endless sequence of random numbers below `keys`.
+pub fn random_numbers(seed: u64, keys: u64) -> impl Iterator<Item = u64> {
+    (0..).map(move |step| mix(mix(seed).wrapping_add(step)) % keys)
+}
+
+/// The number of values that were read, and a checksum of all their bytes and their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checksum {
+    pub values: u64,
+    sum: u64,
+}
+
+impl Checksum {
+    #[inline]
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        let sum = |bytes: &[u8]| {
+            let words = bytes.as_chunks::<8>().0.iter();
+            words.fold(bytes.len() as u64, |sum, word| sum.wrapping_add(u64::from_le_bytes(*word)))
+        };
+        self.values += 1;
+        self.sum = self.sum.wrapping_mul(31).wrapping_add(sum(key) ^ sum(value));
+    }
+}

@@ -1,0 +1,93 @@
+//! The compared stores behind one interface. Each keeps its default settings unless its file says otherwise.
+
+mod fjall;
+mod graven;
+mod lmdb;
+mod redb;
+mod rocksdb;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::data::{self, Checksum, Key, Value};
+
+/// The size of the cache of a store that does not read through a memory map. It holds ten million keys.
+const CACHE_BYTES: usize = 8 << 30;
+const LOAD_BATCH: usize = 10_000;
+
+pub trait Store: Sync {
+    /// Writes the pairs atomically. They are durable when this returns.
+    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()>;
+
+    /// Reads the value of each key, in one read transaction if the store has those.
+    fn get(&self, keys: &[Key]) -> Result<Checksum>;
+
+    /// Reads up to `length` keys with their values from each start on.
+    fn scan(&self, starts: &[Key], length: usize) -> Result<Checksum>;
+
+    /// Runs all maintenance that the store offers, and closes it.
+    fn maintain(self: Box<Self>) -> Result<()>;
+
+    /// Puts the keys `0..keys`. This is not measured, so a store may do it in its fastest way.
+    fn load(&self, keys: u64) -> Result<()> {
+        for first in (0..keys).step_by(LOAD_BATCH) {
+            self.commit(&(first..keys).take(LOAD_BATCH).map(data::pair).collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    /// Whether background work is pending or running.
+    fn is_busy(&self) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn wait_until_idle(&self) -> Result<()> {
+        while self.is_busy()? {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Kind {
+    Graven,
+    Lmdb,
+    Redb,
+    Fjall,
+    Rocksdb,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Graven => "Graven",
+            Kind::Lmdb => "LMDB",
+            Kind::Redb => "redb",
+            Kind::Fjall => "fjall",
+            Kind::Rocksdb => "RocksDB",
+        }
+    }
+
+    pub fn open(self, dir: &Path) -> Result<Box<dyn Store>> {
+        Ok(match self {
+            Kind::Graven => Box::new(graven::Graven::open(dir)?),
+            Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir)?),
+            Kind::Redb => Box::new(redb::Redb::open(dir)?),
+            Kind::Fjall => Box::new(fjall::Fjall::open(dir)?),
+            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir)?),
+        })
+    }
+
+    /// Creates a store with the keys `0..keys` in an empty directory.
+    pub fn create(self, dir: &Path, keys: u64) -> Result<()> {
+        if self == Kind::Lmdb {
+            return lmdb::Lmdb::create(dir, keys);
+        }
+        let store = self.open(dir)?;
+        store.load(keys)?;
+        store.wait_until_idle()
+    }
+}
