@@ -53,11 +53,12 @@ mod response_writer;
 mod txn;
 mod txn_responses;
 
+pub use auth::AuthApplier;
+pub use divergence::may_have_diverged;
 pub use errors::{ApplyError, InstallError, rejection};
 pub use host::Host;
 pub use inspect::ProposalInspector;
+pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
 pub use received_snapshot::Received;
 pub use response_writer::{ApplyResult, corruption_status};
-#[cfg(feature = "testing")]
-pub use {auth::AuthApplier, divergence::may_have_diverged, lease::stored as stored_leases};
