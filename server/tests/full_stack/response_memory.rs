@@ -214,9 +214,11 @@ fn a_request_waits_beyond_the_request_timeout_until_its_client_leaves() {
     run(|dir| async move {
         let member = Running::start(dir.path());
         fill(&mut client(&member).await, 1000, 100).await;
+        let revision = member.reader.view().revision();
         member.stop();
         let request_timeout = Duration::from_millis(100);
         let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
+        until("the log is replayed", || member.reader.view().revision() == revision).await;
         let budget = budget(&member, 16 * MIB);
         let taken = budget.charge(16 * MIB);
         let request = RangeRequest { serializable: true, ..get("k", "l") };

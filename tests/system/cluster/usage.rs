@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
-use cluster_tests::{Member, Plan};
+use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
 use test_support::{binary, http, poll};
 
@@ -28,7 +28,7 @@ fn report(member: &Member, words: &[&str]) -> Value {
 async fn accounts_add_up_need_no_quorum_and_admit_the_time_that_a_member_missed() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     for member in cluster.iter() {
-        member.client().put("/app/key", "value").await?;
+        eventually("a put", async || Ok(member.client().put("/app/key", "value").await?)).await?;
     }
     cluster.converged().await?;
     let top = report(&cluster[0], &["top", "--cluster", "--window=1h"]);

@@ -52,9 +52,13 @@ async fn only_root_sees_clients_and_prefixes() -> Result<()> {
         .await?;
         assert_eq!(["root at", "/pods", "L3Bv"].map(|name| body.contains(name)), [sees_names; 3], "{body}");
     }
-    let output = doctor(cluster, &[1], &["--user=alice:wrong", "--command-timeout=2m"]).await?;
-    assert!(output.code == 3 && output.stderr.contains("authentication failed"), "{output:?}");
-    Ok(())
+    // A login needs a leader.
+    eventually("a wrong password is rejected", async || {
+        let output = doctor(cluster, &[1], &["--user=alice:wrong", "--command-timeout=2m"]).await?;
+        ensure!(output.code == 3 && output.stderr.contains("authentication failed"), "{output:?}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test]

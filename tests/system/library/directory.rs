@@ -187,7 +187,12 @@ async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Resu
         serializable: true,
         ..Default::default()
     };
-    assert_eq!(cluster[new].client().kv().range(all).await?.into_inner().count as usize, batch.len() - 1);
+    eventually("the learner has applied the write", async || {
+        let count = cluster[new].client().kv().range(all.clone()).await?.into_inner().count;
+        ensure!(count as usize == batch.len() - 1, "it has {count} keys");
+        Ok(())
+    })
+    .await?;
     cluster.close();
     Ok(())
 }

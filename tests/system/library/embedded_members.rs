@@ -8,8 +8,7 @@ use graven::{Server, ServerError};
 use test_support::{Port, TIMEOUT, http, wait_until};
 
 use super::embedded::{address, block_on, corrupt, data_dir, in_own_process};
-
-const NO_FLAGS: [&str; 0] = [];
+use crate::member::LONG_TIMEOUTS;
 
 fn put(server: &Server, key: &str, value: &str) {
     block_on(async {
@@ -74,7 +73,10 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let short_log =
             ["--snapshot-catchup-entries=1", "--snapshot-count=1", "--strict-reconfig-check=false"];
-        let start = || Server::start_with([&[&*data_dir(dir.path())], &short_log[..]].concat()).unwrap();
+        // Membership changes are not retried, so a stall must not cause an election.
+        let start = || {
+            Server::start_with([&[&*data_dir(dir.path()), LONG_TIMEOUTS], &short_log[..]].concat()).unwrap()
+        };
         let first = start();
         (0..10).for_each(|n| put(&first, "key", &n.to_string()));
         first.stop().unwrap();
@@ -90,7 +92,7 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
         let error = first.add_member([data_dir(dir.path())]);
         assert!(matches!(error, Err(ServerError::Flags(_))), "{error:?}");
 
-        let second = first.add_member(NO_FLAGS).unwrap();
+        let second = first.add_member([LONG_TIMEOUTS]).unwrap();
         assert_value(&second, "key", "9");
         let metrics = http::get(address(&second), "/metrics").unwrap().body;
         assert!(

@@ -56,10 +56,12 @@ async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
         let mut request =
             tonic::Request::new(tokio_stream::once(create.clone()).chain(tokio_stream::pending()));
         request.metadata_mut().insert("hasleader", "true".parse()?);
-        Ok(client.watch().watch(request).await?.into_inner())
+        let mut responses = client.watch().watch(request).await?.into_inner();
+        // During an election, the proxy accepts the stream and then ends it.
+        assert!(responses.message().await?.unwrap().created);
+        Ok(responses)
     };
     let mut responses = eventually("a watch", open).await?;
-    assert!(responses.message().await?.unwrap().created);
     cluster[0].kill()?;
     cluster[1].kill()?;
     assert_eq!(responses.message().await.unwrap_err().message(), "etcdserver: no leader");

@@ -125,9 +125,15 @@ async fn a_proxy_renews_its_registration_and_restores_a_lost_one() -> Result<()>
         let found = setup.direct.kv().range(key.clone()).await?.into_inner().kvs;
         found.first().map(|kv| kv.lease).ok_or(anyhow::anyhow!("not registered"))
     };
-    let id = eventually("it registers", &lease).await?;
+    eventually("it registers", &lease).await?;
     until("it renews", async || Ok(setup.member_requests("LeaseKeepAlive") > 0)).await?;
-    setup.direct.lease().lease_revoke(api::etcdserverpb::LeaseRevokeRequest { id }).await?;
+    // On a busy machine the lease may expire first, and the proxy then registers with another one.
+    let id = eventually("its lease is revoked", async || {
+        let id = lease().await?;
+        setup.direct.lease().lease_revoke(api::etcdserverpb::LeaseRevokeRequest { id }).await?;
+        Ok(id)
+    })
+    .await?;
     assert_ne!(eventually("it registers again", &lease).await?, id);
     Ok(())
 }
