@@ -66,7 +66,9 @@ class ControlPlane:
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
         os.environ.update(KUBECONFIG=config, HOME=str(directory), NO_PROXY="*", no_proxy="*")
 
-        programs.start("the API server's store", [str(graven), "--data-dir", str(directory / "store")])
+        # The election timeout raises the request timeout, for a busy disk.
+        programs.start("the API server's store",
+                       [str(graven), "--data-dir", str(directory / "store"), "--election-timeout=15000"])
         programs.start("the API server", [
             "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--bind-address={ADDRESS}",
             f"--secure-port={PORT}",

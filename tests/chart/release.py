@@ -17,6 +17,7 @@ from kubelet import Kubelet, Pod
 from manifests import CHART
 
 NAME = "graven"
+ELECTION_ERRORS = re.compile("etcdserver: (leader changed|no leader|request timed out)")
 
 
 class Release:
@@ -131,7 +132,17 @@ class Release:
         return self.wait(f"there are {count} voters", voters)
 
     def ctl(self, ordinal: int, *args: str) -> str:
-        return self.pod(ordinal).exec("gravenctl", "--dial-timeout=60s", "--command-timeout=60s", *args)
+        """The command must be idempotent: it is retried if an election interrupts it, as on a busy machine."""
+        def attempt() -> list[str]:
+            try:
+                return [self.pod(ordinal).exec("gravenctl", "--dial-timeout=60s", "--command-timeout=60s", *args)]
+            except AssertionError as error:
+                if not ELECTION_ERRORS.search(str(error)):
+                    raise
+                self.step(f"retrying {error}")
+                return []
+
+        return self.wait(f"gravenctl {' '.join(args)} succeeds", attempt)[0]
 
     def expect_waiting(self, ordinal: int, reason: str) -> None:
         pod = self.pod(ordinal)

@@ -18,12 +18,19 @@ TIMEOUT = 120
 PASTED = "pasted: "
 
 # What systemd gives to every service. No leader may change on a busy machine, because the procedures do not retry.
-SERVICE_VARIABLES = "ETCD_ELECTION_TIMEOUT=3000\nETCD_DISK_STALL_WARNING=0\nETCD_WAL_SEGMENT_BYTES=3276800\n"
+SERVICE_VARIABLES = "ETCD_ELECTION_TIMEOUT=6000\nETCD_DISK_STALL_WARNING=0\nETCD_WAL_SEGMENT_BYTES=3276800\n"
 
 # An interactive shell reads the block as if it was pasted. Unlike a person's, it exits at the first command that fails,
 # also within an && list, and it keeps its variables, functions and directory in a file for the next block.
+# gravenctl gets a longer default timeout, for a busy machine. It rejects the variable together with the flag.
 SHELL_RC = """
 PS1= PS2= HISTFILE=
+gravenctl() {
+    case "$*" in
+        *--command-timeout*) command gravenctl "$@" ;;
+        *) ETCDCTL_COMMAND_TIMEOUT=15s command gravenctl "$@" ;;
+    esac
+}
 source ~/shell-state
 trap '{ declare -p $(compgen -v | grep -vxFf ~/shell-builtins); declare -f; echo "cd $PWD"; } >~/shell-state' EXIT
 PROMPT_COMMAND='status=$?; [ $status = 0 ] || exit $status'

@@ -31,7 +31,8 @@ def url_of(page):
 
 class Browser:
     def __init__(self, program):
-        self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-")
+        # The browser's child processes may still write there after it has exited.
+        self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-", ignore_cleanup_errors=True)
         requests_read, self.requests = os.pipe()
         self.responses, responses_write = os.pipe()
 

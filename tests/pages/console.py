@@ -26,7 +26,7 @@ SECRET = "/registry/secrets/shop/db"
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)<&sol;script>"
 SEED = 1
 # Every request counts as slow. Elections are rare on a busy machine.
-FLAGS = "--warning-apply-duration=1us --warning-unary-request-duration=1us --election-timeout=3000"
+FLAGS = "--warning-apply-duration=1us --warning-unary-request-duration=1us --election-timeout=6000"
 
 
 def key_route(key, more=""):
@@ -51,6 +51,37 @@ def fill(member):
     put(member, {"/config/limits": '{"max":12345678901234567890,"tags":["a"],"none":{}}', "/config/raw": b"\x00\xffA"})
 
 
+def select_oldest_version(tab):
+    """Until the page is drawn again, its other links lack the revision."""
+    tab.click("#history tr:last-child a")
+    tab.wait("$('#history tr:last-child a[aria-current]')")
+
+
+def search_two_pages(tab, route):
+    """Returns the text of the first page. Repeats the search if the member's time budget has cut a response short."""
+    def searches():
+        return sum(request["url"].endswith("/search") for request in tab.requests())
+
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while True:
+        before = searches()
+        tab.go(route)
+        first = tab.wait("$('#more') && text('#results')")
+        tab.click("#more")
+        tab.wait("$('#more')")
+        if searches() - before == 2:
+            return first
+        assert time.monotonic() < deadline, f"two pages took {searches() - before} requests"
+        tab.go("#/keys")
+
+
+def go_back_to_change(tab, text):
+    """Follows the link to earlier changes if the member's time budget has ended the list before this text."""
+    earlier = "[...document.querySelectorAll('#changes a.button')].find(link => link.textContent == 'Earlier')?.hash"
+    while (route := tab.wait(f"text('#changes').includes({json.dumps(text)}) || {earlier}")) is not True:
+        tab.go(route)
+
+
 def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait("texts('#members tbody tr').length == 3 && texts('#members .badge.accent').join() == 'leader'")
     tab.wait_for_text("#members", "<s>graven-0", "<s>graven-2", "this member", "of 2.00 GiB", "3 of 3 members responding")
@@ -70,7 +101,7 @@ def test_a_value_is_shown_in_its_forms_with_its_history(tab, _):
     tab.wait_for_text("#lines", '"release": "two"')
     tab.click("#value a", "Differences")
     tab.wait("text('del').trim() == '\"release\": \"one\"' && text('ins').trim() == '\"release\": \"two\"'")
-    tab.click("#history tr:last-child a")
+    select_oldest_version(tab)
     tab.click("#value a", "Value")
     tab.wait_for_text("#lines", '"release": "one"')
     tab.wait("/\\d\\d:\\d\\d:\\d\\d/.test(text('#history'))")
@@ -107,7 +138,7 @@ def test_the_keyboard_reaches_a_key_and_its_link_leads_there(tab, members):
     tab.wait_for_text("#lines", "two")
     tab.press("ArrowLeft", "ArrowLeft")
     tab.wait("!text('#tree').includes('web-1') && document.activeElement.title == '/registry/pods/shop/'")
-    tab.click("#history tr:last-child a")
+    select_oldest_version(tab)
     tab.click("#value a", "Hex")
     tab.wait_for_text("#lines", "6b 38 73 00", "one")
     route, lines = tab.route(), tab.texts("#lines")
@@ -131,9 +162,7 @@ def test_long_lists_come_in_pages(tab, _):
     tab.wait("texts('#tree [title*=event-]').length == 250 && !$('#tree button')")
     tab.go("#/keys?filter=/registry/events/shop/event-24")
     tab.wait("texts('#tree a').length == 10 && text('#tree a').startsWith('event-240')")
-    tab.go("#/keys?prefix=/registry/events/&search=NEEDLE")
-    tab.wait_for_text("#results", "50 found in 50 of 250 keys")
-    tab.click("#more")
+    assert "50 found in 50 of 250 keys" in search_two_pages(tab, "#/keys?prefix=/registry/events/&search=NEEDLE")
     tab.wait("texts('#results li').length == 100 && texts('#results mark')[0] == 'Needle'")
 
 
@@ -209,6 +238,8 @@ def test_secrets_are_hidden_until_asked_for(tab, _):
         ("#/keys?search=password", "#results", "Nothing matches"),
     ]:
         tab.go(route)
+        if place == "#changes":
+            go_back_to_change(tab, text)
         tab.wait_for_text(place, text)
         tab.wait_until_loaded()
         assert "hunter" not in tab.browser.evaluate("document.body.outerHTML"), route

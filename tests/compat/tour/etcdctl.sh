@@ -141,14 +141,20 @@ expect_error "failed to revoke lease (etcdserver: requested lease not found)" le
 expect_output "lease $lease already expired" lease timetolive "$lease"
 expect_equal "revision after the revoke" "$((R + 13))" "$(revision)"
 
-# The lease must last until the next etcdctl has started and sent its put.
-granted=$(etcdctl lease grant 5)
-[[ $granted =~ ^lease\ ([0-9a-f]+)\ granted\ with\ TTL\(5s\)$ ]] || die "lease grant printed '$granted'"
-lease=${BASH_REMATCH[1]}
-expect_output "OK" put tour/short 1 --lease="$lease" # R+14
+# On a busy machine the lease may expire before the put. That changes no revision, so the tour takes another lease.
+deadline=$((SECONDS + 60))
+while true; do
+	granted=$(etcdctl lease grant 2)
+	[[ $granted =~ ^lease\ ([0-9a-f]+)\ granted\ with\ TTL\(2s\)$ ]] || die "lease grant printed '$granted'"
+	lease=${BASH_REMATCH[1]}
+	written=$(etcdctl put tour/short 1 --lease="$lease" 2>"$work/err") && break # R+14
+	grep -q "requested lease not found" "$work/err" && [ "$SECONDS" -lt "$deadline" ] ||
+		die "a put with a short lease failed: $(cat "$work/err")"
+done
+expect_equal "a put with a short lease" "OK" "$written"
 deadline=$((SECONDS + 60))
 while [ -n "$(etcdctl get tour/short)" ]; do # expiry at R+15
-	[ "$SECONDS" -lt "$deadline" ] || die "lease $lease with a TTL of 5 s did not expire in 60 s"
+	[ "$SECONDS" -lt "$deadline" ] || die "lease $lease with a TTL of 2 s did not expire in 60 s"
 done
 expect_equal "revision after the expiry" "$((R + 15))" "$(revision)"
 
