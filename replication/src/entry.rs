@@ -57,6 +57,10 @@ impl Entry {
     pub(crate) fn size(&self) -> usize {
         self.data.len() + ENTRY_OVERHEAD
     }
+
+    pub(crate) fn is_membership_change(&self) -> bool {
+        matches!(self.kind, EntryKind::Membership | EntryKind::FormerMembership)
+    }
 }
 
 pub(crate) fn to_wal(entry: Entry) -> wal::Entry {

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use rustix::fs::Access;
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::outputs::check_outputs;
 use crate::units::bytes;
-use crate::work_dir::{free_bytes, in_memory};
+use crate::work_dir::{free_bytes, in_memory, usage};
 
 /// Space to leave free, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -81,8 +81,4 @@ pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
 /// Checks that an output file is writable, so that a long measurement does not fail at its end.
 pub fn check_output(option: &str, path: &Path) -> Result<()> {
     check_outputs([(option, Some(path))])
-}
-
-fn usage(path: &Path, what: &str) -> Error {
-    Error::Usage(format!("{} {what}", path.display()))
 }

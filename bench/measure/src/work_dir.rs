@@ -150,7 +150,7 @@ fn lock(mark: &File) -> io::Result<()> {
     Ok(flock(mark, FlockOperation::NonBlockingLockExclusive)?)
 }
 
-fn usage(path: &Path, what: &str) -> Error {
+pub(crate) fn usage(path: &Path, what: &str) -> Error {
     Error::Usage(format!("{} {what}", path.display()))
 }
 

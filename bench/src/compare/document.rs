@@ -38,7 +38,7 @@ pub(crate) struct Document {
     /// In command-line order. Ratios are relative to the first.
     pub(super) servers: Vec<Server>,
     /// All turns, in chronological order.
-    pub(super) turns: Vec<Turn>,
+    pub(super) turns: Vec<RoundResult>,
     /// A warning about durability, if there is one.
     pub(super) complaint: Option<String>,
 }
@@ -133,7 +133,7 @@ pub(super) struct KindLatency {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Turn {
+pub(super) struct RoundResult {
     pub(super) round: u32,
     pub(super) server: String,
     pub(super) before: Probe,
@@ -206,7 +206,7 @@ impl KindSample {
     }
 }
 
-impl Turn {
+impl RoundResult {
     /// The time of one sync: the mean of the probes before and after the turn, in microseconds.
     pub(super) fn sync_us(&self) -> f64 {
         self.before.p50_us.midpoint(self.after.p50_us)

@@ -30,7 +30,7 @@ pub(crate) use arguments::Arguments;
 use command::{Command, check_dir};
 use disks::Disks;
 pub(crate) use document::{Document, KIND};
-use document::{Load, Sample, Server, Settings, Turn, load_of};
+use document::{Load, RoundResult, Sample, Server, Settings, load_of};
 use measure::machine::WriteCache;
 use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
 use placement::ClientsAt;
@@ -193,7 +193,7 @@ fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Re
 fn measure_all(
     rounds: &mut Rounds<'_>,
     commands: &[Command],
-    turns: &mut Vec<Turn>,
+    turns: &mut Vec<RoundResult>,
     versions: &mut [String],
 ) -> Result<()> {
     for round in 0..rounds.arguments.rounds {
@@ -227,7 +227,7 @@ fn measure_all(
 }
 
 /// The median sync time of each member's disk.
-fn member_sync_us(turns: &[Turn]) -> Vec<f64> {
+fn member_sync_us(turns: &[RoundResult]) -> Vec<f64> {
     let members = turns.first().map_or(0, |turn| turn.member_probes.len());
     let times =
         |member: usize| turns.iter().map(|turn| turn.member_probes[member].p50_us).collect::<Vec<_>>();
@@ -237,16 +237,16 @@ fn member_sync_us(turns: &[Turn]) -> Vec<f64> {
 fn servers(
     commands: &[Command],
     versions: &[String],
-    turns: &[Turn],
+    turns: &[RoundResult],
     cache: WriteCache,
     fastest_us: f64,
 ) -> Vec<Server> {
     let mut servers: Vec<Server> = Vec::new();
     for (command, version) in commands.iter().zip(versions) {
         let own = || turns.iter().filter(|turn| turn.server == command.name);
-        let quiet: Vec<&Turn> = own().filter(|turn| !turn.moved).collect();
+        let quiet: Vec<&RoundResult> = own().filter(|turn| !turn.moved).collect();
         let is_disturbed = quiet.is_empty();
-        let counted: Vec<&Turn> = if is_disturbed { own().collect() } else { quiet };
+        let counted: Vec<&RoundResult> = if is_disturbed { own().collect() } else { quiet };
         let parity: Vec<parity::ParitySample> = own().flat_map(|turn| turn.parity.iter().copied()).collect();
         let mut loads: Vec<Load> = Vec::new();
         for at in 0..counted[0].samples.len() {

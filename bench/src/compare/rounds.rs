@@ -14,7 +14,7 @@ use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::certificates;
 use super::command::{Command, Substitutions};
 use super::disks::{Disks, quorum_probe};
-use super::document::{KindSample, Placement, Sample, Turn};
+use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::parity::ParitySample;
 use super::placement::all_except;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
@@ -43,7 +43,7 @@ pub(super) struct Rounds<'a> {
 
 impl Rounds<'_> {
     /// Measures one server in a new directory. Also returns the version that it reports.
-    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(Turn, String)> {
+    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, String)> {
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("parity and fill"));
@@ -72,7 +72,17 @@ impl Rounds<'_> {
         let moved = before.differs_from(&after);
         let server = command.name.clone();
         Ok((
-            Turn { round, server, before, after, member_probes, moved, dropped: false, parity, samples },
+            RoundResult {
+                round,
+                server,
+                before,
+                after,
+                member_probes,
+                moved,
+                dropped: false,
+                parity,
+                samples,
+            },
             version,
         ))
     }

@@ -45,7 +45,7 @@ impl<'t> CopyingCursor<'t> {
         if !page.is_none() {
             self.descend(ExpectedPage { page, checksum, bucket: self.bucket.bucket.0, level }, key)?;
         }
-        self.settle()
+        self.load_current()
     }
 
     /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
@@ -53,7 +53,7 @@ impl<'t> CopyingCursor<'t> {
         if let Some(leaf) = self.frames.last_mut() {
             leaf.index += 1;
         }
-        self.settle()
+        self.load_current()
     }
 
     /// The current key; empty if unpositioned.
@@ -103,7 +103,7 @@ impl<'t> CopyingCursor<'t> {
     }
 
     /// Moves on to the next leaf if the position is at the end of one, and builds the key.
-    fn settle(&mut self) -> Result<bool, Error> {
+    fn load_current(&mut self) -> Result<bool, Error> {
         self.key.clear();
         self.run.clear();
         while let Some(frame) = self.frames.last() {

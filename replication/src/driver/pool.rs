@@ -223,7 +223,7 @@ impl<S: ReplicatedState> Pool<S> {
 }
 
 /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
-/// delays nobody.
+/// delays no request.
 fn take_jobs<S: ReplicatedState>(core: &mut RaftCore<S>, is_postponed: &mut bool) -> Result<Jobs<S>, Error> {
     if core.can_install() {
         core.install_snapshot()?;

@@ -160,7 +160,7 @@ impl MemoryLog {
         self.packed = self.before.index + end as u64;
     }
 
-    /// If the kernel refuses the mapping, the entries stay where they are.
+    /// If the kernel rejects the mapping, the entries stay where they are.
     fn pack_block(&mut self, positions: Range<usize>) {
         let bytes = self.entries.range(positions.clone()).map(|entry| entry.data.len()).sum();
         let Ok(mut block) = MmapMut::map_anon(bytes) else { return };

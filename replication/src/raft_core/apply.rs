@@ -87,10 +87,6 @@ impl<T> ApplyQueue<T> {
     }
 }
 
-pub(super) fn is_change(entry: &Entry) -> bool {
-    matches!(entry.kind, EntryKind::Membership | EntryKind::FormerMembership)
-}
-
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn on_leadership_change(&mut self, leadership: Leadership) {
         if !leadership.is_leader {
@@ -116,7 +112,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn is_applicable(&self, entry: &Entry) -> bool {
-        !is_change(entry) || self.storage.durable_output() >= self.apply.change_barrier
+        !entry.is_membership_change() || self.storage.durable_output() >= self.apply.change_barrier
     }
 
     /// The first index and the number of the entries that may be applied while they are being written. They must be
@@ -180,7 +176,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         batch.change = change;
         let (mut bytes, last) = (u64::from(batch.change.is_some()), only_up_to.unwrap_or(u64::MAX));
         while bytes < self.limits.committed_bytes_per_turn.max(1)
-            && let Some(entry) = self.apply.pop_if(|entry| !is_change(entry) && entry.index <= last)
+            && let Some(entry) =
+                self.apply.pop_if(|entry| !entry.is_membership_change() && entry.index <= last)
         {
             bytes += entry.data.len() as u64;
             let ticket = self.take_ticket(&entry, None);
@@ -233,7 +230,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Applies the next entry to raft if it is a membership change. The state has all earlier entries.
     fn take_change(&mut self) -> Result<Option<AppliedChange<S::Ticket>>, Error> {
         let is_due = self.apply.committed.front().is_some_and(|entry| self.is_applicable(entry));
-        let Some(entry) = self.apply.pop_if(|entry| is_due && is_change(entry)) else { return Ok(None) };
+        let Some(entry) = self.apply.pop_if(|entry| is_due && entry.is_membership_change()) else {
+            return Ok(None);
+        };
         let change = match entry.kind {
             EntryKind::FormerMembership => format_v1::decode_change(&entry.data)?,
             _ => MembershipChange::decode(&entry.data)?,

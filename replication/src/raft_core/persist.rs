@@ -3,7 +3,6 @@
 use std::mem;
 
 use super::RaftCore;
-use super::apply::is_change;
 use crate::error::Error;
 use crate::node::ready::Output;
 use crate::state_machine::ReplicatedState;
@@ -58,7 +57,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         let must_be_stored =
             self.storage.is_blocked() || self.storage.is_out_of_space() || self.node.is_recovering();
         if count > 0 && self.state.is_detached() && !must_be_stored {
-            self.apply.extend(self.node.read_entries(next, count).take_while(|entry| !is_change(entry)));
+            self.apply.extend(
+                self.node.read_entries(next, count).take_while(|entry| !entry.is_membership_change()),
+            );
         }
     }
 

@@ -12,7 +12,7 @@ pub(crate) struct State<S: ReplicatedState> {
     stage: Option<Box<ApplyStage<S>>>,
     /// Without it, the stage runs under raft's lock, so a step always finds it here.
     detached: Option<Box<dyn Detached<S::Ticket>>>,
-    /// The state machine's answers after its last batch.
+    /// The state machine's results after its last batch.
     pub(super) is_memory_full: bool,
     pub(super) is_memory_exhausted: bool,
     pub(super) memory_left_on_full_disk: Option<u64>,

@@ -31,7 +31,8 @@ impl LogOpener {
             let wal::SegmentContent::Frames { frames, .. } = segment.content else { return };
             let entries = frames.into_iter().flat_map(|frame| frame.entries);
             // The replay reports an entry of an unknown kind.
-            let changes = entries.filter_map(|entry| from_wal(entry).ok()).filter(is_change);
+            let changes =
+                entries.filter_map(|entry| from_wal(entry).ok()).filter(Entry::is_membership_change);
             found.extend(changes.map(|entry| (entry.index, entry)));
         })?;
         let summary = walked.verdict?;
@@ -44,12 +45,12 @@ impl LogOpener {
 impl Log {
     /// The changes after the index `applied`, in order.
     pub fn membership_changes(&self, applied: u64) -> Result<Vec<LoggedChange>, Error> {
-        decode(self.entries.iter().filter(|entry| is_change(entry)), applied, self.hard_state.commit)
+        decode(
+            self.entries.iter().filter(|entry| entry.is_membership_change()),
+            applied,
+            self.hard_state.commit,
+        )
     }
-}
-
-fn is_change(entry: &Entry) -> bool {
-    matches!(entry.kind, EntryKind::Membership | EntryKind::FormerMembership)
 }
 
 fn decode<'a>(

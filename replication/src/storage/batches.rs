@@ -128,12 +128,12 @@ impl Batches {
         for _ in 0..count {
             let batch = self.batches.pop_front().expect("the log completes only started batches");
             (self.started, self.bytes) = (self.started - 1, self.bytes - batch.bytes);
-            fault!(Mutant::TruncatedWriteBelieved, self.believe_up_to(batch.last_index()));
+            fault!(Mutant::TruncatedWriteBelieved, self.mark_durable_up_to(batch.last_index()));
         }
     }
 
-    /// A planted fault: takes the batches that replace entries up to `index` for durable.
-    fn believe_up_to(&mut self, index: Option<u64>) {
+    /// A planted fault: treats the batches that replace entries up to `index` as durable.
+    fn mark_durable_up_to(&mut self, index: Option<u64>) {
         let replaces = |batch: &Batch| batch.entries.first().is_some_and(|first| Some(first.index) <= index);
         let Some(last) = self.batches.iter().rposition(replaces) else { return };
         let after = self.batches.get(last + 1).map_or(self.last_output + 1, |batch| batch.output);

@@ -359,7 +359,7 @@ impl Storage {
         known.map(|(_, succeeded)| *succeeded)
     }
 
-    /// Call it after each step. The answers stay while a request that needs several is in progress.
+    /// Call it after each step. The results are kept while a request that needs several is in progress.
     pub(crate) fn forget_reservations(&mut self) {
         if self.task.is_none() && self.wal.is_some() {
             self.reservations.clear();

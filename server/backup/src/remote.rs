@@ -166,7 +166,7 @@ impl Remote {
         })
     }
 
-    /// Returns the number of deleted objects, and the first error. Continues after a batch that was refused in part.
+    /// Returns the number of deleted objects, and the first error. Continues after a batch that was rejected in part.
     pub(crate) fn delete(&self, names: &[String]) -> (usize, Result<()>) {
         let (mut deleted, mut result) = (0, Ok(()));
         for batch in names.chunks(DELETE_BATCH) {

@@ -34,7 +34,7 @@ pub(crate) fn delete_expired(
         catalog.complete().rfind(has_expired).map_or_else(Point::default, |checkpoint| checkpoint.at);
     let history = &catalog.history;
     let superseded = catalog.superseded(store_now.plus(-micros(SUPERSEDED_RETENTION)));
-    // A bucket with a lock refuses this for days, which does no harm.
+    // A bucket with a lock rejects this for days, which does no harm.
     match remote.delete(&superseded) {
         (objects, Ok(())) if objects > 0 => {
             debug!(history, objects, "deleted superseded heads of the backup")

@@ -1,6 +1,7 @@
 //! Encodes puts and deletes as etcd's requests. The generated types own their bytes, which would cost another copy.
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use state::wire::bytes_len;
 
 // Fields of TxnRequest.
 pub(crate) const COMPARE: u32 = 1;
@@ -52,7 +53,7 @@ impl Operation<'_> {
 
     /// The length as an element of `TxnRequest::success`.
     pub(crate) fn txn_len(self) -> usize {
-        delimited_len(delimited_len(self.request_len()))
+        bytes_len(bytes_len(self.request_len()))
     }
 
     pub(crate) fn encode_in_txn(self, out: &mut Vec<u8>) {
@@ -61,19 +62,15 @@ impl Operation<'_> {
             Operation::Delete { .. } => REQUEST_DELETE_RANGE,
         };
         let length = self.request_len();
-        begin_field(SUCCESS, delimited_len(length), out);
+        begin_field(SUCCESS, bytes_len(length), out);
         begin_field(field, length, out);
         self.encode_request(out);
     }
 }
 
-fn delimited_len(contents: usize) -> usize {
-    1 + encoded_len_varint(contents as u64) + contents
-}
-
 /// An empty field is omitted, as in proto3.
 fn field_len(contents: usize) -> usize {
-    if contents == 0 { 0 } else { delimited_len(contents) }
+    if contents == 0 { 0 } else { bytes_len(contents) }
 }
 
 fn encode_field(field: u32, contents: &[u8], out: &mut Vec<u8>) {

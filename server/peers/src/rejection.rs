@@ -76,7 +76,7 @@ pub(crate) enum Topic {
     /// A TLS handshake with the peer failed, on either side.
     Tls,
     /// The peer responded with an error.
-    Refused,
+    ErrorResponse,
     /// The peer belongs to another cluster, or has an incompatible version.
     Ignored,
     Probe,

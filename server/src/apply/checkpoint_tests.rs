@@ -9,7 +9,7 @@ use fake_disk::FailingFile;
 use prost::Message;
 use replication::Maintain;
 
-use super::rig::Rig;
+use super::test_fixture::Fixture;
 use super::tests::{put, read};
 use crate::kv::Operation;
 use crate::maintenance::CheckpointPolicy;
@@ -17,23 +17,23 @@ use crate::maintenance::CheckpointPolicy;
 /// A compaction changes pages without a log entry and is checkpointed too. After that there is nothing to write.
 #[test]
 fn an_idle_member_checkpoints_once() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for value in ["1", "2"] {
-        rig.done::<PutResponse>(Operation::Put, &put("a", value));
+        fixture.done::<PutResponse>(Operation::Put, &put("a", value));
     }
     let minute = CheckpointPolicy::default().interval;
-    let stored = |rig: &mut Rig| {
-        rig.pass(minute);
-        rig.machine.store().is_checkpointed()
+    let stored = |fixture: &mut Fixture| {
+        fixture.pass(minute);
+        fixture.machine.store().is_checkpointed()
     };
-    rig.maintain_until(stored);
+    fixture.maintain_until(stored);
     let compaction = CompactionRequest { revision: 3, physical: false };
-    rig.propose(Operation::Compaction, &compaction).expect("a response").expect("success");
-    rig.maintain_until(|rig| !rig.machine.store().compaction_pending() && stored(rig));
+    fixture.propose(Operation::Compaction, &compaction).expect("a response").expect("success");
+    fixture.maintain_until(|fixture| !fixture.machine.store().compaction_pending() && stored(fixture));
     for _ in 0..10 {
-        rig.pass(minute);
-        rig.machine.run_maintenance();
-        assert!(rig.machine.store().is_checkpointed(), "nothing has changed, and a checkpoint has begun");
+        fixture.pass(minute);
+        fixture.machine.run_maintenance();
+        assert!(fixture.machine.store().is_checkpointed(), "nothing has changed, and a checkpoint has begun");
     }
 }
 
@@ -42,15 +42,15 @@ fn a_stop_checkpoints_everything_unless_the_disk_is_full() {
     for (max_bytes, is_complete) in [(u64::MAX, true), (0, false)] {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let mut rig = Rig::over(file.clone(), dir, CheckpointPolicy::default());
+        let mut fixture = Fixture::over(file.clone(), dir, CheckpointPolicy::default());
         file.max_bytes.store(max_bytes, Ordering::Relaxed);
-        rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
+        fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
         // Another checkpoint is in progress.
-        rig.pass(CheckpointPolicy::default().interval);
-        rig.machine.run_maintenance();
-        rig.done::<PutResponse>(Operation::Put, &put("b", "2"));
-        rig.machine.checkpoint_before_stop().unwrap();
-        assert_eq!(rig.reopen().view().revision(), if is_complete { 3 } else { 1 });
+        fixture.pass(CheckpointPolicy::default().interval);
+        fixture.machine.run_maintenance();
+        fixture.done::<PutResponse>(Operation::Put, &put("b", "2"));
+        fixture.machine.checkpoint_before_stop().unwrap();
+        assert_eq!(fixture.reopen().view().revision(), if is_complete { 3 } else { 1 });
     }
 }
 
@@ -61,15 +61,15 @@ fn a_checkpoint_reports_a_full_disk() {
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
     let policy =
         CheckpointPolicy { dirty_bytes: 1 << 20, spacing: Duration::ZERO, ..CheckpointPolicy::default() };
-    let mut rig = Rig::over(file.clone(), dir, policy);
+    let mut fixture = Fixture::over(file.clone(), dir, policy);
     file.max_bytes.store(0, Ordering::Relaxed);
     let value = "v".repeat(1 << 20);
     for key in ["a", "b", "c"] {
-        rig.done::<PutResponse>(Operation::Put, &put(key, &value));
+        fixture.done::<PutResponse>(Operation::Put, &put(key, &value));
     }
     let started = Instant::now();
     loop {
-        let maintenance = rig.machine.run_maintenance();
+        let maintenance = fixture.machine.run_maintenance();
         assert_eq!(maintenance.release_before, None, "nothing was stored");
         if maintenance.short_of_space {
             break;
@@ -79,8 +79,8 @@ fn a_checkpoint_reports_a_full_disk() {
     }
     file.max_bytes.store(u64::MAX, Ordering::Relaxed);
     // Advance to the retry.
-    rig.pass(Duration::from_secs(1));
-    rig.maintain_until(|rig| rig.machine.store().durable_applied().index == rig.at.index);
+    fixture.pass(Duration::from_secs(1));
+    fixture.maintain_until(|fixture| fixture.machine.store().durable_applied().index == fixture.at.index);
 }
 
 /// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
@@ -90,37 +90,37 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
     let dir = tempfile::tempdir().unwrap();
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
     let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
-    let mut rig = Rig::over(file.clone(), dir, policy);
+    let mut fixture = Fixture::over(file.clone(), dir, policy);
     let value = "v".repeat(4 << 10);
     for key in 0..32 << 10 {
-        rig.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
+        fixture.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
         if key % 256 == 255 {
-            rig.end_batch();
-            rig.machine.run_maintenance();
+            fixture.end_batch();
+            fixture.machine.run_maintenance();
         }
     }
     // A quarter of each extent stays: 32 of 128 MiB.
     for key in (0..32 << 10).filter(|key| key % 4 != 0) {
         let request = DeleteRangeRequest { key: format!("{key:05}").into(), ..Default::default() };
-        rig.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
+        fixture.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
     }
-    rig.end_batch();
-    let stored = |rig: &mut Rig| {
-        rig.pass(Duration::from_millis(100));
-        rig.machine.store().durable_applied().index == rig.at.index
+    fixture.end_batch();
+    let stored = |fixture: &mut Fixture| {
+        fixture.pass(Duration::from_millis(100));
+        fixture.machine.store().durable_applied().index == fixture.at.index
     };
-    rig.maintain_until(stored);
-    let revision = rig.view().revision();
-    file.max_bytes.store(rig.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
-    let response = rig.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
+    fixture.maintain_until(stored);
+    let revision = fixture.view().revision();
+    file.max_bytes.store(fixture.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
+    let response = fixture.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
     response.expect("a response").expect("success");
-    rig.maintain_until(|rig| {
-        rig.pass(Duration::from_millis(10));
-        !rig.machine.store().compaction_pending() && rig.machine.store().is_checkpointed()
+    fixture.maintain_until(|fixture| {
+        fixture.pass(Duration::from_millis(10));
+        !fixture.machine.store().compaction_pending() && fixture.machine.store().is_checkpointed()
     });
-    let sizes = rig.machine.store().sizes();
+    let sizes = fixture.machine.store().sizes();
     assert!(sizes.in_use_bytes < 48 << 20, "{sizes:?}");
     let all =
         RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..Default::default() };
-    assert_eq!(read(&rig, &all).count, 8 << 10);
+    assert_eq!(read(&fixture, &all).count, 8 << 10);
 }

@@ -13,20 +13,20 @@ use prost::Message;
 use replication::{Apply, Inspect, MembershipChange, MembershipKind};
 
 use super::Ticket;
-use super::rig::Rig;
+use super::test_fixture::Fixture;
 use super::tests::{put, read};
 use crate::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};
 use crate::kv::{Operation, Proposal, delimited, nest};
 use crate::lease::Grant;
 
-fn apply_raw(rig: &mut Rig, operation: Operation, body: &[u8]) -> Result<Bytes, Status> {
-    let call = rig.call();
-    rig.apply(operation, body, Some(Ticket::Call(call)));
-    rig.end_batch().pop().expect("a response").1
+fn apply_raw(fixture: &mut Fixture, operation: Operation, body: &[u8]) -> Result<Bytes, Status> {
+    let call = fixture.call();
+    fixture.apply(operation, body, Some(Ticket::Call(call)));
+    fixture.end_batch().pop().expect("a response").1
 }
 
-fn value(rig: &Rig, key: &'static str) -> Option<Bytes> {
-    read(rig, &RangeRequest { key: key.into(), ..RangeRequest::default() }).kvs.pop().map(|kv| kv.value)
+fn value(fixture: &Fixture, key: &'static str) -> Option<Bytes> {
+    read(fixture, &RangeRequest { key: key.into(), ..RangeRequest::default() }).kvs.pop().map(|kv| kv.value)
 }
 
 fn op(request: Request) -> RequestOp {
@@ -49,11 +49,11 @@ fn ignored_fields() -> Vec<Vec<u8>> {
 
 #[test]
 fn fields_that_etcd_ignores_do_not_fail_an_entry() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for (round, ignored) in (1..).zip(ignored_fields()) {
         let with = |known: Vec<u8>| [known, ignored.clone()].concat();
         let text = round.to_string();
-        let mut apply = |operation, known| apply_raw(&mut rig, operation, &with(known)).unwrap();
+        let mut apply = |operation, known| apply_raw(&mut fixture, operation, &with(known)).unwrap();
         apply(Operation::LeaseGrant, LeaseGrantRequest { id: round, ttl: 60 }.encode_to_vec());
         apply(Operation::Put, PutRequest { lease: round, ..put("a", &text) }.encode_to_vec());
         let put_op = with(delimited(2, &with(put("b", &text).encode_to_vec())));
@@ -63,61 +63,65 @@ fn fields_that_etcd_ignores_do_not_fail_an_entry() {
         let permission = delimited(2, &with(delimited(2, b"key")));
         apply(Operation::AuthRoleGrantPermission, [delimited(1, text.as_bytes()), permission].concat());
         for key in ["a", "b", "c"] {
-            assert_eq!(value(&rig, key), Some(text.clone().into()), "{key} with {ignored:?}");
+            assert_eq!(value(&fixture, key), Some(text.clone().into()), "{key} with {ignored:?}");
         }
-        assert_eq!(rig.rights.policy().permissions(&text).unwrap()[0].key, "key");
-        apply_raw(&mut rig, Operation::LeaseRevoke, &with(LeaseRevokeRequest { id: round }.encode_to_vec()))
-            .unwrap();
-        assert_eq!(value(&rig, "a"), None);
+        assert_eq!(fixture.rights.policy().permissions(&text).unwrap()[0].key, "key");
+        apply_raw(
+            &mut fixture,
+            Operation::LeaseRevoke,
+            &with(LeaseRevokeRequest { id: round }.encode_to_vec()),
+        )
+        .unwrap();
+        assert_eq!(value(&fixture, "a"), None);
     }
 }
 
 #[test]
 fn the_auth_revision_follows_etcd_for_odd_names_and_hashes() {
-    let mut rig = Rig::new();
-    apply_raw(&mut rig, Operation::AuthRoleAdd, &delimited(1, b"caf\xe9")).unwrap();
-    apply_raw(&mut rig, Operation::AuthRoleDelete, &delimited(1, b"caf\xe9")).unwrap();
-    apply_raw(&mut rig, Operation::AuthUserAdd, &delimited(1, b"ann")).unwrap();
+    let mut fixture = Fixture::new();
+    apply_raw(&mut fixture, Operation::AuthRoleAdd, &delimited(1, b"caf\xe9")).unwrap();
+    apply_raw(&mut fixture, Operation::AuthRoleDelete, &delimited(1, b"caf\xe9")).unwrap();
+    apply_raw(&mut fixture, Operation::AuthUserAdd, &delimited(1, b"ann")).unwrap();
     for hash in ["QR==", "Q\r\nQ==\n"] {
         let request = AuthUserChangePasswordRequest {
             name: "ann".into(),
             hashed_password: hash.into(),
             ..Default::default()
         };
-        rig.done::<AuthUserChangePasswordResponse>(Operation::AuthUserChangePassword, &request);
-        assert_eq!(rig.rights.policy().user("ann").unwrap().record.password, "A");
+        fixture.done::<AuthUserChangePasswordResponse>(Operation::AuthUserChangePassword, &request);
+        assert_eq!(fixture.rights.policy().user("ann").unwrap().record.password, "A");
     }
-    assert_eq!(rig.rights.policy().revision, 6);
+    assert_eq!(fixture.rights.policy().revision, 6);
 }
 
-fn stored_ttl(rig: &Rig, id: i64) -> i64 {
-    let view = rig.view();
+fn stored_ttl(fixture: &Fixture, id: i64) -> i64 {
+    let view = fixture.view();
     leasepb::Lease::decode(view.system_get(SystemBucket::Lease, &id.to_be_bytes()).unwrap().unwrap())
         .unwrap()
         .ttl
 }
 
-/// The rig's election timeout is 1 s, so its minimum TTL is 2 s.
+/// The fixture's election timeout is 1 s, so its minimum TTL is 2 s.
 #[test]
 fn a_short_lease_from_etcd_gets_the_minimum_ttl() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for (id, ttl) in [(1, 1), (2, 0), (3, i64::MIN)] {
-        let granted: LeaseGrantResponse = rig.done(Operation::LeaseGrant, &LeaseGrantRequest { id, ttl });
-        assert_eq!((granted.ttl, stored_ttl(&rig, id)), (2, 2));
+        let granted: LeaseGrantResponse = fixture.done(Operation::LeaseGrant, &LeaseGrantRequest { id, ttl });
+        assert_eq!((granted.ttl, stored_ttl(&fixture, id)), (2, 2));
     }
-    rig.pass(Duration::from_millis(1999));
-    assert_eq!(rig.lessor.scan(), []);
-    rig.pass(Duration::from_millis(1));
-    assert_eq!(rig.lessor.scan().len(), 3);
+    fixture.pass(Duration::from_millis(1999));
+    assert_eq!(fixture.lessor.scan(), []);
+    fixture.pass(Duration::from_millis(1));
+    assert_eq!(fixture.lessor.scan().len(), 3);
 }
 
 #[test]
 fn the_stored_ttl_of_gravens_grant_does_not_depend_on_the_minimum() {
-    let mut rig = Rig::new();
-    rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &Grant { id: 1, ttl: 1, is_final: true });
-    assert_eq!((stored_ttl(&rig, 1), rig.lessor.remaining(1).unwrap().ttl), (1, 2));
+    let mut fixture = Fixture::new();
+    fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &Grant { id: 1, ttl: 1, is_final: true });
+    assert_eq!((stored_ttl(&fixture, 1), fixture.lessor.remaining(1).unwrap().ttl), (1, 2));
     assert_eq!(
-        state::apply::stored_leases(rig.machine.store(), &rig.lessor).unwrap()[0].ttl,
+        state::apply::stored_leases(fixture.machine.store(), &fixture.lessor).unwrap()[0].ttl,
         2,
         "after a restart"
     );
@@ -136,21 +140,21 @@ fn add_learner(id: u64, max_learners: Option<usize>) -> MembershipChange {
 }
 
 /// Returns whether the change is accepted.
-fn change(rig: &mut Rig, change: &MembershipChange) -> bool {
-    let is_valid = rig.machine.is_valid_conf_change(change);
-    rig.at.index += 1;
-    rig.machine.apply_conf_change(rig.at, change.clone(), Vec::new(), None);
-    rig.end_batch();
-    assert_eq!(rig.members.get().member(change.member_id).is_some(), is_valid);
+fn change(fixture: &mut Fixture, change: &MembershipChange) -> bool {
+    let is_valid = fixture.machine.is_valid_conf_change(change);
+    fixture.at.index += 1;
+    fixture.machine.apply_conf_change(fixture.at, change.clone(), Vec::new(), None);
+    fixture.end_batch();
+    assert_eq!(fixture.members.get().member(change.member_id).is_some(), is_valid);
     is_valid
 }
 
-/// The rig's `--max-learners` is 1.
+/// The fixture's `--max-learners` is 1.
 #[test]
 fn the_limit_in_an_entry_overrides_the_flag() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let changes = [(1, 0), (2, 2), (3, 2), (4, 2)].map(|(id, limit)| add_learner(id, Some(limit)));
-    assert_eq!(changes.map(|added| change(&mut rig, &added)), [false, true, true, false]);
+    assert_eq!(changes.map(|added| change(&mut fixture, &added)), [false, true, true, false]);
 }
 
 #[test]
@@ -162,9 +166,9 @@ fn etcds_entries_are_replayed_with_the_flag_of_their_first_apply() {
     earlier_run.open(file.clone()).unwrap();
     changes[..2].iter().for_each(|added| earlier_run.record(added).unwrap());
 
-    let mut rig = Rig::new();
-    rig.machine.open_learner_limits(file.clone()).unwrap();
-    assert_eq!(changes.each_ref().map(|added| change(&mut rig, added)), [true, true, false]);
+    let mut fixture = Fixture::new();
+    fixture.machine.open_learner_limits(file.clone()).unwrap();
+    assert_eq!(changes.each_ref().map(|added| change(&mut fixture, added)), [true, true, false]);
 
     let mut later_run = LearnerLimits::new(9);
     later_run.open(file.clone()).unwrap();
@@ -177,9 +181,9 @@ fn etcds_entries_are_replayed_with_the_flag_of_their_first_apply() {
 
 #[test]
 fn rejections_that_an_etcd_member_may_not_share_are_recognized() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let context = encode_member(&member(1));
-    change(&mut rig, &MembershipChange { id: 0, kind: MembershipKind::AddVoter, member_id: 1, context });
+    change(&mut fixture, &MembershipChange { id: 0, kind: MembershipKind::AddVoter, member_id: 1, context });
     let plain = op(Request::RequestPut(put("a", "1")));
     let with_previous = op(Request::RequestPut(PutRequest { prev_kv: true, ..put("a", "1") }));
     let range = op(Request::RequestRange(RangeRequest::default()));
@@ -193,13 +197,13 @@ fn rejections_that_an_etcd_member_may_not_share_are_recognized() {
         (nest(0, &range), grpc::COMPACTED),
     ];
     for (release, expected) in [("3.6.5", &[3, 4, 5, 6][..]), ("3.6.17", &[6]), ("3.7.1", &[]), ("", &[])] {
-        rig.members.set_release(1, EtcdRelease::parse(release));
+        fixture.members.set_release(1, EtcdRelease::parse(release));
         // This peer is not a member.
-        rig.members.set_release(2, EtcdRelease::parse("3.5.1"));
+        fixture.members.set_release(2, EtcdRelease::parse("3.5.1"));
         let reported = (0..rejections.len()).filter(|at| {
             let (body, why) = rejections[*at].clone();
             let proposal = Proposal { operation: Operation::Txn, body };
-            state::apply::may_have_diverged(&rig.members, &rig.alarms.get(), &proposal, &why)
+            state::apply::may_have_diverged(&fixture.members, &fixture.alarms.get(), &proposal, &why)
         });
         assert_eq!(reported.collect::<Vec<_>>(), expected, "{release}");
     }

@@ -6,15 +6,12 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use replication::Maintain;
 
-use super::rig::Rig;
+use super::test_fixture::Fixture;
+use super::tests::put;
 use super::{InternalProposal, Ticket};
 use crate::kv::Operation;
 use crate::maintenance::CheckpointPolicy;
 use prost::Message;
-
-fn put(key: &str, value: &str) -> PutRequest {
-    PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
-}
 
 fn range(key: &str) -> RequestOp {
     let range = RangeRequest { key: key.to_string().into(), ..RangeRequest::default() };
@@ -26,8 +23,8 @@ fn put_op(request: PutRequest) -> RequestOp {
 }
 
 /// Ranges, puts, deletes, transactions and bytes put.
-fn counts(rig: &Rig) -> [u64; 5] {
-    let metrics = &rig.metrics;
+fn counts(fixture: &Fixture) -> [u64; 5] {
+    let metrics = &fixture.metrics;
     [
         metrics.mvcc_range_total.get(),
         metrics.mvcc_put_total.get(),
@@ -37,34 +34,34 @@ fn counts(rig: &Rig) -> [u64; 5] {
     ]
 }
 
-fn added(rig: &mut Rig, operation: Operation, request: &impl Message) -> [u64; 5] {
-    let before = counts(rig);
-    let _ = rig.propose(operation, request).expect("a response");
-    let after = counts(rig);
+fn added(fixture: &mut Fixture, operation: Operation, request: &impl Message) -> [u64; 5] {
+    let before = counts(fixture);
+    let _ = fixture.propose(operation, request).expect("a response");
+    let after = counts(fixture);
     std::array::from_fn(|at| after[at] - before[at])
 }
 
 #[test]
 fn operations_are_counted_as_etcds_transactions_do() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let previous = |request: PutRequest| PutRequest { prev_kv: true, ..request };
-    assert_eq!(added(&mut rig, Operation::Put, &put("a", "123")), [0, 1, 0, 0, 4]);
+    assert_eq!(added(&mut fixture, Operation::Put, &put("a", "123")), [0, 1, 0, 0, 4]);
     // Reading the previous value is a second operation.
-    assert_eq!(added(&mut rig, Operation::Put, &previous(put("a", "1"))), [1, 1, 0, 1, 2]);
+    assert_eq!(added(&mut fixture, Operation::Put, &previous(put("a", "1"))), [1, 1, 0, 1, 2]);
     let keeps = PutRequest { ignore_value: true, ..put("none", "") };
-    assert_eq!(added(&mut rig, Operation::Put, &keeps), [1, 0, 0, 0, 0], "rejected after the read");
+    assert_eq!(added(&mut fixture, Operation::Put, &keeps), [1, 0, 0, 0, 0], "rejected after the read");
     let unknown_lease = previous(PutRequest { lease: 5, ..put("a", "") });
-    assert_eq!(added(&mut rig, Operation::Put, &unknown_lease), [0; 5], "rejected before the read");
+    assert_eq!(added(&mut fixture, Operation::Put, &unknown_lease), [0; 5], "rejected before the read");
     let delete = DeleteRangeRequest { key: "none".into(), ..DeleteRangeRequest::default() };
-    assert_eq!(added(&mut rig, Operation::DeleteRange, &delete), [0, 0, 1, 0, 0]);
+    assert_eq!(added(&mut fixture, Operation::DeleteRange, &delete), [0, 0, 1, 0, 0]);
     let delete = DeleteRangeRequest { prev_kv: true, ..delete };
-    assert_eq!(added(&mut rig, Operation::DeleteRange, &delete), [1, 0, 1, 1, 0]);
+    assert_eq!(added(&mut fixture, Operation::DeleteRange, &delete), [1, 0, 1, 1, 0]);
 
     let txn = |compare, success| TxnRequest { compare, success, ..TxnRequest::default() };
     let one = txn(Vec::new(), vec![put_op(put("b", "1"))]);
-    assert_eq!(added(&mut rig, Operation::Txn, &one), [0, 1, 0, 0, 2], "one operation is no transaction");
+    assert_eq!(added(&mut fixture, Operation::Txn, &one), [0, 1, 0, 0, 2], "one operation is no transaction");
     let two = txn(Vec::new(), vec![put_op(put("b", "1")), range("b")]);
-    assert_eq!(added(&mut rig, Operation::Txn, &two), [1, 1, 0, 1, 2]);
+    assert_eq!(added(&mut fixture, Operation::Txn, &two), [1, 1, 0, 1, 2]);
     // The two compares count as a read transaction, the two puts as a write transaction. The third compare is not
     // evaluated.
     let fails = |version| Compare {
@@ -80,78 +77,83 @@ fn operations_are_counted_as_etcds_transactions_do() {
         ..TxnRequest::default()
     };
     // Two compares and one read to validate the put; then a read, a put, and the nested transaction.
-    assert_eq!(added(&mut rig, Operation::Txn, &both), [5, 2, 0, 2, 4]);
+    assert_eq!(added(&mut fixture, Operation::Txn, &both), [5, 2, 0, 2, 4]);
     let compaction = CompactionRequest { revision: 2, physical: false };
-    assert_eq!(added(&mut rig, Operation::Compaction, &compaction), [1, 0, 0, 0, 0]);
+    assert_eq!(added(&mut fixture, Operation::Compaction, &compaction), [1, 0, 0, 0, 0]);
 
     // Ranges are skipped if no caller waits for the response.
-    let before = counts(&rig);
-    rig.apply(Operation::Txn, &two.encode_to_vec(), None);
-    rig.end_batch();
-    assert_eq!(counts(&rig), [before[0], before[1] + 1, before[2], before[3], before[4] + 2]);
+    let before = counts(&fixture);
+    fixture.apply(Operation::Txn, &two.encode_to_vec(), None);
+    fixture.end_batch();
+    assert_eq!(counts(&fixture), [before[0], before[1] + 1, before[2], before[3], before[4] + 2]);
 }
 
 #[test]
 fn leases_are_counted() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for id in [7, 8, 9] {
-        rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id });
+        fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id });
     }
-    assert!(rig.propose(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id: 7 }).unwrap().is_err());
-    assert_eq!(rig.metrics.debugging_lease_granted_total.get(), 3);
-    let ttls = &rig.metrics.debugging_lease_ttl_total;
+    assert!(fixture.propose(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id: 7 }).unwrap().is_err());
+    assert_eq!(fixture.metrics.debugging_lease_granted_total.get(), 3);
+    let ttls = &fixture.metrics.debugging_lease_ttl_total;
     assert_eq!((ttls.get_sample_count(), ttls.get_sample_sum()), (3, 180.0));
     for key in ["a", "b"] {
-        rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put(key, "") });
+        fixture.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put(key, "") });
     }
     let revoke = LeaseRevokeRequest { id: 7 };
-    assert_eq!(added(&mut rig, Operation::LeaseRevoke, &revoke), [0, 0, 2, 1, 0], "one delete a key");
-    assert!(rig.propose(Operation::LeaseRevoke, &revoke).unwrap().is_err());
-    let (revoked, expired) =
-        (&rig.metrics.debugging_lease_revoked_total, &rig.metrics.debugging_server_lease_expired_total);
+    assert_eq!(added(&mut fixture, Operation::LeaseRevoke, &revoke), [0, 0, 2, 1, 0], "one delete a key");
+    assert!(fixture.propose(Operation::LeaseRevoke, &revoke).unwrap().is_err());
+    let (revoked, expired) = (
+        &fixture.metrics.debugging_lease_revoked_total,
+        &fixture.metrics.debugging_server_lease_expired_total,
+    );
     assert_eq!((revoked.get(), expired.get()), (1, 0));
     let (revoked, expired) = (revoked.clone(), expired.clone());
     // Only the member that detected the expiry counts it.
     let ticket = Ticket::Errand(InternalProposal::ExpireLease);
-    rig.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
-    rig.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
-    rig.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 9 }.encode_to_vec(), None);
-    rig.end_batch();
+    fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
+    fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
+    fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 9 }.encode_to_vec(), None);
+    fixture.end_batch();
     assert_eq!((revoked.get(), expired.get()), (3, 1));
 
     // Leases loaded at startup do not count as grants.
-    let rig = rig.reopen();
-    assert_eq!(rig.metrics.debugging_lease_granted_total.get(), 0);
+    let fixture = fixture.reopen();
+    assert_eq!(fixture.metrics.debugging_lease_granted_total.get(), 0);
 }
 
 /// The records in the newest published view, including compacted ones that are not removed yet.
-fn records(rig: &Rig) -> usize {
-    rig.view().changes(0).map(Result::unwrap).count()
+fn records(fixture: &Fixture) -> usize {
+    fixture.view().changes(0).map(Result::unwrap).count()
 }
 
 #[test]
 fn every_slice_of_a_compaction_is_published_and_counted() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for round in 0..2000 {
-        rig.apply(Operation::Put, &put("a", &round.to_string()).encode_to_vec(), None);
+        fixture.apply(Operation::Put, &put("a", &round.to_string()).encode_to_vec(), None);
     }
-    rig.end_batch();
+    fixture.end_batch();
     let compaction = CompactionRequest { revision: 2001, physical: false };
-    rig.done::<CompactionResponse>(Operation::Compaction, &compaction);
+    fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
     // No record is removed before the hash is computed.
-    rig.maintain_until(|rig| records(rig) < 2000);
-    assert!(rig.machine.store().compaction_pending(), "there is more than one slice");
-    assert_eq!(rig.metrics.debugging_mvcc_db_compaction_last.get(), 0);
-    rig.maintain_until(|rig| !rig.machine.store().compaction_pending());
-    assert_eq!(rig.metrics.debugging_mvcc_db_compaction_keys_total.get(), 1999);
-    assert!(rig.metrics.debugging_mvcc_db_compaction_last.get() > 0);
-    assert_eq!(rig.metrics.debugging_mvcc_db_compaction_total_duration_milliseconds.get_sample_count(), 1);
-    assert!(rig.metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.get_sample_count() > 1);
+    fixture.maintain_until(|fixture| records(fixture) < 2000);
+    assert!(fixture.machine.store().compaction_pending(), "there is more than one slice");
+    assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_last.get(), 0);
+    fixture.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
+    assert_eq!(fixture.metrics.debugging_mvcc_db_compaction_keys_total.get(), 1999);
+    assert!(fixture.metrics.debugging_mvcc_db_compaction_last.get() > 0);
+    assert_eq!(
+        fixture.metrics.debugging_mvcc_db_compaction_total_duration_milliseconds.get_sample_count(),
+        1
+    );
+    assert!(fixture.metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.get_sample_count() > 1);
 }
 
 #[test]
 fn a_checkpoint_is_timed_and_frees_memory() {
-    let mut rig = Rig::with_policy(CheckpointPolicy {
+    let mut fixture = Fixture::with_policy(CheckpointPolicy {
         spacing: Duration::ZERO,
         entries: u64::MAX,
         dirty_bytes: usize::MAX,
@@ -160,26 +162,26 @@ fn a_checkpoint_is_timed_and_frees_memory() {
     // More pages than the engine keeps for reuse.
     let value = "x".repeat(60_000);
     for key in 0..500 {
-        rig.apply(Operation::Put, &put(&format!("k{key}"), &value).encode_to_vec(), None);
+        fixture.apply(Operation::Put, &put(&format!("k{key}"), &value).encode_to_vec(), None);
     }
-    rig.end_batch();
+    fixture.end_batch();
     assert!(
-        !rig.machine.run_maintenance().again_soon && !rig.machine.run_maintenance().again_soon,
+        !fixture.machine.run_maintenance().again_soon && !fixture.machine.run_maintenance().again_soon,
         "nothing to give yet"
     );
-    rig.pass(Duration::from_secs(61));
-    let last = rig.at.index;
+    fixture.pass(Duration::from_secs(61));
+    let last = fixture.at.index;
     let started = Instant::now();
     let mut slices = 0;
     loop {
-        let more = rig.machine.run_maintenance().again_soon;
+        let more = fixture.machine.run_maintenance().again_soon;
         slices += usize::from(more);
-        if !more && rig.machine.store().durable_applied().index == last {
+        if !more && fixture.machine.store().durable_applied().index == last {
             break;
         }
         assert!(started.elapsed() < Duration::from_secs(60), "it never ends");
         std::thread::yield_now();
     }
-    assert_eq!(rig.metrics.disk_backend_commit_duration_seconds.get_sample_count(), 1);
+    assert_eq!(fixture.metrics.disk_backend_commit_duration_seconds.get_sample_count(), 1);
     assert!(slices > 0, "nothing was given back");
 }

@@ -22,7 +22,7 @@ mod metrics_tests;
 #[cfg(test)]
 mod nested_txn_tests;
 #[cfg(test)]
-pub(crate) mod rig;
+pub(crate) mod test_fixture;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

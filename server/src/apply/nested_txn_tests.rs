@@ -7,7 +7,7 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::Ticket;
-use super::rig::Rig;
+use super::test_fixture::Fixture;
 use super::tests::{put, read};
 use crate::kv::{Operation, nest};
 
@@ -49,22 +49,22 @@ fn unpack(mut response: Bytes, levels: usize) -> PutResponse {
 
 #[test]
 fn executes_deep_nesting_on_a_small_stack() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let put = RequestOp { request: Some(Request::RequestPut(put("a", "1"))) };
     std::thread::scope(|scope| {
         // A recursive function would need a few hundred bytes of stack for each level.
         let thread = std::thread::Builder::new().stack_size(256 << 10);
         let work = || {
             for levels in [0, 1, 9, 5000, 20_000] {
-                let call = rig.call();
-                rig.apply(Operation::Txn, &nest(levels, &put), Some(Ticket::Call(call)));
-                let (_, response) = rig.end_batch().pop().expect("a response");
+                let call = fixture.call();
+                fixture.apply(Operation::Txn, &nest(levels, &put), Some(Ticket::Call(call)));
+                let (_, response) = fixture.end_batch().pop().expect("a response");
                 let response = unpack(response.expect("success"), levels);
-                assert_eq!(response.header.map(|header| header.revision), Some(rig.view().revision()));
+                assert_eq!(response.header.map(|header| header.revision), Some(fixture.view().revision()));
             }
         };
         thread.spawn_scoped(scope, work).expect("a thread").join().expect("no panic");
     });
-    let kv = read(&rig, &api::etcdserverpb::RangeRequest { key: "a".into(), ..Default::default() }).kvs;
+    let kv = read(&fixture, &api::etcdserverpb::RangeRequest { key: "a".into(), ..Default::default() }).kvs;
     assert_eq!(kv[0].version, 5);
 }

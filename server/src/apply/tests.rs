@@ -18,7 +18,7 @@ use replication::{
     Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,
 };
 
-use super::rig::Rig;
+use super::test_fixture::Fixture;
 use super::{InternalProposal, Ticket};
 use crate::cluster::encode_member;
 use crate::kv::{Operation, Proposal, append_range};
@@ -46,42 +46,42 @@ fn delete_op(key: &str, end: &str) -> RequestOp {
     op(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
 }
 
-pub(super) fn read(rig: &Rig, request: &RangeRequest) -> RangeResponse {
+pub(super) fn read(fixture: &Fixture, request: &RangeRequest) -> RangeResponse {
     let mut out = bytes::BytesMut::new();
-    let view = rig.view();
+    let view = fixture.view();
     let header = ResponseHeader { revision: view.revision(), ..ResponseHeader::default() };
     append_range(view.contents(), request, &header, &mut out).expect("a readable range");
     RangeResponse::decode(out.freeze()).unwrap()
 }
 
-fn keys(rig: &Rig) -> Vec<String> {
+fn keys(fixture: &Fixture) -> Vec<String> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
-    read(rig, &all).kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
+    read(fixture, &all).kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
 }
 
 #[test]
 fn put_responses_and_events() {
-    let mut rig = Rig::new();
-    let first: PutResponse = rig.done(Operation::Put, &put("a", "1"));
+    let mut fixture = Fixture::new();
+    let first: PutResponse = fixture.done(Operation::Put, &put("a", "1"));
     let header = first.header.unwrap();
     assert_eq!((header.cluster_id, header.member_id, header.revision, header.raft_term), (0xc1, 0x3e, 2, 1));
     assert_eq!(first.prev_kv, None);
-    let second: PutResponse = rig.done(Operation::Put, &PutRequest { prev_kv: true, ..put("a", "2") });
+    let second: PutResponse = fixture.done(Operation::Put, &PutRequest { prev_kv: true, ..put("a", "2") });
     let prev = second.prev_kv.unwrap();
     assert_eq!((&prev.value[..], prev.version, prev.mod_revision), (&b"1"[..], 1, 2));
-    let kept: PutResponse = rig.done(Operation::Put, &PutRequest { ignore_value: true, ..put("a", "") });
+    let kept: PutResponse = fixture.done(Operation::Put, &PutRequest { ignore_value: true, ..put("a", "") });
     assert_eq!(kept.header.unwrap().revision, 4);
-    let kv = read(&rig, &RangeRequest { key: "a".into(), ..RangeRequest::default() }).kvs.remove(0);
+    let kv = read(&fixture, &RangeRequest { key: "a".into(), ..RangeRequest::default() }).kvs.remove(0);
     assert_eq!((&kv.value[..], kv.version, kv.create_revision), (&b"2"[..], 3, 2));
-    let revisions: Vec<i64> = rig.events().iter().map(|change| change.revision.main).collect();
+    let revisions: Vec<i64> = fixture.events().iter().map(|change| change.revision.main).collect();
     assert_eq!(revisions, [2, 3, 4]);
 }
 
 #[test]
 fn an_oversized_response_does_not_stop_the_txn() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let large = "v".repeat(crate::kv::max_message_bytes() / 2 + 100);
-    let _: PutResponse = rig.done(Operation::Put, &put("large", &large));
+    let _: PutResponse = fixture.done(Operation::Put, &put("large", &large));
     let inner = TxnRequest { success: vec![range_op("large"), put_op("c", "3")], ..TxnRequest::default() };
     let success = vec![
         put_op("a", "1"),
@@ -90,19 +90,19 @@ fn an_oversized_response_does_not_stop_the_txn() {
         put_op("b", "2"),
         op(Request::RequestTxn(inner)),
     ];
-    let response = rig.propose(Operation::Txn, &TxnRequest { success, ..TxnRequest::default() });
+    let response = fixture.propose(Operation::Txn, &TxnRequest { success, ..TxnRequest::default() });
     let rejected = response.expect("a response").expect_err("more than a message holds");
     assert_eq!(rejected.code, grpc::Code::ResourceExhausted);
-    assert_eq!(keys(&rig), ["a", "b", "c", "large"]);
-    assert_eq!(rig.view().revision(), 3);
+    assert_eq!(keys(&fixture), ["a", "b", "c", "large"]);
+    assert_eq!(fixture.view().revision(), 3);
     let all = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
-    let deleted: DeleteRangeResponse = rig.done(Operation::DeleteRange, &all);
+    let deleted: DeleteRangeResponse = fixture.done(Operation::DeleteRange, &all);
     assert_eq!(deleted.deleted, 4);
 }
 
 #[test]
 fn rejections_change_only_the_applied_index() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let cases: Vec<(Operation, Vec<u8>, grpc::Status)> = vec![
         (Operation::Put, PutRequest { lease: 9, ..put("a", "") }.encode_to_vec(), grpc::LEASE_NOT_FOUND),
         (
@@ -162,29 +162,29 @@ fn rejections_change_only_the_applied_index() {
         ),
     ];
     for (operation, request, expected) in cases {
-        let call = rig.call();
-        rig.apply(operation, &request, Some(Ticket::Call(call)));
-        let responses = rig.end_batch();
+        let call = fixture.call();
+        fixture.apply(operation, &request, Some(Ticket::Call(call)));
+        let responses = fixture.end_batch();
         assert_eq!(responses, [(call, Err(expected))], "{operation:?}");
         assert_eq!(
-            rig.machine.last_applied(),
-            rig.at,
+            fixture.machine.last_applied(),
+            fixture.at,
             "R-02: the applied index moves also when an entry fails"
         );
-        assert_eq!((rig.view().revision(), rig.view().applied().index), (1, rig.at.index));
+        assert_eq!((fixture.view().revision(), fixture.view().applied().index), (1, fixture.at.index));
     }
     // Empty entries advance it too.
-    rig.at.index += 1;
-    rig.machine.apply_empty(rig.at);
-    rig.end_batch();
-    assert_eq!(rig.view().applied().index, rig.at.index);
-    assert!(rig.events().is_empty() && keys(&rig).is_empty());
+    fixture.at.index += 1;
+    fixture.machine.apply_empty(fixture.at);
+    fixture.end_batch();
+    assert_eq!(fixture.view().applied().index, fixture.at.index);
+    assert!(fixture.events().is_empty() && keys(&fixture).is_empty());
 }
 
 #[test]
 fn a_txn_sees_the_state_before_it_and_its_own_writes() {
-    let mut rig = Rig::new();
-    rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    let mut fixture = Fixture::new();
+    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
     let nested = TxnRequest {
         // True in the state before the txn, although the parent puts `b` first.
         compare: vec![Compare {
@@ -202,7 +202,7 @@ fn a_txn_sees_the_state_before_it_and_its_own_writes() {
         success: vec![put_op("b", "x"), op(Request::RequestTxn(nested)), range_op("a"), put_op("c", "y")],
         failure: vec![],
     };
-    let response: TxnResponse = rig.done(Operation::Txn, &txn);
+    let response: TxnResponse = fixture.done(Operation::Txn, &txn);
     let header = response.header.unwrap();
     assert_eq!((header.revision, header.member_id, response.succeeded), (3, 0x3e, true));
     let inner = |r: &ResponseHeader| (r.cluster_id, r.member_id, r.raft_term);
@@ -226,125 +226,126 @@ fn a_txn_sees_the_state_before_it_and_its_own_writes() {
         }
         other => panic!("{other:?}"),
     }
-    let subs: Vec<(i64, i64)> = rig.events().iter().map(|c| (c.revision.main, c.revision.sub)).collect();
+    let subs: Vec<(i64, i64)> = fixture.events().iter().map(|c| (c.revision.main, c.revision.sub)).collect();
     assert_eq!(subs, [(2, 0), (3, 0), (3, 1), (3, 2)]);
-    assert_eq!(keys(&rig), ["b", "c"]);
+    assert_eq!(keys(&fixture), ["b", "c"]);
 }
 
 #[test]
 fn rejects_ignore_value_on_a_key_deleted_in_the_same_txn() {
-    let mut rig = Rig::new();
-    rig.done::<PutResponse>(Operation::Put, &put("k", "1"));
+    let mut fixture = Fixture::new();
+    fixture.done::<PutResponse>(Operation::Put, &put("k", "1"));
     let keep = op(Request::RequestPut(PutRequest { ignore_value: true, ..put("k", "") }));
     let txn = TxnRequest { success: vec![delete_op("a", "\0"), keep.clone()], ..TxnRequest::default() };
-    assert_eq!(rig.propose(Operation::Txn, &txn), Some(Err(grpc::KEY_NOT_FOUND)));
-    assert_eq!(keys(&rig), ["k"]);
+    assert_eq!(fixture.propose(Operation::Txn, &txn), Some(Err(grpc::KEY_NOT_FOUND)));
+    assert_eq!(keys(&fixture), ["k"]);
     // In the opposite order the value exists for the put, and is then deleted.
     let txn = TxnRequest { success: vec![keep, delete_op("a", "\0")], ..TxnRequest::default() };
-    let response: TxnResponse = rig.done(Operation::Txn, &txn);
+    let response: TxnResponse = fixture.done(Operation::Txn, &txn);
     assert_eq!(response.header.unwrap().revision, 3);
-    assert!(keys(&rig).is_empty());
+    assert!(keys(&fixture).is_empty());
 }
 
 #[test]
 fn delete_range_returns_count_and_previous_values() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for key in ["a", "b", "c"] {
-        rig.done::<PutResponse>(Operation::Put, &put(key, key));
+        fixture.done::<PutResponse>(Operation::Put, &put(key, key));
     }
     let request = |key: &'static str, range_end: &'static str| DeleteRangeRequest {
         key: key.into(),
         range_end: range_end.into(),
         prev_kv: true,
     };
-    let response: DeleteRangeResponse = rig.done(Operation::DeleteRange, &request("c", "a"));
+    let response: DeleteRangeResponse = fixture.done(Operation::DeleteRange, &request("c", "a"));
     assert_eq!((response.deleted, response.header.unwrap().revision), (0, 4));
-    let response: DeleteRangeResponse = rig.done(Operation::DeleteRange, &request("a", "c"));
+    let response: DeleteRangeResponse = fixture.done(Operation::DeleteRange, &request("a", "c"));
     assert_eq!((response.deleted, response.header.unwrap().revision), (2, 5));
     assert_eq!(response.prev_kvs.iter().map(|kv| &kv.value[..]).collect::<Vec<_>>(), [b"a", b"b"]);
-    let response: DeleteRangeResponse = rig.done(Operation::DeleteRange, &request("a", "\0"));
+    let response: DeleteRangeResponse = fixture.done(Operation::DeleteRange, &request("a", "\0"));
     assert_eq!((response.deleted, response.header.unwrap().revision), (1, 6));
-    assert_eq!(rig.events().len(), 6);
+    assert_eq!(fixture.events().len(), 6);
 }
 
 #[test]
 fn revoking_a_lease_deletes_its_keys() {
-    let mut rig = Rig::new();
-    let granted: LeaseGrantResponse = rig.done(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 });
+    let mut fixture = Fixture::new();
+    let granted: LeaseGrantResponse =
+        fixture.done(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 });
     assert_eq!((granted.id, granted.ttl, granted.header.unwrap().revision), (7, 10, 1));
     assert_eq!(
-        rig.propose(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 }),
+        fixture.propose(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 }),
         Some(Err(grpc::LEASE_EXIST))
     );
     for key in ["z", "a", "m"] {
-        rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put(key, "") });
+        fixture.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put(key, "") });
     }
     // A put without a lease detaches the key, as a delete does.
-    rig.done::<PutResponse>(Operation::Put, &put("m", ""));
-    rig.events();
-    rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
+    fixture.done::<PutResponse>(Operation::Put, &put("m", ""));
+    fixture.events();
+    fixture.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
     let gone: Vec<_> =
-        rig.events().iter().map(|c| (c.revision.main, c.revision.sub, c.key.clone())).collect();
+        fixture.events().iter().map(|c| (c.revision.main, c.revision.sub, c.key.clone())).collect();
     assert_eq!(gone, [(6, 0, "a".into()), (6, 1, "z".into())]);
-    assert_eq!(keys(&rig), ["m"]);
+    assert_eq!(keys(&fixture), ["m"]);
     assert_eq!(
-        rig.propose(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 }),
+        fixture.propose(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 }),
         Some(Err(grpc::LEASE_NOT_FOUND))
     );
-    assert_eq!(rig.lessor.remaining(7), None);
+    assert_eq!(fixture.lessor.remaining(7), None);
 }
 
 /// Logs of format 1 contain such entries. Today the proposal is rejected before it enters the log.
 #[test]
 fn only_the_leader_of_the_term_expires_leases() {
-    let mut rig = Rig::new();
-    rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 });
-    rig.pass(Duration::from_secs(11));
-    let expired = rig.lessor.scan();
+    let mut fixture = Fixture::new();
+    fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 });
+    fixture.pass(Duration::from_secs(11));
+    let expired = fixture.lessor.scan();
     assert_eq!(expired, [ExpiredLease { id: 7, term: 1 }]);
     // another member was leader meanwhile, and the proposal arrives in a later term.
-    rig.at.term = 3;
-    rig.apply(
+    fixture.at.term = 3;
+    fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
         Some(Ticket::Errand(InternalProposal::ExpireLease)),
     );
-    rig.end_batch();
-    assert!(rig.lessor.remaining(7).is_some());
+    fixture.end_batch();
+    assert!(fixture.lessor.remaining(7).is_some());
     // The leader of term 3 restarts the full TTL.
-    rig.machine.leadership_changed(Leadership { leader: 1, term: 2, is_leader: false });
-    rig.machine.leadership_changed(Leadership { leader: 0x3e, term: 3, is_leader: true });
-    assert!(!rig.lessor.is_primary(), "not before it has applied an entry of its term");
-    rig.at.index += 1;
-    rig.machine.apply_empty(rig.at);
-    assert!(rig.lessor.is_primary());
-    assert!(rig.lessor.scan().is_empty());
-    rig.pass(Duration::from_secs(11));
-    let expired = rig.lessor.scan();
+    fixture.machine.leadership_changed(Leadership { leader: 1, term: 2, is_leader: false });
+    fixture.machine.leadership_changed(Leadership { leader: 0x3e, term: 3, is_leader: true });
+    assert!(!fixture.lessor.is_primary(), "not before it has applied an entry of its term");
+    fixture.at.index += 1;
+    fixture.machine.apply_empty(fixture.at);
+    assert!(fixture.lessor.is_primary());
+    assert!(fixture.lessor.scan().is_empty());
+    fixture.pass(Duration::from_secs(11));
+    let expired = fixture.lessor.scan();
     assert_eq!(expired, [ExpiredLease { id: 7, term: 3 }]);
-    rig.apply(
+    fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
         Some(Ticket::Errand(InternalProposal::ExpireLease)),
     );
-    rig.end_batch();
-    assert_eq!(rig.lessor.remaining(7), None);
+    fixture.end_batch();
+    assert_eq!(fixture.lessor.remaining(7), None);
 }
 
 #[test]
 fn an_applied_revocation_is_not_in_flight() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for id in 1..=40 {
-        rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 2, id });
+        fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 2, id });
     }
-    rig.pass(Duration::from_secs(2));
-    for (applied, lease) in rig.lessor.scan().into_iter().enumerate() {
-        assert_eq!(rig.lessor.revocations_in_flight(), 40 - applied);
+    fixture.pass(Duration::from_secs(2));
+    for (applied, lease) in fixture.lessor.scan().into_iter().enumerate() {
+        assert_eq!(fixture.lessor.revocations_in_flight(), 40 - applied);
         let request = LeaseRevokeRequest { id: lease.id }.encode_to_vec();
-        rig.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(InternalProposal::ExpireLease)));
-        rig.end_batch();
+        fixture.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(InternalProposal::ExpireLease)));
+        fixture.end_batch();
     }
-    assert_eq!((rig.lessor.count(), rig.lessor.revocations_in_flight()), (0, 0));
+    assert_eq!((fixture.lessor.count(), fixture.lessor.revocations_in_flight()), (0, 0));
 }
 
 /// Other members may understand the entry.
@@ -357,14 +358,14 @@ fn an_undecodable_entry_stops_the_member() {
         (b"\x22\xff", "holds no InternalRaftRequest"),
     ];
     for (entry, why) in cases {
-        let mut rig = Rig::new();
-        assert_eq!(rig.machine.request_id(entry), None, "it is not let into the log");
-        rig.at.index += 1;
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.machine.request_id(entry), None, "it is not let into the log");
+        fixture.at.index += 1;
         let stopped = catch_unwind(AssertUnwindSafe(|| {
-            rig.machine.apply_proposal(rig.at, Bytes::from_static(entry), None);
+            fixture.machine.apply_proposal(fixture.at, Bytes::from_static(entry), None);
         }));
         let message = *stopped.expect_err("it stops").downcast::<String>().expect("a message");
-        let place = format!("entry {} of the log can't be applied", rig.at.index);
+        let place = format!("entry {} of the log can't be applied", fixture.at.index);
         assert!(message.contains(&place) && message.contains(why), "{message}");
     }
 }
@@ -372,22 +373,22 @@ fn an_undecodable_entry_stops_the_member() {
 /// Replay pauses at that point, so that checkpoints run before the rest is applied.
 #[test]
 fn memory_is_full_until_a_checkpoint() {
-    let mut rig = Rig::with_policy(CheckpointPolicy {
+    let mut fixture = Fixture::with_policy(CheckpointPolicy {
         dirty_bytes: 1 << 20,
         spacing: Duration::ZERO,
         ..CheckpointPolicy::default()
     });
     let value = "v".repeat(1 << 20);
     let mut puts = 0;
-    while !rig.machine.is_memory_full() {
-        rig.done::<PutResponse>(Operation::Put, &put(&format!("key {puts}"), &value));
+    while !fixture.machine.is_memory_full() {
+        fixture.done::<PutResponse>(Operation::Put, &put(&format!("key {puts}"), &value));
         puts += 1;
         assert!(puts < 64, "never full");
     }
     assert!(puts >= 16, "full after {puts}");
     let started = Instant::now();
-    while rig.machine.is_memory_full() {
-        rig.machine.run_maintenance();
+    while fixture.machine.is_memory_full() {
+        fixture.machine.run_maintenance();
         std::thread::yield_now();
         assert!(started.elapsed() < Duration::from_secs(60), "full for ever");
     }
@@ -395,72 +396,78 @@ fn memory_is_full_until_a_checkpoint() {
 
 #[test]
 fn leases_and_members_survive_a_restart() {
-    let mut rig = Rig::with_policy(CheckpointPolicy {
+    let mut fixture = Fixture::with_policy(CheckpointPolicy {
         entries: 1,
         spacing: Duration::ZERO,
         ..CheckpointPolicy::default()
     });
     let member = MemberRecord { id: 0x3e, peer_urls: vec!["http://p".into()], ..MemberRecord::default() };
-    rig.at.index += 1;
+    fixture.at.index += 1;
     let change = MembershipChange {
         id: 0,
         kind: MembershipKind::AddVoter,
         member_id: 0x3e,
         context: encode_member(&member),
     };
-    assert!(rig.machine.is_valid_conf_change(&change));
-    rig.machine.apply_conf_change(rig.at, change.clone(), b"voters".to_vec(), None);
-    assert!(!rig.machine.is_valid_conf_change(&change), "a member cannot be added twice");
+    assert!(fixture.machine.is_valid_conf_change(&change));
+    fixture.machine.apply_conf_change(fixture.at, change.clone(), b"voters".to_vec(), None);
+    assert!(!fixture.machine.is_valid_conf_change(&change), "a member cannot be added twice");
     let attributes = Some(Attributes { name: "n".into(), client_urls: vec!["http://c".into()] });
     let announce = ClusterMemberAttrSetRequest { member_id: 0x3e, member_attributes: attributes };
-    rig.apply(
+    fixture.apply(
         Operation::ClusterMemberAttrSet,
         &announce.encode_to_vec(),
         Some(Ticket::Errand(InternalProposal::Awaited(1))),
     );
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
-    rig.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);
-    rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id: 7 });
-    rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put("a", "1") });
-    let membership = rig.members.get();
+    fixture.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);
+    fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id: 7 });
+    fixture.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put("a", "1") });
+    let membership = fixture.members.get();
     assert_eq!(membership.cluster_version.as_deref(), Some("3.7.0"));
     assert_eq!(membership.listed()[0].name, "n");
-    let last = rig.at;
-    let released = rig.maintain_until(|rig| rig.machine.store().durable_applied().index == last.index);
+    let last = fixture.at;
+    let released =
+        fixture.maintain_until(|fixture| fixture.machine.store().durable_applied().index == last.index);
     assert_eq!(released.last(), Some(&(last.index + 1)));
 
-    let hash = rig.view().hash_all().unwrap();
-    let mut rig = rig.reopen();
-    assert_eq!(rig.at, Position { index: last.index + 1, term: last.term + 1 });
-    assert_eq!((rig.view().hash_all().unwrap(), rig.machine.stored_conf_state()), (hash, b"voters".to_vec()));
-    assert_eq!(*rig.members.get(), *membership);
-    assert_eq!(rig.lessor.remaining(7).unwrap().ttl, 60);
-    rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
-    assert!(keys(&rig).is_empty());
+    let hash = fixture.view().hash_all().unwrap();
+    let mut fixture = fixture.reopen();
+    assert_eq!(fixture.at, Position { index: last.index + 1, term: last.term + 1 });
+    assert_eq!(
+        (fixture.view().hash_all().unwrap(), fixture.machine.stored_conf_state()),
+        (hash, b"voters".to_vec())
+    );
+    assert_eq!(*fixture.members.get(), *membership);
+    assert_eq!(fixture.lessor.remaining(7).unwrap().ttl, 60);
+    fixture.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
+    assert!(keys(&fixture).is_empty());
 }
 
 #[test]
 fn physical_compaction_responds_after_records_are_removed() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     for round in 0..200 {
-        rig.done::<PutResponse>(Operation::Put, &put("a", &round.to_string()));
+        fixture.done::<PutResponse>(Operation::Put, &put("a", &round.to_string()));
     }
-    let before = rig.view().hash_at_compaction(150).unwrap();
+    let before = fixture.view().hash_at_compaction(150).unwrap();
     let compaction = CompactionRequest { revision: 150, physical: true };
-    assert_eq!(rig.propose(Operation::Compaction, &compaction), None);
+    assert_eq!(fixture.propose(Operation::Compaction, &compaction), None);
     let mut response = None;
-    rig.maintain_until(|rig| {
-        response =
-            rig.responses().pop().map(|(_, response)| (response, rig.machine.store().compaction_pending()));
+    fixture.maintain_until(|fixture| {
+        response = fixture
+            .responses()
+            .pop()
+            .map(|(_, response)| (response, fixture.machine.store().compaction_pending()));
         response.is_some()
     });
     let (response, pending) = response.unwrap();
     assert!(!pending);
     assert_eq!(CompactionResponse::decode(response.unwrap()).unwrap().header.unwrap().revision, 201);
     // The hash that HashKV returns for this revision.
-    assert_eq!(rig.hashes.at(150), Some(before));
+    assert_eq!(fixture.hashes.at(150), Some(before));
     assert_eq!(
-        rig.propose(Operation::Compaction, &CompactionRequest { revision: 150, physical: false }),
+        fixture.propose(Operation::Compaction, &CompactionRequest { revision: 150, physical: false }),
         Some(Err(grpc::COMPACTED))
     );
     let old = RangeRequest { key: "a".into(), revision: 149, ..RangeRequest::default() };
@@ -468,29 +475,33 @@ fn physical_compaction_responds_after_records_are_removed() {
         success: vec![op(Request::RequestRange(old)), put_op("b", "")],
         ..TxnRequest::default()
     };
-    assert_eq!(rig.propose(Operation::Txn, &txn), Some(Err(grpc::COMPACTED)), "R-19: before the first write");
-    assert_eq!(keys(&rig), ["a"]);
+    assert_eq!(
+        fixture.propose(Operation::Txn, &txn),
+        Some(Err(grpc::COMPACTED)),
+        "R-19: before the first write"
+    );
+    assert_eq!(keys(&fixture), ["a"]);
 }
 
 #[test]
 fn responses_are_sent_after_the_state_is_published() {
-    let mut rig = Rig::new();
-    let calls = [rig.call(), rig.call()];
+    let mut fixture = Fixture::new();
+    let calls = [fixture.call(), fixture.call()];
     for (call, key) in calls.into_iter().zip(["a", "b"]) {
-        rig.apply(Operation::Put, &put(key, "1").encode_to_vec(), Some(Ticket::Call(call)));
+        fixture.apply(Operation::Put, &put(key, "1").encode_to_vec(), Some(Ticket::Call(call)));
         assert!(
-            rig.responses().is_empty() && rig.events().is_empty(),
+            fixture.responses().is_empty() && fixture.events().is_empty(),
             "nothing leaves before the batch ends"
         );
-        assert_eq!(rig.view().revision(), 1);
+        assert_eq!(fixture.view().revision(), 1);
     }
     // A rejection is sent immediately, without the pending responses.
-    let rejected = rig.call();
-    let waiter = rig.waiter(Ticket::Call(rejected), Operation::Put);
-    rig.machine.reject(waiter, RejectReason::NoLeader);
-    assert_eq!(rig.responses(), [(rejected, Err(grpc::NO_LEADER))]);
-    assert_eq!(rig.end_batch().len(), 2);
-    assert_eq!((rig.view().revision(), rig.events().len()), (3, 2));
+    let rejected = fixture.call();
+    let waiter = fixture.waiter(Ticket::Call(rejected), Operation::Put);
+    fixture.machine.reject(waiter, RejectReason::NoLeader);
+    assert_eq!(fixture.responses(), [(rejected, Err(grpc::NO_LEADER))]);
+    assert_eq!(fixture.end_batch().len(), 2);
+    assert_eq!((fixture.view().revision(), fixture.events().len()), (3, 2));
 }
 
 /// An entry applied during its log write may be lost in a power cut, so it must stay invisible until the batch ends.
@@ -518,23 +529,30 @@ fn applies_early_only_what_stays_invisible_until_published() {
         (Operation::ClusterMemberAttrSet, Vec::new(), false),
     ];
     for (operation, request, goes_ahead) in cases {
-        let mut rig = Rig::new();
-        rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
-        rig.done::<PutResponse>(Operation::Put, &put("a", "2"));
-        rig.events();
+        let mut fixture = Fixture::new();
+        fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
+        fixture.done::<PutResponse>(Operation::Put, &put("a", "2"));
+        fixture.events();
         let mut wrapped = Proposal::wrap(1, operation, &request);
         let proposal = wrapped.copy_to_bytes(wrapped.remaining());
-        assert_eq!(rig.machine.can_apply_early(&proposal), goes_ahead, "{operation:?}");
+        assert_eq!(fixture.machine.can_apply_early(&proposal), goes_ahead, "{operation:?}");
         if goes_ahead {
-            let before = (keys(&rig), rig.view().revision(), rig.lessor.list());
-            let call = rig.call();
-            rig.apply(operation, &request, Some(Ticket::Call(call)));
-            assert_eq!((keys(&rig), rig.view().revision(), rig.lessor.list()), before, "{operation:?}");
-            assert!(rig.responses().is_empty() && rig.events().is_empty(), "{operation:?}");
-            assert_eq!(rig.end_batch().len(), 1);
+            let before = (keys(&fixture), fixture.view().revision(), fixture.lessor.list());
+            let call = fixture.call();
+            fixture.apply(operation, &request, Some(Ticket::Call(call)));
+            assert_eq!(
+                (keys(&fixture), fixture.view().revision(), fixture.lessor.list()),
+                before,
+                "{operation:?}"
+            );
+            assert!(fixture.responses().is_empty() && fixture.events().is_empty(), "{operation:?}");
+            assert_eq!(fixture.end_batch().len(), 1);
         }
     }
-    assert!(!Rig::new().machine.can_apply_early(&Bytes::from_static(b"\xff\xff")), "what is not understood");
+    assert!(
+        !Fixture::new().machine.can_apply_early(&Bytes::from_static(b"\xff\xff")),
+        "what is not understood"
+    );
 }
 
 /// A random request of any kind, valid or not.
@@ -630,7 +648,7 @@ fn same_entries_give_same_state_and_responses() {
     for seed in 0..rounds {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (mut a, mut b, mut silent) = (Rig::new(), Rig::new(), Rig::new());
+        let (mut a, mut b, mut silent) = (Fixture::new(), Fixture::new(), Fixture::new());
         let (mut from_a, mut from_b) = (Vec::new(), Vec::new());
         for _ in 0..600 {
             let (operation, request) = random_request(&mut random, a.machine.store().revision());
@@ -650,16 +668,16 @@ fn same_entries_give_same_state_and_responses() {
         from_b.extend(b.end_batch());
         silent.end_batch();
         assert_eq!(from_a, from_b);
-        a.maintain_until(|rig| !rig.machine.store().compaction_pending());
-        let state = |rig: &Rig| {
-            let view = rig.view();
+        a.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
+        let state = |fixture: &Fixture| {
+            let view = fixture.view();
             (view.revision(), view.compact_revision(), view.applied(), view.hash_all().unwrap())
         };
         // The hashes match only after all members have finished compacting.
-        b.maintain_until(|rig| !rig.machine.store().compaction_pending());
-        silent.maintain_until(|rig| !rig.machine.store().compaction_pending());
-        for rig in [&mut a, &mut b, &mut silent] {
-            rig.end_batch();
+        b.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
+        silent.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
+        for fixture in [&mut a, &mut b, &mut silent] {
+            fixture.end_batch();
         }
         assert_eq!(state(&a), state(&b));
         assert_eq!(state(&a), state(&silent));

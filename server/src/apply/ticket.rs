@@ -21,7 +21,7 @@ pub enum Ticket {
         /// The id of the verified password, to detect a change before the apply.
         password: u64,
     },
-    /// The member itself.
+    /// A proposal of the member itself, such as a lease expiry. No client waits for it.
     Errand(InternalProposal),
 }
 

@@ -21,7 +21,7 @@ use front::grpc::Status;
 use prost::Message;
 use replication::{Apply, Leadership};
 
-use super::rig::{ProposalResult, Rig};
+use super::test_fixture::{Fixture, ProposalResult};
 use super::{InternalProposal, Ticket};
 use crate::kv::{Failure, Operation, append_range, check_delete, check_message, check_put, check_range};
 
@@ -236,7 +236,7 @@ fn show_txn(out: &mut String, indent: &str, txn: &TxnResponse) {
 }
 
 struct Player {
-    rig: Rig,
+    fixture: Fixture,
 }
 
 impl Player {
@@ -245,7 +245,7 @@ impl Player {
         operation: Operation,
         request: &impl Message,
     ) -> Result<R, Status> {
-        let response: ProposalResult = self.rig.propose(operation, request).expect("a response");
+        let response: ProposalResult = self.fixture.propose(operation, request).expect("a response");
         response.map(|message| R::decode(message).unwrap())
     }
 
@@ -266,7 +266,7 @@ impl Player {
             "get" => {
                 let request = words.range();
                 check_range(&request)?;
-                let view = self.rig.view();
+                let view = self.fixture.view();
                 let header = ResponseHeader { revision: view.revision(), ..ResponseHeader::default() };
                 let mut response = BytesMut::new();
                 append_range(view.contents(), &request, &header, &mut response).map_err(|failure| {
@@ -298,18 +298,21 @@ impl Player {
                 let response: LeaseRevokeResponse = self.propose(Operation::LeaseRevoke, &request)?;
                 writeln!(out, "revoked at {}", revision(response.header.as_ref())).unwrap();
             }
-            "pass" => self.rig.pass(Duration::from_millis(words.number())),
+            "pass" => self.fixture.pass(Duration::from_millis(words.number())),
             "lease" => {
                 let id = words.number();
-                let keys = self.rig.view().lease_keys(id).unwrap();
+                let keys = self.fixture.view().lease_keys(id).unwrap();
                 let keys: Vec<String> = keys.iter().map(|key| key.escape_ascii().to_string()).collect();
-                let left =
-                    self.rig.lessor.remaining(id).map(|left| format!("{} of {} s", left.seconds, left.ttl));
+                let left = self
+                    .fixture
+                    .lessor
+                    .remaining(id)
+                    .map(|left| format!("{} of {} s", left.seconds, left.ttl));
                 writeln!(out, "{}, keys [{}]", left.unwrap_or("unknown".into()), keys.join(" ")).unwrap();
             }
-            "leases" => writeln!(out, "{:?}", self.rig.lessor.list()).unwrap(),
+            "leases" => writeln!(out, "{:?}", self.fixture.lessor.list()).unwrap(),
             "scan" => {
-                for lease in self.rig.lessor.scan() {
+                for lease in self.fixture.lessor.scan() {
                     writeln!(out, "propose to expire {} in term {}", lease.id, lease.term).unwrap();
                 }
             }
@@ -318,29 +321,29 @@ impl Player {
                 let (ticket, operation) =
                     (Ticket::Errand(InternalProposal::ExpireLease), Operation::LeaseRevoke);
                 // As `Proposer::propose_in_term` does, reject the proposal if the term has changed.
-                match term == self.rig.at.term {
-                    true => self.rig.apply(operation, &request.encode_to_vec(), Some(ticket)),
+                match term == self.fixture.at.term {
+                    true => self.fixture.apply(operation, &request.encode_to_vec(), Some(ticket)),
                     false => self
-                        .rig
+                        .fixture
                         .machine
-                        .reject(self.rig.waiter(ticket, operation), replication::RejectReason::NotLeader),
+                        .reject(self.fixture.waiter(ticket, operation), replication::RejectReason::NotLeader),
                 }
-                self.rig.end_batch();
+                self.fixture.end_batch();
             }
             "lead" => {
                 let term = words.number();
-                self.rig.machine.leadership_changed(Leadership { leader: 0x3e, term, is_leader: true });
-                self.rig.at.term = term;
-                self.rig.at.index += 1;
-                self.rig.machine.apply_empty(self.rig.at);
-                self.rig.end_batch();
+                self.fixture.machine.leadership_changed(Leadership { leader: 0x3e, term, is_leader: true });
+                self.fixture.at.term = term;
+                self.fixture.at.index += 1;
+                self.fixture.machine.apply_empty(self.fixture.at);
+                self.fixture.end_batch();
             }
             "follow" => {
                 let term = words.number();
-                self.rig.machine.leadership_changed(Leadership { leader: 1, term, is_leader: false });
+                self.fixture.machine.leadership_changed(Leadership { leader: 1, term, is_leader: false });
             }
             "events" => {
-                for change in self.rig.events() {
+                for change in self.fixture.events() {
                     let (key, at) = (change.key.escape_ascii(), change.revision);
                     let kind = if change.kind == ChangeKind::Put { "put" } else { "delete" };
                     writeln!(out, "{}.{} {kind} {key}", at.main, at.sub).unwrap();
@@ -353,7 +356,7 @@ impl Player {
 }
 
 fn run_script(script: &str) -> String {
-    let mut player = Player { rig: Rig::new() };
+    let mut player = Player { fixture: Fixture::new() };
     let mut out = String::new();
     for line in script.lines() {
         if line.starts_with('#') || line.is_empty() {

@@ -238,7 +238,8 @@ impl Authorizer {
         }
     }
 
-    pub(crate) fn own(&self) -> Caller {
+    /// The caller of the member's own proposals: root if authentication is enabled, otherwise anonymous.
+    pub(crate) fn internal_caller(&self) -> Caller {
         if !self.is_on.load(Ordering::Acquire) {
             return Caller::default();
         }
@@ -297,7 +298,7 @@ impl Authorizer {
     }
 
     /// Removes expired tokens and login failures. Call it periodically.
-    pub(crate) fn sweep(&self) {
+    pub(crate) fn remove_expired(&self) {
         self.tokens.sweep();
         self.passwords.sweep();
     }

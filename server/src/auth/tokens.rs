@@ -263,19 +263,19 @@ mod tests {
 
     const LOOP: LoopId = LoopId(0);
 
-    struct Rig {
+    struct Fixture {
         tokens: Tokens,
         now: Arc<Mutex<Instant>>,
     }
 
-    fn rig(max: usize) -> Rig {
+    fn fixture(max: usize) -> Fixture {
         let now = Arc::new(Mutex::new(Instant::now()));
         let time = Arc::clone(&now);
         let clock: Clock = Arc::new(move || *time.lock().unwrap());
-        Rig { tokens: Tokens { max, ..Tokens::new(Duration::from_secs(300), 2, clock) }, now }
+        Fixture { tokens: Tokens { max, ..Tokens::new(Duration::from_secs(300), 2, clock) }, now }
     }
 
-    impl Rig {
+    impl Fixture {
         fn handle(&self, seconds: u64) {
             *self.now.lock().unwrap() += Duration::from_secs(seconds);
         }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn s21_a_password_change_revokes_a_signed_token() {
-        let Rig { tokens, .. } = rig(100);
+        let Fixture { tokens, .. } = fixture(100);
         let read = || Some((Token::signed(b"signed", "alice", 1), Duration::from_secs(60)));
         let handle = tokens.find(b"signed", LOOP, Instant::now(), read).unwrap();
         tokens.revoke_user("bob");
@@ -303,78 +303,78 @@ mod tests {
 
     #[test]
     fn s20_a_token_lives_as_long_as_it_is_used() {
-        let rig = rig(100);
-        rig.tokens.assign("one.1", "alice".into());
-        rig.tokens.assign("two.2", "bob".into());
+        let fixture = fixture(100);
+        fixture.tokens.assign("one.1", "alice".into());
+        fixture.tokens.assign("two.2", "bob".into());
         for _ in 0..5 {
-            rig.handle(200);
-            assert_eq!(rig.user("one.1").as_deref(), Some("alice"));
+            fixture.handle(200);
+            assert_eq!(fixture.user("one.1").as_deref(), Some("alice"));
         }
-        assert_eq!(rig.user("two.2"), None, "never used");
-        assert_eq!(rig.user_on(LoopId(1), "one.1").as_deref(), Some("alice"));
-        assert_eq!([rig.user("one.2"), rig.user("one"), rig.user("")], [None, None, None]);
-        rig.handle(301);
-        assert_eq!([rig.user("one.1"), rig.user_on(LoopId(1), "one.1")], [None, None]);
-        rig.tokens.sweep();
-        assert_eq!(rig.tokens.all().tokens.len(), 0);
+        assert_eq!(fixture.user("two.2"), None, "never used");
+        assert_eq!(fixture.user_on(LoopId(1), "one.1").as_deref(), Some("alice"));
+        assert_eq!([fixture.user("one.2"), fixture.user("one"), fixture.user("")], [None, None, None]);
+        fixture.handle(301);
+        assert_eq!([fixture.user("one.1"), fixture.user_on(LoopId(1), "one.1")], [None, None]);
+        fixture.tokens.sweep();
+        assert_eq!(fixture.tokens.all().tokens.len(), 0);
     }
 
     #[test]
     fn a_signed_token_is_verified_again_after_its_cache_time() {
-        let rig = rig(100);
+        let fixture = fixture(100);
         let mut received = 0;
         for seconds in [0, 30, 31, 60] {
-            rig.handle(seconds);
-            let now = *rig.now.lock().unwrap();
+            fixture.handle(seconds);
+            let now = *fixture.now.lock().unwrap();
             let read = || {
                 received += 1;
                 Some((Token::signed(b"a.b.c", "alice", 4), Duration::from_secs(60)))
             };
-            assert!(rig.tokens.find(b"a.b.c", LOOP, now, read).is_some(), "{seconds}");
+            assert!(fixture.tokens.find(b"a.b.c", LOOP, now, read).is_some(), "{seconds}");
         }
         assert_eq!(received, 2);
     }
 
     #[test]
     fn s20_a_revoked_token_is_invalid_on_every_loop() {
-        let rig = rig(100);
-        let both = |text| [rig.user(text), rig.user_on(LoopId(1), text)].map(|user| user.is_some());
+        let fixture = fixture(100);
+        let both = |text| [fixture.user(text), fixture.user_on(LoopId(1), text)].map(|user| user.is_some());
         for (text, user) in [("a.1", "alice"), ("a.2", "alice"), ("b.1", "bob")] {
-            rig.tokens.assign(text, user.into());
+            fixture.tokens.assign(text, user.into());
             assert_eq!(both(text), [true, true]);
         }
-        rig.tokens.revoke_user("alice");
+        fixture.tokens.revoke_user("alice");
         assert_eq!([both("a.1"), both("a.2"), both("b.1")], [[false; 2], [false; 2], [true; 2]]);
-        rig.tokens.assign("a.3", "alice".into());
+        fixture.tokens.assign("a.3", "alice".into());
         assert_eq!(both("a.3"), [true; 2]);
-        rig.tokens.revoke_all();
+        fixture.tokens.revoke_all();
         assert_eq!([both("a.3"), both("b.1")], [[false; 2], [false; 2]]);
     }
 
     /// This cannot happen in practice, because each token has its own index.
     #[test]
     fn s20_a_reassigned_token_belongs_to_the_second_user() {
-        let rig = rig(100);
+        let fixture = fixture(100);
         for user in ["alice", "bob"] {
-            rig.tokens.assign("same.1", user.into());
+            fixture.tokens.assign("same.1", user.into());
         }
-        assert_eq!(rig.user("same.1").as_deref(), Some("bob"));
-        rig.handle(301);
-        rig.tokens.sweep();
-        assert_eq!(rig.tokens.all().tokens.len(), 0);
+        assert_eq!(fixture.user("same.1").as_deref(), Some("bob"));
+        fixture.handle(301);
+        fixture.tokens.sweep();
+        assert_eq!(fixture.tokens.all().tokens.len(), 0);
     }
 
     #[test]
     fn evicts_unused_tokens_first() {
-        let rig = rig(10);
-        rig.tokens.assign("used", "alice".into());
+        let fixture = fixture(10);
+        fixture.tokens.assign("used", "alice".into());
         for number in 0..100 {
-            rig.handle(1);
-            rig.tokens.assign(&format!("idle.{number}"), "bob".into());
-            assert_eq!(rig.user("used").as_deref(), Some("alice"), "{number}");
-            assert!(rig.tokens.all().tokens.len() <= 10);
-            assert!(rig.tokens.all().expiry_queue.len() <= 10);
+            fixture.handle(1);
+            fixture.tokens.assign(&format!("idle.{number}"), "bob".into());
+            assert_eq!(fixture.user("used").as_deref(), Some("alice"), "{number}");
+            assert!(fixture.tokens.all().tokens.len() <= 10);
+            assert!(fixture.tokens.all().expiry_queue.len() <= 10);
         }
-        assert_eq!([rig.user("idle.50"), rig.user("idle.99")], [None, Some("bob".into())]);
+        assert_eq!([fixture.user("idle.50"), fixture.user("idle.99")], [None, Some("bob".into())]);
     }
 }

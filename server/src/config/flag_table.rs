@@ -30,7 +30,7 @@ pub enum Effect {
     Used,
     /// It is accepted, but tunes a part of etcd that Graven does not have.
     Inert,
-    /// Its feature is not supported: any value but the default is rejected.
+    /// Graven does not have this feature of etcd: the flag is known, but any value except the default is rejected.
     Absent,
 }
 

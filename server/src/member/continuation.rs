@@ -23,7 +23,7 @@ impl Member {
         call: CallId,
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,
     ) {
-        self.hub.posts.post(call.loop_id(), resume(Arc::downgrade(self), rest));
+        self.hub.loop_queue.post(call.loop_id(), resume(Arc::downgrade(self), rest));
     }
 
     /// Runs `slow` on a password thread, then runs the closure that it returns on the call's event loop. Returns false

@@ -17,7 +17,7 @@ use replication::{
 
 use super::HubSink;
 use crate::apply::Received;
-use crate::apply::rig::Rig;
+use crate::apply::test_fixture::Fixture;
 use crate::cluster::encode_member;
 use crate::kv::Operation;
 use crate::maintenance::CheckpointPolicy;
@@ -74,56 +74,56 @@ impl Client {
     }
 }
 
-fn watched() -> (Rig, Client) {
+fn watched() -> (Fixture, Client) {
     let dir = tempfile::tempdir().unwrap();
     let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
     let (loops, mut hub) = (Loops::prepare(1), None);
-    let rig = Rig::with_sink(file, dir, CheckpointPolicy::default(), |store, _| {
+    let fixture = Fixture::with_sink(file, dir, CheckpointPolicy::default(), |store, _| {
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes: 1 << 20 };
         let made = Arc::new(Hub::new(store.reader(), loops.inbox(), header, options));
         hub = Some(Arc::clone(&made));
         Box::new(HubSink(made))
     });
-    (rig, Client::new(hub.unwrap()))
+    (fixture, Client::new(hub.unwrap()))
 }
 
 /// Entries that both members have.
-fn begin(rig: &mut Rig) {
+fn begin(fixture: &mut Fixture) {
     for id in [7, 8] {
-        rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id });
+        fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id });
     }
-    rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 8, ..put("leased", "1") });
-    rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    fixture.done::<PutResponse>(Operation::Put, &PutRequest { lease: 8, ..put("leased", "1") });
+    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
     let compaction = CompactionRequest { revision: 3, physical: false };
-    rig.done::<CompactionResponse>(Operation::Compaction, &compaction);
-    rig.maintain_until(|rig| rig.hashes.at(3).is_some());
+    fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
+    fixture.maintain_until(|fixture| fixture.hashes.at(3).is_some());
 }
 
-fn store(rig: &mut Rig) {
-    rig.maintain_until(|rig| {
-        rig.pass(CheckpointPolicy::default().interval);
-        rig.machine.store().is_checkpointed()
+fn store(fixture: &mut Fixture) {
+    fixture.maintain_until(|fixture| {
+        fixture.pass(CheckpointPolicy::default().interval);
+        fixture.machine.store().is_checkpointed()
     });
 }
 
-fn ahead() -> (Rig, Snapshot<engine::View>) {
-    let mut rig = Rig::new();
-    begin(&mut rig);
-    rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
-    rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 });
-    rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 90, id: 9 });
+fn ahead() -> (Fixture, Snapshot<engine::View>) {
+    let mut fixture = Fixture::new();
+    begin(&mut fixture);
+    fixture.done::<PutResponse>(Operation::Put, &put("b", "1"));
+    fixture.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 });
+    fixture.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 90, id: 9 });
     for value in 0..3000 {
-        rig.apply(Operation::Put, &put("many", &value.to_string()).encode_to_vec(), None);
+        fixture.apply(Operation::Put, &put("many", &value.to_string()).encode_to_vec(), None);
     }
     let member = MemberRecord { id: 0x3e, peer_urls: vec!["http://p".into()], ..MemberRecord::default() };
     let (kind, context) = (MembershipKind::AddVoter, encode_member(&member));
-    rig.at.index += 1;
+    fixture.at.index += 1;
     let change = MembershipChange { id: 0, kind, member_id: 0x3e, context };
-    rig.machine.apply_conf_change(rig.at, change, b"voters".to_vec(), None);
-    rig.end_batch();
-    let saved = rig.machine.take_snapshot();
-    (rig, saved)
+    fixture.machine.apply_conf_change(fixture.at, change, b"voters".to_vec(), None);
+    fixture.end_batch();
+    let saved = fixture.machine.take_snapshot();
+    (fixture, saved)
 }
 
 #[test]
@@ -137,20 +137,20 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     let state = Store::open(file, engine::Options::default()).unwrap();
     let (hash, revision) = (saved.state.hash_all().unwrap(), saved.state.revision());
 
-    let (mut rig, mut client) = watched();
-    begin(&mut rig);
+    let (mut fixture, mut client) = watched();
+    begin(&mut fixture);
     client.watch(b"\0", b"\0");
     client.watch(b"many", b"");
-    rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
-    let leadership = Leadership { leader: 0x99, term: rig.at.term, is_leader: false };
-    rig.machine.leadership_changed(leadership);
-    let before = rig.view();
+    fixture.done::<PutResponse>(Operation::Put, &put("b", "1"));
+    let leadership = Leadership { leader: 0x99, term: fixture.at.term, is_leader: false };
+    fixture.machine.leadership_changed(leadership);
+    let before = fixture.view();
     let (old_revision, old_hash) = (before.revision(), before.hash_all().unwrap());
     // A checkpoint is in progress, or has finished and is not collected yet.
-    rig.pass(CheckpointPolicy::default().interval);
-    rig.machine.run_maintenance();
+    fixture.pass(CheckpointPolicy::default().interval);
+    fixture.machine.run_maintenance();
 
-    let (reader, installed) = (rig.machine.store().reader(), AtomicBool::new(false));
+    let (reader, installed) = (fixture.machine.store().reader(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let read = || {
             let started = Instant::now();
@@ -168,16 +168,19 @@ fn readers_watchers_and_leases_continue_after_an_install() {
         let readers = [scope.spawn(read), scope.spawn(read)];
         std::thread::yield_now();
         let Snapshot { at, conf_state, .. } = saved.clone();
-        rig.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
+        fixture.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
         installed.store(true, Ordering::SeqCst);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
     assert_eq!((before.revision(), before.hash_all().unwrap()), (old_revision, old_hash));
-    assert_eq!((rig.machine.last_applied(), rig.machine.stored_conf_state()), (saved.at, saved.conf_state));
-    assert_eq!(*rig.members.get(), *members);
-    assert_eq!(rig.hashes.at(3), None);
-    let leases = |rig: &Rig| [7, 8, 9].map(|id| rig.lessor.remaining(id).map(|left| left.ttl));
-    assert_eq!(leases(&rig), [Some(60), None, Some(90)]);
+    assert_eq!(
+        (fixture.machine.last_applied(), fixture.machine.stored_conf_state()),
+        (saved.at, saved.conf_state)
+    );
+    assert_eq!(*fixture.members.get(), *members);
+    assert_eq!(fixture.hashes.at(3), None);
+    let leases = |fixture: &Fixture| [7, 8, 9].map(|id| fixture.lessor.remaining(id).map(|left| left.ttl));
+    assert_eq!(leases(&fixture), [Some(60), None, Some(90)]);
 
     // The event for `b` was still in flight.
     let history = saved.state.changes(old_revision).map(Result::unwrap);
@@ -188,30 +191,30 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     assert_eq!(client.events(), all.into_iter().chain(many).collect::<Vec<_>>(), "once each, in order");
 
     // The member becomes leader. The old store's checkpoint must not count for the new store.
-    rig.at = Position { index: saved.at.index + 1, term: saved.at.term + 1 };
-    rig.machine.leadership_changed(Leadership { leader: 0x3e, term: rig.at.term, is_leader: true });
-    rig.machine.apply_empty(rig.at);
-    rig.machine.publish_batch(Progress::default());
-    assert!(rig.lessor.is_primary());
-    let response = rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 9, ..put("c", "1") });
+    fixture.at = Position { index: saved.at.index + 1, term: saved.at.term + 1 };
+    fixture.machine.leadership_changed(Leadership { leader: 0x3e, term: fixture.at.term, is_leader: true });
+    fixture.machine.apply_empty(fixture.at);
+    fixture.machine.publish_batch(Progress::default());
+    assert!(fixture.lessor.is_primary());
+    let response = fixture.done::<PutResponse>(Operation::Put, &PutRequest { lease: 9, ..put("c", "1") });
     assert_eq!(response.header.unwrap().revision, revision + 1);
     assert_eq!(client.events(), [(0, revision + 1, "c".to_owned())]);
-    store(&mut rig);
-    let (last, hash) = (rig.at, rig.view().hash_all().unwrap());
-    drop(rig.close());
-    let rig = Rig::open(received, CheckpointPolicy::default());
-    assert_eq!((rig.at.index, rig.view().hash_all().unwrap()), (last.index + 1, hash));
-    assert_eq!(rig.view().audit().unwrap(), Vec::<String>::new());
+    store(&mut fixture);
+    let (last, hash) = (fixture.at, fixture.view().hash_all().unwrap());
+    drop(fixture.close());
+    let fixture = Fixture::open(received, CheckpointPolicy::default());
+    assert_eq!((fixture.at.index, fixture.view().hash_all().unwrap()), (last.index + 1, hash));
+    assert_eq!(fixture.view().audit().unwrap(), Vec::<String>::new());
 }
 
 #[test]
 #[should_panic(expected = "the snapshot of index")]
 fn rejects_a_stale_snapshot() {
-    let mut rig = Rig::new();
-    let Snapshot { at, conf_state, .. } = rig.machine.take_snapshot();
-    begin(&mut rig);
+    let mut fixture = Fixture::new();
+    let Snapshot { at, conf_state, .. } = fixture.machine.take_snapshot();
+    begin(&mut fixture);
     let dir = tempfile::tempdir().unwrap();
     let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
     let state = Store::open(file, engine::Options::default()).unwrap();
-    rig.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
+    fixture.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
 }

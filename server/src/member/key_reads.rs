@@ -77,8 +77,8 @@ impl Member {
     }
 
     fn read_parked<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) -> Option<Result<Frame, Status>> {
-        let laps = CallTimer::default();
-        let started = laps.begin();
+        let timer = CallTimer::default();
+        let started = timer.begin();
         let response = match self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new()) {
             Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
                 let reservation = self.metrics.budget().overdraw(frame.len());
@@ -87,7 +87,7 @@ impl Member {
             response => response,
         };
         match &response {
-            Some(response) => self.record_short_read(&read, response, started, &laps),
+            Some(response) => self.record_short_read(&read, response, started, &timer),
             None => self.start_long_read(read),
         }
         response
@@ -135,9 +135,9 @@ impl Member {
         read: &Read<Q>,
         response: &Result<Frame, Status>,
         started: Instant,
-        laps: &CallTimer,
+        timer: &CallTimer,
     ) {
-        let times = ReadTimes { received_at: read.call.received_at, started, ended: laps.end() };
+        let times = ReadTimes { received_at: read.call.received_at, started, ended: timer.end() };
         self.record_read(read.call, &read.request, response, None, times);
     }
 

@@ -77,7 +77,7 @@ impl Member {
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
-        let mut leadership = self.peering.notices.leadership();
+        let mut leadership = self.peering.notifier.leadership();
         let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;

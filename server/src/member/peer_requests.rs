@@ -106,7 +106,7 @@ impl Member {
         request: impl Fn() -> Request,
         read: impl Fn(Response) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut leadership = self.peering.notices.leadership();
+        let mut leadership = self.peering.notifier.leadership();
         let attempts = async {
             loop {
                 if self.peering.availability.is_removed() {

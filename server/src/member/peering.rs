@@ -28,7 +28,8 @@ pub(crate) type Task = BoxFuture<()>;
 
 /// The peer transport, and the queue of tasks for the cluster thread.
 pub struct Peering {
-    pub(crate) notices: Arc<TaskNotifier>,
+    /// Tells tasks the results of their proposals, and changes of leadership.
+    pub(crate) notifier: Arc<TaskNotifier>,
     pub(super) peers: Arc<OnceLock<Peers>>,
     pub(crate) environment: Box<dyn Environment>,
     /// When a disk stall last caused a leader transfer.
@@ -45,12 +46,12 @@ pub struct Peering {
 }
 
 impl Peering {
-    /// `notices` must be the notifier of the state machine. Peers are unreachable until [`Peering::connect`].
-    pub fn new(notices: Arc<TaskNotifier>) -> Peering {
+    /// `notifier` must be the state machine's. Peers are unreachable until [`Peering::connect`].
+    pub fn new(notifier: Arc<TaskNotifier>) -> Peering {
         let (tasks, queued) = mpsc::unbounded_channel();
         let peers = Arc::default();
         Peering {
-            notices,
+            notifier,
             environment: Box::new(ServerEnvironment(Arc::clone(&peers))),
             peers,
             last_stall_transfer: Mutex::default(),

@@ -7,6 +7,8 @@
 //!                   forwards the proposal as a raft message (`crate::transport`)
 //!   apply           every member applies the committed entry. The member that has the waiter responds
 //! ```
+//!
+//! The forwarding is in `replication/src/raft_core/forward.rs`.
 
 use std::time::Instant;
 
@@ -48,6 +50,7 @@ impl Member {
         space_effect: SpaceEffect,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
+        // `call.alone`: the event loop serves only this connection, one call at a time, so it may run the write itself.
         // A request that frees space triggers maintenance, which must not run on an event loop.
         let may_run_inline = call.alone && space_effect == SpaceEffect::Needs;
         match self.submit(
@@ -133,10 +136,11 @@ impl Member {
         request: &impl Message,
         term: Option<u64>,
     ) -> Result<(), Status> {
-        let (request, own, space_effect) =
-            (request.encode_to_vec(), self.rights.own(), operation.space_effect());
+        // `rights` is the member's `Authorizer`.
+        let (request, caller, space_effect) =
+            (request.encode_to_vec(), self.rights.internal_caller(), operation.space_effect());
         let propose = |id, waiter| {
-            let proposal = Proposal::wrap(own.header(id), operation, &request);
+            let proposal = Proposal::wrap(caller.header(id), operation, &request);
             match term {
                 Some(term) => self.proposer.propose_in_term(proposal, waiter, space_effect, term),
                 None => self.proposer.propose(proposal, waiter, space_effect),
@@ -153,12 +157,13 @@ impl Member {
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
-        let (id, notices) = (self.ids.next(), &self.peering.notices);
-        let result = notices.expect(id);
+        let (id, notifier) = (self.ids.next(), &self.peering.notifier);
+        let result = notifier.expect(id);
+        // `Ticket::Errand` marks a proposal of the member itself: no client waits for it.
         let waiter =
             Waiter { ticket: Ticket::Errand(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
         if let Err(rejected) = propose(id, waiter) {
-            notices.complete(id, Err(rejection(rejected.why)));
+            notifier.complete(id, Err(rejection(rejected.why)));
         }
         let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
         let result = result.await.unwrap_or(Err(grpc::STOPPED));

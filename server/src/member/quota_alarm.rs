@@ -40,8 +40,8 @@ impl Member {
         );
         let AlarmMember { member_id, alarm } = alarm;
         let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
-        let own = self.rights.own();
-        let proposal = Proposal::wrap(own.header(self.ids.next()), Operation::Alarm, &request);
+        let caller = self.rights.internal_caller();
+        let proposal = Proposal::wrap(caller.header(self.ids.next()), Operation::Alarm, &request);
         self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), SpaceEffect::Frees).is_ok()
     }
 }

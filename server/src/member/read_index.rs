@@ -3,6 +3,8 @@
 //! A cluster of one member reads at once. Any other member makes a ReadIndex request (`replication::Reads`): a quorum
 //! confirms the leader's commit index, and the member applies up to it. Meanwhile the read is parked under its call id.
 //! It is then posted back to the caller's event loop, runs there, and completes like any other call.
+//!
+//! A Range or a read-only Txn enters at `key_reads.rs`, which calls `park` here.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,8 +42,8 @@ impl Member {
         matches!(self.reads.read_index(), ReadGate::Now)
     }
 
-    /// Waits until this member has published every write that was acknowledged before the call. If it is leader
-    /// afterward, a quorum has confirmed that.
+    /// ReadIndex for async tasks: waits until this member has published every write that was acknowledged before the
+    /// call. If it is leader afterward, a quorum has confirmed that.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
         let ReadGate::Wait(waiter) = self.reads.read_index() else { return Ok(()) };
         if self.unavailable().is_some() {
@@ -52,16 +54,17 @@ impl Member {
         self.with_timeout(async { result.await.unwrap_or(Err(grpc::STOPPED)) }).await
     }
 
+    /// Runs `read` now, and records its duration in the metrics.
     pub(crate) fn read(
         &self,
         caller: ReadCaller,
-        laps: &CallTimer,
+        timer: &CallTimer,
         request: &impl Measure,
         read: impl FnOnce() -> Result<Frame, Status>,
     ) -> Result<Frame, Status> {
-        let started = laps.begin();
+        let started = timer.begin();
         let response = read();
-        let times = ReadTimes { received_at: caller.received_at, started, ended: laps.end() };
+        let times = ReadTimes { received_at: caller.received_at, started, ended: timer.end() };
         self.record_read(caller, request, &response, None, times);
         response
     }
@@ -118,7 +121,7 @@ impl Member {
     }
 
     /// Responds with a short linearizable read that the metrics do not count, now or after a ReadIndex request.
-    pub(crate) fn read_linearizably(
+    pub(crate) fn respond_after_read_index(
         self: &Arc<Self>,
         call: Call<'_>,
         read: fn(&Member, &mut BytesMut) -> Frame,
@@ -146,10 +149,10 @@ impl Member {
     }
 
     pub(super) fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
-        let (posts, member) = (self.hub.posts.clone(), Arc::downgrade(self));
+        let (loop_queue, member) = (self.hub.loop_queue.clone(), Arc::downgrade(self));
         let finish = move |result: Result<(), Status>| {
             let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
-            posts.post(caller.id.loop_id(), resume(member, rest));
+            loop_queue.post(caller.id.loop_id(), resume(member, rest));
         };
         match self.unavailable() {
             None => waiter.then(move |result| finish(result.map(drop).map_err(read_rejection))),

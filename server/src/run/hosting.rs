@@ -26,7 +26,7 @@ use crate::member::Member;
 const READERS_TIMEOUT: Duration = Duration::from_secs(60);
 const READERS_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Whose process the member runs in.
+/// Whether the member has its own process or is embedded.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Hosting {
     /// Its own.

@@ -176,7 +176,7 @@ impl Server {
     /// Returns a probe that checks whether the event loops are running.
     pub fn liveness_probe(&self) -> LivenessProbe {
         let member = &self.assembled.member;
-        LivenessProbe::new(member.hub.posts.clone(), member.inbox.loops())
+        LivenessProbe::new(member.hub.loop_queue.clone(), member.inbox.loops())
     }
 
     /// Returns a handle that signals the member's removal from the cluster.
@@ -210,4 +210,8 @@ impl Server {
         drop(self.loops);
         on_closed();
     }
+}
+
+fn has_log(config: &Config) -> bool {
+    crate::data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }

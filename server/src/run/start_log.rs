@@ -4,8 +4,8 @@ use files::Contents;
 use replication::Identity;
 use tracing::info;
 
+use super::has_log;
 use crate::config::{AutoCompaction, Config, Flags, Listener, MemberSource, Tls};
-use crate::data_dir;
 use crate::version::ETCD_VERSION;
 
 /// A list as a field value. The logger reads bytes as JSON.
@@ -19,10 +19,6 @@ fn advertised(urls: &[String]) -> Vec<u8> {
 
 fn listening(listeners: &[Listener]) -> Vec<u8> {
     list(listeners.iter().map(|listener| listener.url.as_str()))
-}
-
-fn has_log(config: &Config) -> bool {
-    data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }
 
 /// Logs `starting an etcd server` with the settings, and the lines that precede it. No secret is logged.

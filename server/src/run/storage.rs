@@ -11,9 +11,9 @@ use tracing::{info, warn};
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::repair;
-use super::start_log;
+use super::{has_log, start_log};
 use crate::config::{Config, MemberSource, StartOptions};
-use crate::data_dir::{self, DataDir};
+use crate::data_dir::DataDir;
 use crate::limits::batch_bytes;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -79,10 +79,6 @@ pub(super) fn open(
     );
     start_log::local_member(config, opener.identity(), is_restart);
     Ok(Opened { data_dir, io, replication, store, opener, first })
-}
-
-fn has_log(config: &Config) -> bool {
-    data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }
 
 /// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.

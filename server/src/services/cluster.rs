@@ -99,7 +99,7 @@ impl Member {
         if !admitted.request.linearizable {
             return self.member_list_response(call.buffer).into();
         }
-        self.read_linearizably(call, Member::member_list_response)
+        self.respond_after_read_index(call, Member::member_list_response)
     }
 
     fn member_list_response(&self, buffer: &mut BytesMut) -> Frame {

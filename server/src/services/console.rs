@@ -21,7 +21,7 @@ impl Router {
     /// The RPC that a call of the console's page maps to, if it is allowed.
     pub(super) fn console_rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         let path = self.console.as_ref()?.gateway_path(head)?;
-        if http::rejection(&self.browsers, head).is_some() {
+        if http::rejection(&self.http_options, head).is_some() {
             return None;
         }
         let mut rpc = gateway::rpc(&HttpRequest { path: path.to_owned(), ..head.clone() }).ok()?;
@@ -33,6 +33,6 @@ impl Router {
     /// The response to any other request for a path of the console. `--cors` does not apply to it.
     pub(super) fn console_response(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let site = self.console.as_ref().filter(|site| site.owns(&request.path))?;
-        Some(http::rejection(&self.browsers, request).unwrap_or_else(|| site.respond(request)))
+        Some(http::rejection(&self.http_options, request).unwrap_or_else(|| site.respond(request)))
     }
 }

@@ -27,53 +27,49 @@ pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) 
 }
 
 /// The RPC that a gateway request maps to, if it is allowed.
-pub(super) fn rpc(browsers: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
-    if !browsers.gateway || !gateway::is_gateway_path(&head.path) || rejection(browsers, head).is_some() {
+pub(super) fn rpc(options: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
+    if !options.gateway || !gateway::is_gateway_path(&head.path) || rejection(options, head).is_some() {
         return None;
     }
     let mut rpc = gateway::rpc(head).ok()?;
-    if !is_from_foreign_page(browsers, head) {
+    if !is_from_foreign_page(options, head) {
         rpc.metadata.trust_certificate();
     }
-    Some(GatewayRpc { headers: cors(browsers, head), ..rpc })
+    Some(GatewayRpc { headers: cors(options, head), ..rpc })
 }
 
 /// Whether a browser sends the request for a page of another site that `--cors` does not list by name. A browser
 /// presents its user's certificate for any page, so the certificate does not authenticate such a request.
-fn is_from_foreign_page(browsers: &HttpOptions, request: &HttpRequest) -> bool {
+fn is_from_foreign_page(options: &HttpOptions, request: &HttpRequest) -> bool {
     let Some(origin) = request.header("origin").map(String::from_utf8_lossy) else { return false };
     let authority = origin.strip_prefix("https://").map(str::as_bytes);
     let is_own = authority.is_some() && authority == request.header("host");
-    let is_listed = !browsers.origins.allows_all() && browsers.origins.allows(&origin);
+    let is_listed = !options.origins.allows_all() && options.origins.allows(&origin);
     !is_own && !is_listed
 }
 
 /// Handles any other request on a client listener.
-pub(super) fn for_clients(
-    member: &Arc<Member>,
-    browsers: &HttpOptions,
-    request: &HttpRequest,
-) -> HttpOutcome {
-    if let Some(rejection) = rejection(browsers, request) {
+pub(super) fn for_clients(member: &Arc<Member>, options: &HttpOptions, request: &HttpRequest) -> HttpOutcome {
+    if let Some(rejection) = rejection(options, request) {
         return rejection.into();
     }
     let outcome = match request.method.as_str() {
         "OPTIONS" => HttpResponse { content_type: "".into(), ..HttpResponse::text(200, "") }.into(),
         _ if let Some(redirect) = request.redirect_to_clean_path() => redirect.into(),
         // Go's HTTP server redirects a path without its trailing slash.
-        _ if browsers.gateway && request.path == "/v3" => request.redirect("/v3/").into(),
-        _ if browsers.gateway && gateway::is_gateway_path(&request.path) => match gateway::rpc(request) {
+        _ if options.gateway && request.path == "/v3" => request.redirect("/v3/").into(),
+        _ if options.gateway && gateway::is_gateway_path(&request.path) => match gateway::rpc(request) {
             Err(rejection) => rejection.into(),
             Ok(_) => HttpResponse::not_found().into(),
         },
         _ => serve_endpoint(member, request),
     };
-    outcome.with_headers(cors(browsers, request))
+    outcome.with_headers(cors(options, request))
 }
 
 /// Rejects a request without TLS whose host is not on the whitelist.
-pub(super) fn rejection(browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
-    let host = (!request.secure).then(|| host(request)).filter(|host| !browsers.hosts.allows(host))?;
+pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
+    let host = (!request.secure).then(|| host(request)).filter(|host| !options.hosts.allows(host))?;
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     Some(plain_error(421, &unknown_host(&host)))
 }
@@ -116,11 +112,11 @@ pub(super) fn plain_error(status: u16, text: &str) -> HttpResponse {
     response
 }
 
-fn cors(browsers: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, String)> {
+fn cors(options: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, String)> {
     let origin = String::from_utf8_lossy(request.header("origin").unwrap_or_default());
-    let allowed = match browsers.origins.allows_all() {
+    let allowed = match options.origins.allows_all() {
         true => "*".to_owned(),
-        false if browsers.origins.allows(&origin) => origin.into_owned(),
+        false if options.origins.allows(&origin) => origin.into_owned(),
         false => return Vec::new(),
     };
     vec![

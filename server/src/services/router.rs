@@ -36,15 +36,15 @@ use crate::member::Member;
 #[derive(Clone)]
 pub struct Router {
     pub(super) member: Arc<Member>,
-    pub(super) browsers: Arc<HttpOptions>,
+    pub(super) http_options: Arc<HttpOptions>,
     pub(super) console: Option<Arc<console::Site>>,
 }
 
 impl Router {
     /// Creates the services of a member.
-    pub fn new(member: Arc<Member>, browsers: HttpOptions) -> Router {
+    pub fn new(member: Arc<Member>, http_options: HttpOptions) -> Router {
         probes::begin(&member.metrics);
-        Router { member, browsers: Arc::new(browsers), console: None }
+        Router { member, http_options: Arc::new(http_options), console: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
@@ -240,14 +240,14 @@ impl Services for Router {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
             _ if let Some(response) = self.console_response(&request) => response.into(),
-            _ => http::for_clients(&self.member, &self.browsers, &request),
+            _ => http::for_clients(&self.member, &self.http_options, &request),
         }
     }
 
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         match head.listener {
             METRICS_TAG => None,
-            _ => self.console_rpc(head).or_else(|| http::rpc(&self.browsers, head)),
+            _ => self.console_rpc(head).or_else(|| http::rpc(&self.http_options, head)),
         }
     }
 

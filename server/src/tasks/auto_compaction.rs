@@ -44,8 +44,8 @@ impl AutoCompactor {
 fn propose(member: &Member, revision: i64) {
     let operation = Operation::Compaction;
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    let own = member.rights.own();
-    let proposal = Proposal::wrap(own.header(member.ids.next()), operation, &request);
+    let caller = member.rights.internal_caller();
+    let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
     let ticket = member.waiter(Ticket::Errand(InternalProposal::Compact), operation);
     if let Err(rejected) = member.proposer.propose(proposal, ticket, operation.space_effect()) {
         member.compactions.set(Err(rejection(rejected.why)));

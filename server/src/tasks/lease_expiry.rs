@@ -35,7 +35,8 @@ impl LeaseExpiry {
     pub(super) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         if now >= self.next_scan {
             self.next_scan = now + SCAN_INTERVAL;
-            member.rights.sweep();
+            // Unrelated to leases: the authorizer's tokens and login failures expire on the same timer.
+            member.rights.remove_expired();
             self.has_backlog = true;
         }
         self.has_backlog = self.has_backlog && revoke_expired(member, &mut self.pacer);
@@ -45,14 +46,14 @@ impl LeaseExpiry {
 
 /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
 fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
-    // The pace shares the driver's real time, whatever the lessor's clock says.
+    // The pacer uses the raft driver's clock. The lessor has a separate clock, for TTLs.
     let now = member.environment().now();
     while pacer.admits(now, member.lessor.revocations_in_flight()) {
         let Some(expired) = member.lessor.next_expired() else {
             pacer.idle();
             return false;
         };
-        // Apply reads the same pages, and handles an error.
+        // The number of keys only sets the pace. A read error is ignored: apply reads the same pages and handles it.
         let keys = member.reader.view().lease_keys(expired.id).map_or(0, |keys| keys.len());
         pacer.proposed(now, keys);
         revoke(member, expired);
@@ -64,11 +65,12 @@ fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
 fn revoke(member: &Member, expired: ExpiredLease) {
     let operation = Operation::LeaseRevoke;
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
-    let own = member.rights.own();
-    let proposal = Proposal::wrap(own.header(member.ids.next()), operation, &request);
-    let (ticket, space_effect) =
-        (member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation), operation.space_effect());
-    if let Err(rejected) = member.proposer.propose_in_term(proposal, ticket, space_effect, expired.term) {
+    let caller = member.rights.internal_caller();
+    let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
+    // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
+    let waiter = member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation);
+    let space_effect = operation.space_effect();
+    if let Err(rejected) = member.proposer.propose_in_term(proposal, waiter, space_effect, expired.term) {
         member.lessor.revocation_ended(Err(rejection(rejected.why)));
     }
 }

@@ -17,7 +17,7 @@ impl Member {
             known.name == attributes.name && known.client_urls == attributes.client_urls
         };
         let is_known = || self.members.get().member(self.member_id).is_some_and(is_match);
-        let mut leadership = self.peering.notices.leadership();
+        let mut leadership = self.peering.notifier.leadership();
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
             self.wait_until_available().await;

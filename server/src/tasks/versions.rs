@@ -44,7 +44,7 @@ impl Member {
 
     /// Followers poll too: when one becomes leader, its predecessor may no longer respond.
     pub(super) async fn monitor_versions(&self, peer_kinds: &PeerKinds) {
-        let mut leadership = self.peering.notices.leadership();
+        let mut leadership = self.peering.notifier.leadership();
         loop {
             if !leadership.borrow_and_update().is_leader {
                 self.reported_versions(peer_kinds).await;

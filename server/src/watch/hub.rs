@@ -48,7 +48,8 @@ pub struct Hub {
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
     pub(super) budget: Arc<MemoryBudget>,
-    pub(crate) posts: PostQueue<Post>,
+    /// Carries work to the event loops: events for watchers, and also parked reads and other continuations.
+    pub(crate) loop_queue: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
 }
@@ -130,7 +131,7 @@ impl Hub {
             header,
             counters,
             budget: Arc::default(),
-            posts: PostQueue::new(&inbox),
+            loop_queue: PostQueue::new(&inbox),
             loops,
             numbers: AtomicU64::new(0),
         }
@@ -169,7 +170,7 @@ impl Hub {
         fence(Ordering::SeqCst);
         for (at, slot) in self.loops.iter().enumerate() {
             if slot.watchers.load(Ordering::Relaxed) > 0 {
-                self.posts.post(LoopId(at as u16), post());
+                self.loop_queue.post(LoopId(at as u16), post());
             }
         }
     }
@@ -182,7 +183,7 @@ impl Hub {
 
     /// Handles everything that was posted to a loop. Call it on that loop's thread.
     pub fn drain_posts(&self, id: LoopId) {
-        self.posts.drain(id, |post| match post {
+        self.loop_queue.drain(id, |post| match post {
             Post::Events(batch) => self.on_batch(id, &batch),
             Post::SnapshotInstalled { revision } => self.on_installed(id, revision),
             Post::PermissionsChanged => {

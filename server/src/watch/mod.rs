@@ -46,13 +46,13 @@
 
 mod catch_up;
 mod events;
-#[cfg(test)]
-mod harness;
 mod hub;
 #[cfg(test)]
 mod random_tests;
 mod response;
 mod stream;
+#[cfg(test)]
+mod test_harness;
 #[cfg(test)]
 mod tests;
 mod watcher;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::harness::Harness;
+use super::test_harness::Harness;
 use super::tests::{progress, request};
 
 /// Revision, key, whether it is a deletion.

@@ -8,7 +8,7 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use std::time::Duration;
 
-use super::harness::Harness;
+use super::test_harness::Harness;
 use crate::limits::MAX_WATCHERS;
 
 pub(super) fn create(key: &str) -> WatchCreateRequest {

@@ -222,8 +222,8 @@ fn a_request_waits_beyond_the_request_timeout_until_its_client_leaves() {
         let budget = budget(&member, 16 * MIB);
         let taken = budget.charge(16 * MIB);
         let request = RangeRequest { serializable: true, ..get("k", "l") };
-        let (mut patient, mut leaving) = (client(&member).await, client(&member).await);
-        let range = tokio::spawn(async move { patient.range(request).await });
+        let (mut waiting, mut leaving) = (client(&member).await, client(&member).await);
+        let range = tokio::spawn(async move { waiting.range(request).await });
         let delete = tokio::spawn(async move { leaving.delete_range(delete_all()).await });
         until("both wait", || budget.waiting() == 2).await;
         tokio::time::sleep(3 * request_timeout).await;

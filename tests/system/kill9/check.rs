@@ -109,7 +109,7 @@ pub(crate) fn check_round(base: &State, round: &Round) -> anyhow::Result<()> {
     leases(base, round)
 }
 
-fn modified(event: &Event) -> i64 {
+pub(super) fn modified(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 

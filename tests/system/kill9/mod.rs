@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
-use check::{Round, State};
+use check::{Round, State, modified};
 
 fn number(name: &str, default: usize) -> usize {
     std::env::var(name)
@@ -121,10 +121,6 @@ async fn one_round(
     check::check_round(base, &Round { acks, pending, resumed, replayed, after: after.clone() })?;
     *base = after;
     Ok((count, maintenance_counts, time))
-}
-
-fn modified(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 fn tail(log: &str) -> String {

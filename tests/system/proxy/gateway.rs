@@ -32,18 +32,18 @@ async fn connections_go_to_the_active_endpoints_in_turn() -> Result<()> {
     let [mut a, b] = servers().await?;
     let endpoints = format!("http://{},{}", a.endpoint(), b.endpoint());
     let gateway = start("gateway", &endpoints, &["--retry-delay=100ms"]);
-    let patient = start("gateway", &a.endpoint(), &["--retry-delay=1h"]);
+    let slow_retry = start("gateway", &a.endpoint(), &["--retry-delay=1h"]);
     assert!(gateway.log().contains(&format!(r#""endpoints":["{}","{}"]"#, a.endpoint(), b.endpoint())));
     assert_eq!(reached(&gateway).await?, "aabb");
 
     a.kill()?;
     assert_eq!(reached(&gateway).await?, "bbbb");
-    assert!(gateway.log().contains("deactivated endpoint") && reached(&patient).await.is_err());
+    assert!(gateway.log().contains("deactivated endpoint") && reached(&slow_retry).await.is_err());
     a.restart()?;
     wait_until("the endpoint is active", || gateway.log().contains(r#""msg":"activated""#));
     assert_eq!(reached(&gateway).await?, "aabb");
     // With no other endpoint, an inactive one is tried at once.
-    assert_eq!(reached(&patient).await?, "aaaa");
+    assert_eq!(reached(&slow_retry).await?, "aaaa");
     assert_eq!(gateway.terminate()?.signal(), Some(15));
     Ok(())
 }

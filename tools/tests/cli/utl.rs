@@ -72,7 +72,7 @@ fn recognizes_empty_and_foreign_directories() {
 }
 
 #[test]
-fn names_the_files_of_etcd_instead_of_calling_them_damaged() {
+fn names_the_files_of_etcd_instead_of_calling_them_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
     let saved = fs::read(dir.path().join("saved")).unwrap();

@@ -3,16 +3,15 @@
 //! progress.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use engine::{Error, Store};
+use engine::Error;
 use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
 use mutants::EngineFault;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::power_cuts::recover;
-use super::script::{NoLog, Runner, Step, fingerprint, options};
+use super::power_cuts::{open, recover};
+use super::script::{NoLog, Runner, Step, fingerprint};
 use super::scripts::SCRIPTS;
 use crate::campaign::{on_all_cores, plant};
 use crate::crash_loop::ImageLoader;
@@ -23,10 +22,6 @@ const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
 struct RunResult {
     states: BTreeMap<u64, u32>,
     failure: Option<(Error, Option<Runner<NoLog>>)>,
-}
-
-fn open(disk: &Disk) -> Result<Store, Error> {
-    Store::open(Arc::new(disk.database()), options())
 }
 
 fn drive(disk: &Disk, script: &[Step]) -> RunResult {

@@ -21,7 +21,7 @@ const MIN_STATES: u64 = 45_000;
 /// Fingerprints by state.
 type States = BTreeMap<u64, u32>;
 
-fn open(disk: &Disk) -> Result<Store, Error> {
+pub(super) fn open(disk: &Disk) -> Result<Store, Error> {
     Store::open(Arc::new(disk.database()), options())
 }
 

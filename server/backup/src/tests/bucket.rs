@@ -40,7 +40,7 @@ pub(super) struct State {
     /// Every request gets this fault until the time.
     pub(super) outage: Option<(Fault, Time)>,
     pub(super) bytes_per_second: Option<f64>,
-    pub(super) refuses_deletes: bool,
+    pub(super) rejects_deletes: bool,
     pub(super) requests: Vec<(Method, Url)>,
 }
 
@@ -64,7 +64,7 @@ impl Bucket {
             faults: VecDeque::new(),
             outage: None,
             bytes_per_second: None,
-            refuses_deletes: false,
+            rejects_deletes: false,
             requests: Vec::new(),
         })))
     }
@@ -159,7 +159,7 @@ impl State {
                 None => (404, error_document("NoSuchKey")),
             },
             ("GET", None) => (200, self.list(&url.query_pairs().into_owned().collect()).into()),
-            ("POST", None) if self.refuses_deletes => (403, error_document("AccessDenied")),
+            ("POST", None) if self.rejects_deletes => (403, error_document("AccessDenied")),
             ("POST", None) => {
                 let mut deleted = String::new();
                 for rest in std::str::from_utf8(&body).unwrap().split("<Key>").skip(1) {

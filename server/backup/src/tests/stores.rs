@@ -138,9 +138,9 @@ fn the_age_grows_on_a_member_without_a_leader_and_while_changes_are_not_stored()
 }
 
 #[test]
-fn a_bucket_that_refuses_deletes_stays_healthy() {
+fn a_bucket_that_rejects_deletes_stays_healthy() {
     let site = Site { max_lag: 10 * SECOND, retention: MINUTE, ..Site::with_bucket() };
-    site.bucket().refuses_deletes = true;
+    site.bucket().rejects_deletes = true;
     let mut members = [site.start_single(Data::new())];
     for _ in 0..4 {
         members[0].data.work(1);

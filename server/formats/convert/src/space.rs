@@ -7,12 +7,12 @@ use crate::{Directories, Error};
 
 /// The bytes that a conversion writes, and that the converted member needs to start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Needs {
+pub(crate) struct RequiredSpace {
     pub(crate) database_bytes: u64,
     pub(crate) log_bytes: u64,
 }
 
-impl Needs {
+impl RequiredSpace {
     pub(crate) fn check(self, dirs: &Directories) -> Result<(), Error> {
         let (member, wal) = (dirs.member(), dirs.wal());
         if device(&member)? == device(&wal)? {

@@ -15,7 +15,7 @@ use snapshot::{CONF_STATE_KEY, Membership};
 
 use crate::members::record_of;
 use crate::source::Database;
-use crate::space::Needs;
+use crate::space::RequiredSpace;
 use crate::{Directories, Error, Release, Swap};
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
@@ -130,8 +130,9 @@ impl Takeover {
         // The member preallocates a segment after the one that it writes.
         let log_bytes =
             (entry_bytes as u64).next_multiple_of(segment_bytes).max(segment_bytes) + segment_bytes;
-        let check =
-            |store_bytes| Needs { database_bytes: store_bytes + SPARE_BYTES, log_bytes }.check(&self.dirs);
+        let check = |store_bytes| {
+            RequiredSpace { database_bytes: store_bytes + SPARE_BYTES, log_bytes }.check(&self.dirs)
+        };
         // The exact estimate reads the whole file, so it is made only if space may be short.
         check(2 * self.database.file_bytes()).or_else(|_| check(self.database.store_bytes()?))
     }

@@ -1,4 +1,4 @@
-//! What a member must remember to go on in its cluster, besides its database.
+//! A member's persistent raft state.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::snapshot::Position;
 pub struct HardState {
     /// The highest term that it has seen.
     pub term: u64,
-    /// Whom it has voted for in that term; 0 for nobody.
+    /// The member it voted for in that term; 0 for none.
     pub vote: u64,
     /// The last entry that it knows to be committed.
     pub commit: u64,

@@ -21,7 +21,7 @@ use super::heads::Heads;
 use super::slots::Slots;
 use super::socket::{Buffers, SharedBuffers, Socket};
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::call::{EventLoop, Mailbox, Options, RequestBytes, UnsentBytes};
 use crate::net::{NetStream, Origin};
 
@@ -59,7 +59,7 @@ pub(super) struct Connection {
     pub(super) request_bytes: RequestBytes,
     /// A call of this turn left work that may run on this thread. See `call/single_client.rs`.
     pub(super) has_inline_work: bool,
-    pub(super) turn: Turn,
+    pub(super) turn: TimeSlice,
     pub(super) timeouts: Timeouts,
 }
 
@@ -86,7 +86,7 @@ impl Connection {
         settings_deadline: tokio::time::Instant,
         origin: Origin,
     ) -> Connection {
-        let turn = Turn::start();
+        let turn = TimeSlice::start();
         Connection {
             mailbox: event_loop.register(&origin),
             origin,
@@ -120,7 +120,7 @@ impl Connection {
 
     fn take_turn(&mut self, buffers: &mut Buffers, cx: &mut Context<'_>) -> Result<Remaining, End> {
         self.event_loop.deliver();
-        self.turn = Turn::start();
+        self.turn = TimeSlice::start();
         self.check_timeouts()?;
         self.handle_events();
         let was_over = self.turn.renew();

@@ -46,7 +46,7 @@ pub(super) type TimedHead = (Rc<Head>, Option<Duration>);
 #[derive(Default)]
 pub(super) struct Heads {
     recent: [Option<Rc<Head>>; RECENT_HEADS],
-    /// What the numbers of `Event::RepeatedRequest` stand for.
+    /// The requests that the numbers of `Event::RepeatedRequest` refer to.
     pub(super) remembered: [Option<TimedHead>; REMEMBERED_HEADS],
 }
 

@@ -11,8 +11,8 @@ const BYTES_PER_UNIT: usize = 256;
 /// The units of a call that the service has only queued.
 const QUEUED_CALL_UNITS: usize = 8;
 
-/// The clock of one turn.
-pub(super) struct Turn {
+/// The time budget of one turn, which is one poll of a connection.
+pub(super) struct TimeSlice {
     /// When the turn started.
     pub(super) now: Instant,
     /// The last time read, unless significant work has run since. See `call/timer.rs`.
@@ -22,10 +22,10 @@ pub(super) struct Turn {
     is_over: bool,
 }
 
-impl Turn {
-    pub(super) fn start() -> Turn {
+impl TimeSlice {
+    pub(super) fn start() -> TimeSlice {
         let now = Instant::now();
-        Turn { now, timed_until: Some(now), ends: now + TIME_LIMIT, work: 0, is_over: false }
+        TimeSlice { now, timed_until: Some(now), ends: now + TIME_LIMIT, work: 0, is_over: false }
     }
 
     /// A recent time, without reading the clock.

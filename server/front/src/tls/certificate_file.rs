@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_lose_a_ca_but_not_be_damaged() {
+    fn a_file_may_lose_a_ca_but_must_not_be_corrupt() {
         let (a, b) = (TestCa::new().pem(), TestCa::new().pem());
         let commented: String = b.lines().map(|line| format!("# {line}\n")).collect();
         let (both, truncated) = (a.clone() + &b, a.clone() + &b[..100]);

@@ -15,7 +15,7 @@ use crate::rejection::{Rejection, Topic};
 /// hide that it rejects this member.
 pub(crate) fn unreachable(shared: &Shared, peer: &Peer, error: &Error) {
     let topic = match error {
-        Error::Refused { .. } => Topic::Refused,
+        Error::Refused { .. } => Topic::ErrorResponse,
         _ if error.to_string().contains("tls: ") => Topic::Tls,
         _ => Topic::Unreachable,
     };
@@ -25,7 +25,7 @@ pub(crate) fn unreachable(shared: &Shared, peer: &Peer, error: &Error) {
 }
 
 /// A peer responded to a stream request with an error.
-pub(crate) fn stream_refused(shared: &Shared, peer: &Peer, response: &Response) {
+pub(crate) fn stream_rejected(shared: &Shared, peer: &Peer, response: &Response) {
     let (local_member_id, remote_peer_id, error) = (&shared.label, &peer.label, response.text());
     let is_due = |rejection: Rejection| {
         error == rejection.to_string() && shared.log_limiter.is_due(Topic::Ignored, peer.id)

@@ -57,7 +57,7 @@ impl Reader<'_> {
         if stream.status != 200 {
             let body = stream.read_to_end().await?;
             let response = Response { status: stream.status, body, headers: stream.headers };
-            shared::log::stream_refused(shared, peer, &response);
+            shared::log::stream_rejected(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
         if let Err(rejection) = admission::check_cluster(&stream.headers, options) {

@@ -20,7 +20,7 @@ use crate::upstream::{Credentials, Request};
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// For calls that read or rewrite a whole database.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// What a pending call counts at least, for its task and its stream.
+/// The minimum memory charged to a pending call, for its task and its stream.
 const MIN_CALL_BYTES: usize = 8 << 10;
 
 pub(super) struct Router {

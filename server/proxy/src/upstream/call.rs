@@ -172,10 +172,10 @@ impl Call {
     }
 
     fn failed(&mut self, error: h2::Error) -> Status {
-        let is_unanswered = matches!(self.responses, Responses::Awaited(_)) && error.is_remote();
+        let has_no_response = matches!(self.responses, Responses::Awaited(_)) && error.is_remote();
         // An orderly GOAWAY fails only the calls above the last one that the member has started.
         let is_drained = error.is_go_away() && error.reason() == Some(Reason::NO_ERROR);
-        self.was_refused = is_unanswered && (is_drained || error.reason() == Some(Reason::REFUSED_STREAM));
+        self.was_refused = has_no_response && (is_drained || error.reason() == Some(Reason::REFUSED_STREAM));
         if error.is_go_away() {
             self.connection.draining.notify_one();
         }

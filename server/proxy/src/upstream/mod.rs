@@ -34,7 +34,7 @@ pub(crate) struct Options {
     pub(crate) max_receive_bytes: usize,
 }
 
-/// The metadata that decides what a member answers. Only clients with equal credentials share anything.
+/// The metadata that affects a member's response. Only clients with equal credentials share anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Credentials {
     pub(crate) token: Option<HeaderValue>,

@@ -199,7 +199,7 @@ impl Apply for Machine {
     }
 }
 
-/// Answers raft while another thread applies.
+/// Serves raft's queries while another thread applies.
 struct Inspector(Arc<Shared>);
 
 impl Inspect for Inspector {

@@ -94,7 +94,7 @@ pub(crate) fn usage(path: &Path) -> String {
     path.corrected(out)
 }
 
-fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
+pub(crate) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
     writeln!(out, "{text}").expect("writing to a String cannot fail");
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
     };
     let (path, rest) = Path::find(program, root, typed);
     let command = path.command();
-    // Below the root, etcd's tools answer an unknown command with their help and exit code 0.
+    // Below the root, etcd's tools print their help for an unknown command and exit with 0.
     let needs_subcommand = program.mode == Mode::Native && matches!(command.action, Action::Overview);
     if (path.commands.len() == 1 || needs_subcommand)
         && let Some(&unknown) = path.positionals(&rest).first()

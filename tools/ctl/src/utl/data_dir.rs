@@ -63,10 +63,15 @@ impl DataDir {
                 vec![Finding::new(Severity::Note, &files::marker(path), reason, remedy::NOTHING)]
             }
             Contents::Etcd { found } => {
-                vec![Finding::new(Severity::Refusal, &found, "the directory belongs to etcd", remedy::IMPORT)]
+                vec![Finding::new(
+                    Severity::Rejection,
+                    &found,
+                    "the directory belongs to etcd",
+                    remedy::IMPORT,
+                )]
             }
             Contents::Unusable(reason) => {
-                vec![Finding::new(Severity::Refusal, path, format_args!("it {reason}"), reason.remedy())]
+                vec![Finding::new(Severity::Rejection, path, format_args!("it {reason}"), reason.remedy())]
             }
         });
         // A separate log directory has its own lock.
@@ -170,7 +175,7 @@ pub(crate) fn path_error(path: &Path, error: &io::Error) -> String {
 fn read_marker(file: &File, path: &Path) -> Option<Finding> {
     Some(match files::check_marker(file).err()? {
         MarkerError::Io(error) => Finding::unreadable(path, "read it", &error),
-        MarkerError::Damaged(reason) => Finding::new(Severity::Damage, path, reason, remedy::MARKER),
+        MarkerError::Damaged(reason) => Finding::new(Severity::Corruption, path, reason, remedy::MARKER),
         newer @ MarkerError::Newer(_) => Finding::new(Severity::Unknown, path, newer, remedy::NEWER),
     })
 }

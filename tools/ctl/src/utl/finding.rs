@@ -12,8 +12,10 @@ pub(crate) enum Severity {
     /// The file could not be examined.
     Unknown,
     /// The member will not start, although no data is lost.
-    Refusal,
-    Damage,
+    #[serde(rename = "refusal")]
+    Rejection,
+    #[serde(rename = "damage")]
+    Corruption,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -41,7 +43,7 @@ impl Verdict {
         match findings.iter().map(|finding| finding.severity).max() {
             None | Some(Severity::Note) => Verdict::Sound,
             Some(Severity::Unknown) => Verdict::Unknown,
-            Some(Severity::Refusal | Severity::Damage) => Verdict::Damaged,
+            Some(Severity::Rejection | Severity::Corruption) => Verdict::Damaged,
         }
     }
 }

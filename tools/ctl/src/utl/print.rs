@@ -1,12 +1,12 @@
 //! Formats a report.
 
-use std::fmt::{self, Write};
 use std::path::Path;
 
 use serde::Serialize;
 
 use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report, SegmentState, Tree};
+use crate::cli::help::line;
 use crate::cli::table::draw;
 use text::byte_size;
 
@@ -60,18 +60,14 @@ fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("plain data always serializes") + "\n"
 }
 
-fn line(out: &mut String, text: fmt::Arguments<'_>) {
-    writeln!(out, "{text}").expect("writing to a String cannot fail");
-}
-
 fn findings(report: &Report) -> String {
     let mut out = String::new();
     for Finding { severity, file, page, offset, reason, remedy } in &report.findings {
         let severity = match severity {
             Severity::Note => "note",
             Severity::Unknown => "unknown",
-            Severity::Refusal => "refusal",
-            Severity::Damage => "damage",
+            Severity::Rejection => "refusal",
+            Severity::Corruption => "damage",
         };
         let page = page.map_or_else(String::new, |page| format!(" page {page}"));
         let offset = offset.map_or_else(String::new, |offset| format!(" offset {offset}"));

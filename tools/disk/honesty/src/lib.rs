@@ -132,7 +132,16 @@ pub fn run(arguments: &Arguments, format: Format) -> Result<Judgment> {
             witness::run(&listen, &record, max_record).map(|()| Judgment::Done)
         }
         Command::Write { dir, witness, size, duration, patience, seed, clean, allow_tmpfs } => {
-            let request = write::Request { dir, witness, size, duration, seed, patience, clean, allow_tmpfs };
+            let request = write::Request {
+                dir,
+                witness,
+                size,
+                duration,
+                seed,
+                witness_timeout: patience,
+                clean,
+                allow_tmpfs,
+            };
             write::run(&request).map(|()| Judgment::Done)
         }
         Command::Verify { dir, record, witness, run, no_reboot, json, clean } => {

@@ -26,7 +26,8 @@ pub(crate) enum Fitness {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) name: String,
-    pub(crate) answer: Fitness,
+    #[serde(rename = "answer")]
+    pub(crate) fitness: Fitness,
     pub(crate) demands: Vec<Requirement>,
 }
 
@@ -40,7 +41,8 @@ pub(crate) struct Requirement {
     pub(crate) lacks: String,
     /// The formatted limit.
     pub(crate) bound: String,
-    pub(crate) answer: Fitness,
+    #[serde(rename = "answer")]
+    pub(crate) fitness: Fitness,
 }
 
 impl Requirement {

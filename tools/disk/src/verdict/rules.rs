@@ -101,7 +101,7 @@ pub(crate) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
     let doubts = doubts(document, &figures);
     // If interference affected most of the run, bad figures may not be the disk's, and good ones are too few.
     let discount = |requirement: Requirement| match unreliable(document) {
-        true => Requirement { answer: Fitness::CouldNotTell, ..requirement },
+        true => Requirement { fitness: Fitness::CouldNotTell, ..requirement },
         false => requirement,
     };
     let mut sizes = vec![user_thresholds(&figures, thresholds), etcd(&figures)];
@@ -109,11 +109,11 @@ pub(crate) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
     sizes.retain(|size| !size.demands.is_empty());
     for size in &mut sizes {
         size.demands = std::mem::take(&mut size.demands).into_iter().map(discount).collect();
-        size.answer =
-            size.demands.iter().fold(Fitness::Fit, |answer, requirement| answer.and(requirement.answer));
+        size.fitness =
+            size.demands.iter().fold(Fitness::Fit, |fitness, requirement| fitness.and(requirement.fitness));
     }
     // The exit code follows the user's thresholds if there are any, and etcd's guidance otherwise.
-    let outcome = sizes.first().map_or(Fitness::CouldNotTell, |size| size.answer);
+    let outcome = sizes.first().map_or(Fitness::CouldNotTell, |size| size.fitness);
     let millis = |us: Option<f64>| us.unwrap_or(0.0) / 1e3;
     let timeouts = Timeouts::of(millis(figures.sync_p999_us.figure()), millis(figures.longest_us));
     Verdict { outcome, doubts, sizes, timeouts }
@@ -203,9 +203,9 @@ fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
 
 fn at_most(what: &str, found: impl Into<Measurement>, bound_us: f64) -> Requirement {
     let found = found.into();
-    let (answer, shown, lacks) = match found {
+    let (fitness, shown, lacks) = match found {
         Measurement::NotMeasured => (Fitness::CouldNotTell, String::new(), String::new()),
-        Measurement::Figure(figure) => (fitness(figure <= bound_us), micros(figure), String::new()),
+        Measurement::Figure(figure) => (fitness_of(figure <= bound_us), micros(figure), String::new()),
         // If the median exceeds the limit, so does any higher percentile.
         Measurement::TooFew { count, median_us, .. } if count >= SAMPLES_P50 && median_us > bound_us => {
             (Fitness::Unfit, format!("{} or more", micros(median_us)), String::new())
@@ -215,22 +215,22 @@ fn at_most(what: &str, found: impl Into<Measurement>, bound_us: f64) -> Requirem
         }
     };
     let bound = format!("<= {}", micros(bound_us));
-    Requirement { what: what.to_owned(), found: shown, lacks, bound, answer }
+    Requirement { what: what.to_owned(), found: shown, lacks, bound, fitness }
 }
 
 fn at_least(what: &str, found: Option<f64>, bound: f64) -> Requirement {
-    let answer = found.map_or(Fitness::CouldNotTell, |found| fitness(found >= bound));
+    let fitness = found.map_or(Fitness::CouldNotTell, |found| fitness_of(found >= bound));
     let shown = found.map_or(String::new(), rounded);
     let bound = format!(">= {}", rounded(bound));
-    Requirement { what: what.to_owned(), found: shown, lacks: String::new(), bound, answer }
+    Requirement { what: what.to_owned(), found: shown, lacks: String::new(), bound, fitness }
 }
 
-fn fitness(fitness: bool) -> Fitness {
-    if fitness { Fitness::Fit } else { Fitness::Unfit }
+fn fitness_of(is_fit: bool) -> Fitness {
+    if is_fit { Fitness::Fit } else { Fitness::Unfit }
 }
 
 fn size(name: impl Into<String>, demands: Vec<Requirement>) -> Size {
-    Size { name: name.into(), answer: Fitness::Fit, demands }
+    Size { name: name.into(), fitness: Fitness::Fit, demands }
 }
 
 fn user_thresholds(figures: &Figures, thresholds: &Thresholds) -> Size {
@@ -330,7 +330,7 @@ mod tests {
 
     fn results(document: &Document, thresholds: Thresholds) -> (Fitness, Vec<Fitness>) {
         let verdict = judge(document, &thresholds);
-        (verdict.outcome, verdict.sizes.iter().map(|size| size.answer).collect())
+        (verdict.outcome, verdict.sizes.iter().map(|size| size.fitness).collect())
     }
 
     #[test]
@@ -391,10 +391,10 @@ mod tests {
             document.disturbance.as_mut().unwrap().beside[0].sync = latencies(count, us);
             let verdict = judge(&document, &Thresholds::default());
             let requirement = verdict.sizes[0].demands[1].clone();
-            (requirement.answer, requirement.found_text().to_owned())
+            (requirement.fitness, requirement.found_text().to_owned())
         };
-        let (answer, found) = backend(120, 20_000);
-        assert!(answer == Fitness::Unfit && found.ends_with(" ms or more"), "{found}");
+        let (fitness, found) = backend(120, 20_000);
+        assert!(fitness == Fitness::Unfit && found.ends_with(" ms or more"), "{found}");
         assert_eq!(backend(120, 2_000), (Fitness::CouldNotTell, "120 syncs are too few".to_owned()));
         assert_eq!(backend(5, 20_000), (Fitness::CouldNotTell, "5 syncs are too few".to_owned()));
         assert_eq!(backend(0, 1), (Fitness::CouldNotTell, "not measured".to_owned()));

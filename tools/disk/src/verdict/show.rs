@@ -26,7 +26,7 @@ fn scope_text(verdict: &Verdict) -> String {
 
 /// The smallest size for which the disk is unfit, if the overall verdict is fit.
 fn exception(verdict: &Verdict) -> Option<&Size> {
-    let unfit = |size: &&Size| size.answer == Fitness::Unfit;
+    let unfit = |size: &&Size| size.fitness == Fitness::Unfit;
     verdict.sizes.iter().skip(1).find(unfit).filter(|_| verdict.outcome == Fitness::Fit)
 }
 
@@ -55,7 +55,7 @@ fn demands(verdict: &Verdict) -> Table {
                 Cell::from(requirement.what.as_str()),
                 Cell::from(requirement.bound.as_str()),
                 Cell::from(requirement.found_text()),
-                Cell::new(requirement.answer.text(), requirement.answer.tone()),
+                Cell::new(requirement.fitness.text(), requirement.fitness.tone()),
             ]);
         }
     }
@@ -76,7 +76,7 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         .sizes
         .iter()
         .rev()
-        .find(|size| size.name.starts_with("Kubernetes") && size.answer == Fitness::Fit);
+        .find(|size| size.name.starts_with("Kubernetes") && size.fitness == Fitness::Fit);
     let headline = match (verdict.outcome, largest) {
         (Fitness::Fit, Some(size)) => format!("Fit for {requested}, and for {}", size.name),
         (Fitness::Fit, None) => match exception(verdict) {
@@ -89,9 +89,9 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     let findings =
         document.over_time.iter().flat_map(|time| time.findings.iter().map(overtime::Finding::text));
     let failed = verdict.sizes.first().into_iter().flat_map(|size| &size.demands);
-    let failed = failed.filter(|requirement| requirement.answer != Fitness::Fit).map(|requirement| {
+    let failed = failed.filter(|requirement| requirement.fitness != Fitness::Fit).map(|requirement| {
         let (what, bound) = (&requirement.what, &requirement.bound);
-        match (requirement.found.as_str(), requirement.answer) {
+        match (requirement.found.as_str(), requirement.fitness) {
             ("", _) => format!("{what}: {}, the bound is {bound}", requirement.found_text()),
             (found, Fitness::CouldNotTell) => {
                 format!(
@@ -128,7 +128,7 @@ mod tests {
     use crate::document::Timeouts;
 
     fn verdict(outcome: Fitness, kubernetes: Fitness) -> Verdict {
-        let size = |name: &str, answer| Size { name: name.to_owned(), answer, demands: Vec::new() };
+        let size = |name: &str, fitness| Size { name: name.to_owned(), fitness, demands: Vec::new() };
         let sizes = vec![size("etcd's guidance", outcome), size("Kubernetes, 100 nodes", kubernetes)];
         Verdict {
             outcome,

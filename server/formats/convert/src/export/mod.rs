@@ -19,7 +19,7 @@ use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 use self::log::Log;
 use self::target::Target;
 use crate::members::member_of;
-use crate::space::Needs;
+use crate::space::RequiredSpace;
 use crate::{Directories, Error, Release, Swap};
 
 /// etcd extends the last file of its log to 64 MB, and preallocates the next.
@@ -105,7 +105,7 @@ impl Export {
         }
         let start = log_start(&log, &meta);
         let writer = SnapshotWriter::with_meta(view, meta).map_err(Error::at(&self.database))?;
-        Needs { database_bytes: writer.file_bytes(), log_bytes: log.bytes + ETCD_LOG_BYTES }
+        RequiredSpace { database_bytes: writer.file_bytes(), log_bytes: log.bytes + ETCD_LOG_BYTES }
             .check(&self.dirs)?;
 
         let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use files::Disk;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 
-use super::journal::{Journal, Place, Root};
+use super::journal::{Journal, Root, RootedPath};
 use crate::Error;
 
 pub(super) const STAGING: &str = "converting";
@@ -99,7 +99,7 @@ impl Directories {
         self.wal_dir.clone().unwrap_or_else(|| files::wal(&self.data_dir))
     }
 
-    pub(super) fn path(&self, place: &Place) -> PathBuf {
+    pub(super) fn path(&self, place: &RootedPath) -> PathBuf {
         let root = match place.root {
             Root::Member => self.member(),
             Root::Wal => self.wal(),

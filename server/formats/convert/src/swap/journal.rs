@@ -21,18 +21,18 @@ pub(super) enum Root {
 
 /// A path below `member/` or below the log's directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct RootedPath {
     pub(super) root: Root,
     pub(super) names: Vec<String>,
 }
 
-impl Place {
-    pub(super) fn root(root: Root) -> Place {
-        Place { root, names: Vec::new() }
+impl RootedPath {
+    pub(super) fn root(root: Root) -> RootedPath {
+        RootedPath { root, names: Vec::new() }
     }
 
-    pub(super) fn join(&self, name: &str) -> Place {
-        Place { root: self.root, names: [&self.names[..], &[name.to_owned()]].concat() }
+    pub(super) fn join(&self, name: &str) -> RootedPath {
+        RootedPath { root: self.root, names: [&self.names[..], &[name.to_owned()]].concat() }
     }
 
     fn is_below_root(&self) -> bool {
@@ -43,8 +43,8 @@ impl Place {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Move {
-    pub(super) from: Place,
-    pub(super) to: Place,
+    pub(super) from: RootedPath,
+    pub(super) to: RootedPath,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -29,7 +29,7 @@ use files::Disk;
 
 pub use self::directories::Directories;
 use self::directories::{FENCE, REPLACED, STAGING, exists, names};
-use self::journal::{Journal, Move, Place, Root};
+use self::journal::{Journal, Move, Root, RootedPath};
 use crate::Error;
 
 const FENCE_TEXT: &str =
@@ -67,7 +67,7 @@ impl Swap {
         let swap =
             Swap { disk, dirs: dirs.clone(), log_root, owner: (found.uid(), found.gid()), _lock: lock };
         swap.create_dirs(&new_files(), &dirs.member())?;
-        swap.create_dirs(&swap.new_log(), &dirs.path(&Place::root(log_root)))?;
+        swap.create_dirs(&swap.new_log(), &dirs.path(&RootedPath::root(log_root)))?;
         Ok(swap)
     }
 
@@ -99,11 +99,11 @@ impl Swap {
         self.finish_tree(&self.new_member_dir())?;
         self.finish_tree(&self.new_wal_dir())?;
         let name = format!("{}-{old_owner}", self.next_number()?);
-        let kept = |root| Place::root(root).join(REPLACED).join(&name);
+        let kept = |root| RootedPath::root(root).join(REPLACED).join(&name);
         let (old_files, old_log) = (kept(Root::Member), kept(self.log_root).join("wal"));
         let journal = Journal::new(self.log_root, self.moves(&old_files, &old_log)?);
         self.create_dirs(&old_files, &self.dirs.member())?;
-        self.create_dirs(&old_log, &self.dirs.path(&Place::root(self.log_root)))?;
+        self.create_dirs(&old_log, &self.dirs.path(&RootedPath::root(self.log_root)))?;
 
         let fence = self.dirs.data_dir().join(FENCE);
         self.write_file(&fence, FENCE_TEXT)?;
@@ -118,13 +118,13 @@ impl Swap {
         Ok(kept)
     }
 
-    fn new_log(&self) -> Place {
-        Place::root(self.log_root).join(STAGING).join("wal")
+    fn new_log(&self) -> RootedPath {
+        RootedPath::root(self.log_root).join(STAGING).join("wal")
     }
 
     /// The log's directory always has a segment, so that no program takes the member for a new one.
-    fn moves(&self, old_files: &Place, old_log: &Place) -> Result<Vec<Move>, Error> {
-        let (member, wal) = (Place::root(Root::Member), Place::root(Root::Wal));
+    fn moves(&self, old_files: &RootedPath, old_log: &RootedPath) -> Result<Vec<Move>, Error> {
+        let (member, wal) = (RootedPath::root(Root::Member), RootedPath::root(Root::Wal));
         let mut moves = Vec::new();
         for (names, from, to) in [
             (names(&self.new_wal_dir())?, &self.new_log(), &wal),
@@ -141,7 +141,7 @@ impl Swap {
     fn next_number(&self) -> Result<u64, Error> {
         let mut last = 0;
         for root in [Root::Member, self.log_root] {
-            let dir = self.dirs.path(&Place::root(root).join(REPLACED));
+            let dir = self.dirs.path(&RootedPath::root(root).join(REPLACED));
             let found = if dir.is_dir() { names(&dir)? } else { Vec::new() };
             let numbers = found.iter().filter_map(|name| name.split('-').next()?.parse::<u32>().ok());
             last = numbers.fold(last, u32::max);
@@ -150,7 +150,7 @@ impl Swap {
     }
 
     /// Creates `place` and its parents up to the existing directory `base`.
-    fn create_dirs(&self, place: &Place, base: &Path) -> Result<(), Error> {
+    fn create_dirs(&self, place: &RootedPath, base: &Path) -> Result<(), Error> {
         let path = self.dirs.path(place);
         files::create_dirs_on(&*self.disk, &path).map_err(Error::io("create", &path))?;
         path.ancestors().take_while(|dir| *dir != base).try_for_each(|dir| self.give_to_owner(dir))
@@ -198,6 +198,6 @@ impl Drop for Swap {
     }
 }
 
-fn new_files() -> Place {
-    Place::root(Root::Member).join(STAGING).join("member")
+fn new_files() -> RootedPath {
+    RootedPath::root(Root::Member).join(STAGING).join("member")
 }

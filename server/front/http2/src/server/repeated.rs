@@ -1,6 +1,6 @@
 //! Recognizes header blocks that a client repeats. While the dynamic table is unchanged, equal bytes mean equal headers.
 
-/// How many different heads a connection remembers.
+/// How many different request header blocks ("heads") a connection caches, so that it need not decode a repeated one.
 pub const REMEMBERED_HEADS: usize = 4;
 /// Some clients repeat their token as a literal.
 const MAX_BLOCK_BYTES: usize = 2 << 10;

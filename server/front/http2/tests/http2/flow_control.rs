@@ -72,7 +72,7 @@ fn requests_beyond_the_window_of_the_connection_end_it() {
 
 /// Otherwise a long-lived connection would stall.
 #[test]
-fn bytes_that_nobody_reads_return_to_the_window_of_the_connection() {
+fn unread_bytes_return_to_the_connection_window() {
     let padding = data(1, flag::PADDED, &[255; 256]);
     for (what, start, frame) in [
         ("consumed", open(1, "/"), upload(1, 256)),

@@ -11,7 +11,7 @@ use crate::sync::lock;
 
 /// Watchers are paused at this size.
 const MAX_BYTES: usize = 4 << 20;
-/// What a frame takes besides its bytes.
+/// The memory overhead of a frame.
 const FRAME_OVERHEAD: usize = 192;
 
 pub(in crate::grpc) struct Outbox {

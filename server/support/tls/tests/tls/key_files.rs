@@ -72,7 +72,7 @@ fn a_rejected_key_is_named_for_what_it_is() {
 
 /// Each changed character alters a number or the structure around it.
 #[test]
-fn a_damaged_rsa_key_is_rejected() {
+fn a_corrupt_rsa_key_is_rejected() {
     let text = fixture("rsa-exponent-3");
     let start = text.find("PRIVATE KEY-----\n").unwrap() + "PRIVATE KEY-----\n".len();
     let end = text.rfind("\n-----END").unwrap() - 4;

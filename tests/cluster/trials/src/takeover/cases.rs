@@ -11,7 +11,7 @@ use etcd::{Directory, RaftState};
 use test_support::{Port, http};
 use tests::SeededRng;
 
-use super::{Programs, QUICK_ELECTION, TOOK_OVER, refusals, serving, set_variable};
+use super::{Programs, QUICK_ELECTION, TOOK_OVER, rejections, serving, set_variable};
 use crate::program::close_checked;
 
 #[derive(clap::Args)]
@@ -28,9 +28,9 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let programs = &options.programs;
-    refusals::bad_directories(programs, rng).await.context("bad directories")?;
+    rejections::bad_directories(programs, rng).await.context("bad directories")?;
     if options.mounts {
-        refusals::small_mount(programs, rng).await.context("a small mount")?;
+        rejections::small_mount(programs, rng).await.context("a small mount")?;
     }
     if options.owner {
         owner(programs).await.context("the files of another user")?;
@@ -71,7 +71,7 @@ async fn uncommitted_tail(programs: &Programs) -> anyhow::Result<()> {
         "not the intended state: {before:?}"
     );
     let silent_url = cluster[1].peer_url();
-    refusals::outdated_peer(programs, &mut cluster[0], &silent_url).await?;
+    rejections::outdated_peer(programs, &mut cluster[0], &silent_url).await?;
     take_over_while_probed(programs, &mut cluster[0], &silent_url).await?;
     cluster[0].kill()?;
     programs.export(&cluster[0], &[]).await?;

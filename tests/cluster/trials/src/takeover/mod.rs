@@ -2,7 +2,7 @@
 
 pub(crate) mod cases;
 pub(crate) mod kills;
-mod refusals;
+mod rejections;
 pub(crate) mod rolling;
 pub(crate) mod speed;
 

@@ -36,7 +36,8 @@ pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Datab
     let tree = match &found.verdict {
         Ok(report) => {
             findings.extend(report.findings.iter().map(|finding| {
-                Finding::new(Severity::Damage, path, &finding.reason, remedy::REPAIR).at_page(finding.page)
+                Finding::new(Severity::Corruption, path, &finding.reason, remedy::REPAIR)
+                    .at_page(finding.page)
             }));
             if findings.len() == before {
                 audit(path, &file, findings);
@@ -59,7 +60,9 @@ pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Datab
 fn audit(path: &Path, file: &Arc<OsFile>, findings: &mut Vec<Finding>) {
     match engine::audit(Arc::clone(file) as Arc<dyn engine::File>) {
         Ok(contradictions) => findings.extend(
-            contradictions.iter().map(|reason| Finding::new(Severity::Damage, path, reason, remedy::REPLACE)),
+            contradictions
+                .iter()
+                .map(|reason| Finding::new(Severity::Corruption, path, reason, remedy::REPLACE)),
         ),
         Err(error) => findings.push(error_finding(path, &error)),
     }
@@ -83,16 +86,16 @@ fn notes(path: &Path, found: &engine::Inspection, report: &engine::Report, findi
 pub(super) fn error_finding(path: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged { page, reason, .. } => {
-            Finding::new(Severity::Damage, path, reason, remedy::REPAIR).at_page(*page)
+            Finding::new(Severity::Corruption, path, reason, remedy::REPAIR).at_page(*page)
         }
-        Error::Foreign(_) => Finding::new(Severity::Damage, path, error, remedy::REPAIR).at_page(0),
+        Error::Foreign(_) => Finding::new(Severity::Corruption, path, error, remedy::REPAIR).at_page(0),
         Error::NewerFormat { .. } | Error::OlderFormat { .. } => {
             Finding::new(Severity::Unknown, path, error, remedy::NEWER)
         }
         Error::Io { offset, .. } => {
             Finding::new(Severity::Unknown, path, error, remedy::READABLE).at_offset(*offset)
         }
-        _ => Finding::new(Severity::Damage, path, error, remedy::REPLACE),
+        _ => Finding::new(Severity::Corruption, path, error, remedy::REPLACE),
     }
 }
 

@@ -73,7 +73,7 @@ fn unusable_entries(segment: &SegmentReport, findings: &mut Vec<Finding>) {
             if let Err(error) = replication::check_entry(entry.clone()) {
                 let reason = format_args!("entry {}: {error}", entry.index);
                 findings.push(
-                    Finding::new(Severity::Damage, &segment.file, reason, remedy::REPLACE)
+                    Finding::new(Severity::Corruption, &segment.file, reason, remedy::REPLACE)
                         .at_offset(frame.offset),
                 );
             }
@@ -123,18 +123,18 @@ fn error_finding(dir: &Path, error: &Error) -> Finding {
         Error::Damaged(damage) => {
             let reason =
                 format_args!("expected {}, found {} ({})", damage.expected, damage.found, damage.evidence);
-            Finding::new(Severity::Damage, &damage.path, reason, remedy::REPAIR).at_offset(damage.offset)
+            Finding::new(Severity::Corruption, &damage.path, reason, remedy::REPAIR).at_offset(damage.offset)
         }
         Error::MissingSegment { path, .. } => {
-            Finding::new(Severity::Damage, path, error, remedy::PUT_BACK).at_offset(0)
+            Finding::new(Severity::Corruption, path, error, remedy::PUT_BACK).at_offset(0)
         }
         Error::Misplaced { path, .. } | Error::Foreign { path, .. } => {
-            Finding::new(Severity::Damage, path, error, remedy::PUT_BACK).at_offset(0)
+            Finding::new(Severity::Corruption, path, error, remedy::PUT_BACK).at_offset(0)
         }
         Error::NewerVersion { path, .. } => {
             Finding::new(Severity::Unknown, path, error, remedy::NEWER).at_offset(0)
         }
-        Error::NotFound { dir } => Finding::new(Severity::Refusal, dir, error, remedy::PUT_BACK),
+        Error::NotFound { dir } => Finding::new(Severity::Rejection, dir, error, remedy::PUT_BACK),
         Error::Io { path, offset, .. } => {
             Finding::new(Severity::Unknown, path, error, remedy::READABLE).at_offset(*offset)
         }

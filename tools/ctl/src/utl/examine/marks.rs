@@ -30,7 +30,7 @@ fn finding(dir: &Path, mark: Marker) -> Finding {
             remedy::CATCH_UP,
         ),
         Marker::Wiped => {
-            (Severity::Refusal, "the member has run before and has lost its data since", remedy::REPLACE)
+            (Severity::Rejection, "the member has run before and has lost its data since", remedy::REPLACE)
         }
     };
     Finding::new(severity, &dir.join(mark.name()), reason, remedy)

@@ -73,7 +73,7 @@ fn reject_empty_database(path: &Path, report: &mut Report) {
             "it has {file_bytes} bytes and no meta page that was ever written: nothing is stored in it"
         );
         report.findings.retain(|finding| finding.severity != Severity::Note);
-        report.findings.push(Finding::new(Severity::Damage, path, reason, remedy::COPY));
+        report.findings.push(Finding::new(Severity::Corruption, path, reason, remedy::COPY));
     }
 }
 
@@ -81,7 +81,7 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
     let findings = &mut report.findings;
     let dir = DataDir::open(path, wal_dir, findings)?;
     let is_unknown = findings.iter().any(|finding| finding.severity == Severity::Unknown);
-    let is_foreign = findings.iter().any(|finding| finding.severity == Severity::Refusal);
+    let is_foreign = findings.iter().any(|finding| finding.severity == Severity::Rejection);
     if is_unknown || is_foreign {
         return Ok(());
     }
@@ -93,7 +93,7 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
     let before = findings.len();
     if !dir.wal.is_dir() {
         let reason = "there is no log directory; a member with --wal-dir needs that flag here too";
-        findings.push(Finding::new(Severity::Refusal, &dir.wal, reason, remedy::PUT_BACK));
+        findings.push(Finding::new(Severity::Rejection, &dir.wal, reason, remedy::PUT_BACK));
         return Ok(());
     }
     let (mut log, summary) = log::examine(&dir.wal, findings);
@@ -128,7 +128,7 @@ fn check_consistency(
     let identity = match replication::decode_identity(&summary.metadata.0) {
         Ok(identity) => identity,
         Err(error) => {
-            findings.push(Finding::new(Severity::Damage, &dir.wal, error, remedy::REPLACE));
+            findings.push(Finding::new(Severity::Corruption, &dir.wal, error, remedy::REPLACE));
             return;
         }
     };
@@ -148,9 +148,9 @@ fn check_consistency(
     // If a snapshot was installed, the next start resets the log to begin after it.
     let resets_log = marks.contains(&Marker::Installing(at)) && summary.term_at(at.index) != Some(at.term);
     if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
-        findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::REUNITE));
+        findings.push(Finding::new(Severity::Corruption, &dir.database, error, remedy::REUNITE));
     } else if let Some(reason) = mismatch_with_restore(dir, opened) {
-        findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::COPY));
+        findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::COPY));
     } else if !has_database {
         let reason =
             "it is not there; the log begins with the first entry, and a member makes it anew from the log";
@@ -205,7 +205,7 @@ fn check_membership(dir: &DataDir, opened: &OpenDatabase, member_id: u64, findin
                 "it does not know member {member_id:x}, whose log is in {}: they do not belong together",
                 dir.wal.display()
             );
-            findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::REUNITE));
+            findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::REUNITE));
         }
         // The database check has already reported this error.
         Err(_) => {}

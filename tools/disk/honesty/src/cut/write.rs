@@ -25,7 +25,7 @@ pub(crate) struct Request {
     pub(crate) duration: Option<Duration>,
     pub(crate) seed: Option<u64>,
     /// How long the witness may be unreachable.
-    pub(crate) patience: Duration,
+    pub(crate) witness_timeout: Duration,
     /// Remove the directory of an earlier run.
     pub(crate) clean: bool,
     pub(crate) allow_tmpfs: bool,
@@ -64,7 +64,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
         host: host(),
         dir: location(&request.dir),
     };
-    let reporter = Reporter::connect(&request.witness, run.clone(), request.patience)?;
+    let reporter = Reporter::connect(&request.witness, run.clone(), request.witness_timeout)?;
     note(format_args!(
         "run {:016x}: writes to {}, at most {}, until the power is cut; seed {}",
         run.id,

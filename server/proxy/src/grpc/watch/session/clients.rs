@@ -10,7 +10,7 @@ use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
 use front::grpc::Status;
 
-use super::{Group, GroupId, NO_WATCHER, Place, Session, State, Target, Watcher, WatcherId};
+use super::{Group, GroupId, NO_WATCHER, Session, State, Target, Watcher, WatcherId, WatcherState};
 use crate::grpc::sessions::ClientId;
 
 /// Over all sessions.
@@ -105,10 +105,11 @@ impl Session {
             group.cursor = header.revision.saturating_add(1);
         }
         let WatchCreateRequest { start_revision, progress_notify, fragment, .. } = create;
-        let (target, place, cursor) = (Arc::clone(&group.target), Place::Group(group_id), group.cursor);
+        let (target, state, cursor) =
+            (Arc::clone(&group.target), WatcherState::Group(group_id), group.cursor);
         client
             .watchers
-            .insert(watch_id, Watcher { target, place, cursor, start_revision, progress_notify, fragment });
+            .insert(watch_id, Watcher { target, state, cursor, start_revision, progress_notify, fragment });
         client.sent_revision = client.sent_revision.max(header.revision);
         client.send(&WatchResponse { watch_id, ..response });
         group.watchers.insert((id, watch_id));
@@ -126,7 +127,7 @@ impl Session {
     /// Restarts the paused watchers of a client from their cursors.
     pub(super) fn resume(&mut self, id: ClientId) {
         let Some(client) = self.clients.get(&id) else { return };
-        let paused = client.watchers.iter().filter(|(_, watcher)| watcher.place == Place::Paused);
+        let paused = client.watchers.iter().filter(|(_, watcher)| watcher.state == WatcherState::Paused);
         for watch_id in paused.map(|(watch_id, _)| *watch_id).collect::<Vec<_>>() {
             self.restart_watcher((id, watch_id));
         }

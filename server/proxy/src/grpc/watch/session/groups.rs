@@ -8,7 +8,7 @@ use api::mvccpb::Event;
 use front::grpc::{self, Code, Status};
 
 use super::super::events::Events;
-use super::{Group, GroupId, Place, Session, State, Target, WatcherId, watcher_of};
+use super::{Group, GroupId, Session, State, Target, WatcherId, WatcherState, watcher_of};
 
 /// Clients reconnect after this code. etcd's client then gets a new token, and resumes its watchers.
 const TOKEN_EXPIRED: Status =
@@ -34,7 +34,7 @@ impl Session {
         group
             .watchers
             .iter()
-            .for_each(|watcher| watcher_of(&mut self.clients, *watcher).place = Place::Group(id));
+            .for_each(|watcher| watcher_of(&mut self.clients, *watcher).state = WatcherState::Group(id));
         self.groups.insert(id, group);
         self.creating.push_back(id);
         self.metrics.watch_groups.add(1);
@@ -105,7 +105,7 @@ impl Session {
         assert!(group.cursor <= from.cursor, "a merge must not skip events");
         for id in from.watchers {
             let watcher = watcher_of(&mut self.clients, id);
-            (watcher.place, watcher.cursor) = (Place::Group(into), watcher.cursor.max(from.cursor));
+            (watcher.state, watcher.cursor) = (WatcherState::Group(into), watcher.cursor.max(from.cursor));
             group.watchers.insert(id);
         }
     }
@@ -124,9 +124,9 @@ impl Session {
     /// Pauses a watcher, if it is in a group.
     pub(super) fn leave_group(&mut self, id: WatcherId) {
         let watcher = watcher_of(&mut self.clients, id);
-        let Place::Group(group_id) = watcher.place else { return };
+        let WatcherState::Group(group_id) = watcher.state else { return };
         let group = self.groups.get_mut(&group_id).expect("a group outlives its watchers");
-        (watcher.place, watcher.cursor) = (Place::Paused, watcher.cursor.max(group.cursor));
+        (watcher.state, watcher.cursor) = (WatcherState::Paused, watcher.cursor.max(group.cursor));
         group.watchers.remove(&id);
         if group.watchers.is_empty() {
             self.remove_group(group_id);
@@ -152,7 +152,7 @@ impl Session {
             let watcher = watcher_of(&mut self.clients, id);
             match response.compact_revision {
                 0 => self.remove_watcher(id),
-                compacted if watcher.cursor < compacted => watcher.place = Place::Compacted,
+                compacted if watcher.cursor < compacted => watcher.state = WatcherState::Compacted,
                 _ => {
                     self.restart_watcher(id);
                     continue;

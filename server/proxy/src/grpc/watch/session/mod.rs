@@ -74,7 +74,7 @@ struct Client {
 
 struct Watcher {
     target: Arc<Target>,
-    place: Place,
+    state: WatcherState,
     /// In a group, the higher of this and the group's cursor counts.
     cursor: i64,
     start_revision: i64,
@@ -83,7 +83,7 @@ struct Watcher {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum WatcherState {
     Group(GroupId),
     /// Until the client has read its outbox.
     Paused,

@@ -1,8 +1,8 @@
 //! Progress notifications: those that clients ask for, and those that move the cursors of idle groups.
 //!
 //! A member ignores a progress request while a watcher of the stream catches up, so requests are repeated. And etcd may
-//! confirm a new watcher before it answers an earlier progress request, so a notification counts for a replay only if
-//! it cannot be the answer to an earlier request.
+//! confirm a new watcher before it responds to an earlier progress request, so a notification counts for a replay only
+//! if it cannot be the response to an earlier request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchProgressRequest, WatchResponse};
 
-use super::{Client, GroupId, NO_WATCHER, Place, Session, State};
+use super::{Client, GroupId, NO_WATCHER, Session, State, WatcherState};
 use crate::grpc::sessions::ClientId;
 
-/// The time between requests while a client or a replay waits for an answer.
+/// The time between requests while a client or a replay waits for a response.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -21,9 +21,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Progress {
     /// The number of requests on this stream to the member.
     sent: u64,
-    /// At least this many of them are answered or ignored.
+    /// At least this many of them got a response or were ignored.
     finished: u64,
-    /// The ticks until the last request counts as ignored. Zero if it is answered.
+    /// The ticks until the last request counts as ignored. Zero after its response.
     ticks_left: u8,
     has_replays: bool,
     /// The clients that have asked, each with `sent` at that time.
@@ -74,7 +74,7 @@ impl Session {
         }
     }
 
-    /// The member has answered a progress request: its watchers have received all events up to the header's revision.
+    /// The member has responded to a progress request: its watchers have all events up to the header's revision.
     pub(super) fn stream_progress(&mut self, header: ResponseHeader) {
         let progress = &mut self.progress;
         (progress.finished, progress.ticks_left, progress.has_replays) = (progress.finished + 1, 0, false);
@@ -96,10 +96,10 @@ impl Session {
             self.advance(id, header.revision);
         }
         for (id, asked_at) in std::mem::take(&mut self.progress.waiting) {
-            // An answer to a request from before the client's may miss the client's own writes.
+            // A response to a request from before the client's may miss the client's own writes.
             let is_early = asked_at == self.progress.sent;
             ask_again |= is_early;
-            if is_early || !self.answer(id, header) {
+            if is_early || !self.respond(id, header) {
                 self.progress.waiting.insert(id, asked_at);
             }
         }
@@ -109,16 +109,16 @@ impl Session {
     }
 
     /// Returns false if the client must wait for a later notification.
-    fn answer(&mut self, id: ClientId, header: ResponseHeader) -> bool {
+    fn respond(&mut self, id: ClientId, header: ResponseHeader) -> bool {
         let Some(client) = self.clients.get_mut(&id) else { return true };
         let (mut has_watchers, mut is_ready) = (false, header.revision >= client.sent_revision);
         for watcher in client.watchers.values() {
-            match watcher.place {
-                Place::Compacted => continue,
+            match watcher.state {
+                WatcherState::Compacted => continue,
                 // A member ignores the request in these cases too.
-                Place::Paused => return true,
-                Place::Group(_) if watcher.start_revision > header.revision => return true,
-                Place::Group(group) => is_ready &= self.groups[&group].state == State::Live,
+                WatcherState::Paused => return true,
+                WatcherState::Group(_) if watcher.start_revision > header.revision => return true,
+                WatcherState::Group(group) => is_ready &= self.groups[&group].state == State::Live,
             }
             has_watchers = true;
         }

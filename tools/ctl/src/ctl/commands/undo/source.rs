@@ -146,7 +146,7 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
             "the member's record of times begins after {time}: use --to-revision, another member, or --backup-url"
         )));
     }
-    // The range is as wide as an absence of the member, so nobody may act on it unseen.
+    // The revision range spans the member's downtime, so it must not be applied without review.
     if earliest < latest && is_applying {
         return Err(Exit::error(format_args!(
             "at {time} the revision was between {earliest} and {latest}: leave out --yes, and run the command in the plan"

@@ -32,7 +32,7 @@ impl EventSink for Events {
     fn installed(&self, _: i64) {}
 }
 
-pub(crate) struct Rig {
+pub(crate) struct Fixture {
     pub(crate) machine: Applier,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) members: Members,
@@ -52,36 +52,36 @@ pub(crate) struct Rig {
 
 pub(crate) type ProposalResult = Result<Bytes, Status>;
 
-impl Rig {
-    pub(crate) fn new() -> Rig {
-        Rig::open(tempfile::tempdir().unwrap(), CheckpointPolicy::default())
+impl Fixture {
+    pub(crate) fn new() -> Fixture {
+        Fixture::open(tempfile::tempdir().unwrap(), CheckpointPolicy::default())
     }
 
-    pub(crate) fn with_policy(policy: CheckpointPolicy) -> Rig {
-        Rig::open(tempfile::tempdir().unwrap(), policy)
+    pub(crate) fn with_policy(policy: CheckpointPolicy) -> Fixture {
+        Fixture::open(tempfile::tempdir().unwrap(), policy)
     }
 
-    pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
+    pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Fixture {
         state::kv::allowance::MESSAGE_LIMIT.set(Some(1 << 20));
         let file = OsFile::open(&dir.path().join("db")).unwrap();
-        Rig::over(Arc::new(file), dir, checkpoints)
+        Fixture::over(Arc::new(file), dir, checkpoints)
     }
 
     pub(crate) fn over(
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
         checkpoints: CheckpointPolicy,
-    ) -> Rig {
-        Rig::with_sink(file, dir, checkpoints, |_, events| Box::new(events))
+    ) -> Fixture {
+        Fixture::with_sink(file, dir, checkpoints, |_, events| Box::new(events))
     }
 
-    /// Like `over`, with a custom event sink, which may also pass changes on to [`Rig::events`].
+    /// Like `over`, with a custom event sink, which may also pass changes on to [`Fixture::events`].
     pub(crate) fn with_sink(
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
         checkpoints: CheckpointPolicy,
         sink: impl FnOnce(&Store, Events) -> Box<dyn EventSink>,
-    ) -> Rig {
+    ) -> Fixture {
         let store = Store::open(file, engine::Options::default()).unwrap();
         let clock = Arc::new(Mutex::new(Instant::now()));
         let time = clock.clone();
@@ -134,7 +134,7 @@ impl Rig {
         let at = Position { index: at.index + 1, term: at.term + 1 };
         machine.apply_empty(at);
         machine.publish_batch(Progress::default());
-        Rig {
+        Fixture {
             machine,
             lessor,
             members,
@@ -154,13 +154,13 @@ impl Rig {
     }
 
     /// Drops the state machine and reopens its store.
-    pub(crate) fn reopen(self) -> Rig {
-        Rig::open(self.close(), CheckpointPolicy::default())
+    pub(crate) fn reopen(self) -> Fixture {
+        Fixture::open(self.close(), CheckpointPolicy::default())
     }
 
     /// Drops the state machine. Its store is the file `db` in the returned directory.
     pub(crate) fn close(self) -> tempfile::TempDir {
-        let Rig { machine, dir, .. } = self;
+        let Fixture { machine, dir, .. } = self;
         drop(machine);
         dir
     }
@@ -236,7 +236,7 @@ impl Rig {
         *self.clock.lock().unwrap() += time;
     }
 
-    pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Rig) -> bool) -> Vec<u64> {
+    pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Fixture) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
         while started.elapsed() < Duration::from_secs(60) {
             released.extend(self.machine.run_maintenance().release_before);

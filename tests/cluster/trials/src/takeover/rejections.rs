@@ -15,7 +15,7 @@ use super::{Programs, QUICK_ELECTION, fill, serving, set_variable};
 use crate::disks::Disks;
 
 /// Starts Graven, which must exit with this text in its log.
-async fn is_refused(programs: &Programs, member: &mut Member, cause: &str) -> anyhow::Result<()> {
+async fn is_rejected(programs: &Programs, member: &mut Member, cause: &str) -> anyhow::Result<()> {
     let logged = member.log().len();
     programs.start_graven(member)?;
     let (status, log) = (member.exited().await?, member.log());
@@ -23,14 +23,14 @@ async fn is_refused(programs: &Programs, member: &mut Member, cause: &str) -> an
     member.kill()
 }
 
-async fn is_refused_unchanged(programs: &Programs, member: &mut Member, cause: &str) -> anyhow::Result<()> {
+async fn is_rejected_unchanged(programs: &Programs, member: &mut Member, cause: &str) -> anyhow::Result<()> {
     let before = dir_contents(&member.data_dir());
-    is_refused(programs, member, cause).await?;
-    ensure!(dir_contents(&member.data_dir()) == before, "the refusal with {cause:?} has changed files");
+    is_rejected(programs, member, cause).await?;
+    ensure!(dir_contents(&member.data_dir()) == before, "the rejection with {cause:?} has changed files");
     Ok(())
 }
 
-/// `peer_url` is that of a stopped member. A stand-in answers there as etcd 3.5.1.
+/// `peer_url` is that of a stopped member. A mock responds there as etcd 3.5.1.
 pub(super) async fn outdated_peer(
     programs: &Programs,
     member: &mut Member,
@@ -44,14 +44,14 @@ pub(super) async fn outdated_peer(
         let body = r#"{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}"#;
         write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     });
-    is_refused_unchanged(programs, member, "runs etcd 3.5.1 and needs 3.5.36").await?;
+    is_rejected_unchanged(programs, member, "runs etcd 3.5.1 and needs 3.5.36").await?;
     println!("an outdated peer is rejected");
     Ok(())
 }
 
-async fn export_is_refused(programs: &Programs, member: &Member, cause: &str) -> anyhow::Result<()> {
+async fn export_is_rejected(programs: &Programs, member: &Member, cause: &str) -> anyhow::Result<()> {
     let error =
-        programs.export(member, &[]).await.err().with_context(|| format!("no refusal with {cause:?}"))?;
+        programs.export(member, &[]).await.err().with_context(|| format!("no rejection with {cause:?}"))?;
     ensure!(error.to_string().contains(cause), "{error}");
     Ok(())
 }
@@ -73,14 +73,14 @@ pub(super) async fn bad_directories(programs: &Programs, rng: &mut SeededRng) ->
     set_variable(&mut cluster[second]);
     cluster[second].set_flag(&format!("--data-dir={}", dir.display()));
     cluster[second].set_flag("--initial-cluster-state=existing");
-    is_refused(programs, &mut cluster[second], "stop the etcd that runs on it first").await?;
+    is_rejected(programs, &mut cluster[second], "stop the etcd that runs on it first").await?;
     let member = &mut cluster[0];
-    export_is_refused(programs, member, "stop the etcd that runs on it first").await?;
+    export_is_rejected(programs, member, "stop the etcd that runs on it first").await?;
     member.terminate().await?;
 
     // The flag overrides the image's variable.
     member.set_flag("--adopt-etcd-data=false");
-    is_refused_unchanged(programs, member, "start with --adopt-etcd-data").await?;
+    is_rejected_unchanged(programs, member, "start with --adopt-etcd-data").await?;
     member.unset_flag("--adopt-etcd-data");
     for (file, offset, length, cause) in [
         ("member/wal/0000000000000000-0000000000000000.wal", 100_000, 1, "is corrupt at byte"),
@@ -91,7 +91,7 @@ pub(super) async fn bad_directories(programs: &Programs, rng: &mut SeededRng) ->
             (File::options().read(true).write(true).open(dir.join(file))?, vec![0; length]);
         file.read_exact_at(&mut bytes, offset)?;
         file.write_all_at(&bytes.iter().map(|byte| !byte).collect::<Vec<_>>(), offset)?;
-        is_refused_unchanged(programs, member, cause).await?;
+        is_rejected_unchanged(programs, member, cause).await?;
         file.write_all_at(&bytes, offset)?;
     }
 
@@ -99,7 +99,7 @@ pub(super) async fn bad_directories(programs: &Programs, rng: &mut SeededRng) ->
     serving(member).await?;
     ensure!(state_of(member).await? == state, "VIOLATION: the data differs from etcd's");
     ensure!(member.log().contains("converting etcd's database"), "no progress was logged");
-    export_is_refused(programs, member, "stop the member first").await?;
+    export_is_rejected(programs, member, "stop the member first").await?;
     member.terminate().await?;
     let before = dir_contents(&dir);
     programs.start_etcd(member)?;
@@ -124,7 +124,7 @@ pub(super) async fn small_mount(programs: &Programs, rng: &mut SeededRng) -> any
     let member = &mut cluster[0];
     member.terminate().await?;
     disks.leave_free(member, 100 << 20)?;
-    is_refused_unchanged(programs, member, "not enough space in").await?;
+    is_rejected_unchanged(programs, member, "not enough space in").await?;
     disks.free(member)?;
     programs.start_graven(member)?;
     serving(member).await?;
@@ -132,8 +132,8 @@ pub(super) async fn small_mount(programs: &Programs, rng: &mut SeededRng) -> any
 
     disks.leave_free(member, 100 << 20)?;
     let before = dir_contents(&dir);
-    export_is_refused(programs, member, "not enough space in").await?;
-    ensure!(dir_contents(&dir) == before, "the refused export has changed files");
+    export_is_rejected(programs, member, "not enough space in").await?;
+    ensure!(dir_contents(&dir) == before, "the rejected export has changed files");
     disks.free(member)?;
     programs.export(member, &[]).await?;
     programs.start_etcd(member)?;
