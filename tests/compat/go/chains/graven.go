@@ -7,19 +7,17 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"io"
 	"net"
 	"os"
 	"os/exec"
-	"regexp"
-	"time"
+
+	"graven/peers/member"
 )
 
 const (
-	timeout     = 2 * time.Minute
+	timeout     = member.Timeout
 	anchorsFile = "anchors.pem"
-	logFile     = "member.log"
 )
 
 func writeFile(name string, contents []byte) {
@@ -28,52 +26,17 @@ func writeFile(name string, contents []byte) {
 	}
 }
 
-type member struct {
-	process *exec.Cmd
-	address string
-}
-
 // startMember starts a member that presents own, and reloads anchorsFile when it changes.
-func startMember(program string, own sample) *member {
+func startMember(program string, own sample) *member.Member {
 	key := must(x509.MarshalPKCS8PrivateKey(own.presented.PrivateKey))
 	writeFile("member.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 	writeFile("member.pem", encodePEM(own.presented.Certificate))
 	writeFile(anchorsFile, encodePEM(own.anchors))
-	process := exec.Command(program, "--data-dir", "data", "--listen-peer-urls", "http://127.0.0.1:0",
-		"--listen-client-urls", "https://127.0.0.1:0", "--advertise-client-urls", "https://127.0.0.1:1",
-		"--cert-file", "member.pem", "--key-file", "member.key", "--client-cert-auth", "--trusted-ca-file", anchorsFile)
-	log := must(os.Create(logFile))
-	defer log.Close()
-	process.Stdout, process.Stderr = log, log
-	if err := process.Start(); err != nil {
-		panic(err)
-	}
-	return &member{process: process}
+	return must(member.Start(program, ".", "https",
+		"--cert-file", "member.pem", "--key-file", "member.key", "--client-cert-auth", "--trusted-ca-file", anchorsFile))
 }
 
-func (m *member) stop() {
-	_ = m.process.Process.Kill()
-	_ = m.process.Wait()
-}
-
-// awaitLog returns the groups of the first match in the member's log.
-func awaitLog(pattern string) [][]byte {
-	expression := regexp.MustCompile(pattern)
-	for deadline := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
-		log := must(os.ReadFile(logFile))
-		if groups := expression.FindSubmatch(log); groups != nil {
-			return groups
-		}
-		if time.Now().After(deadline) {
-			panic(fmt.Sprintf("the member has not logged %q:\n%s", pattern, log))
-		}
-	}
-}
-
-func (m *member) acceptsClient(s sample, variant int) bool {
-	if m.address == "" {
-		m.address = string(awaitLog(`serving client traffic securely.*"address":"([^"]*)"`)[1])
-	}
+func acceptsClient(m *member.Member, s sample, variant int) bool {
 	config := presentingClient(s)
 	// The member must ignore the server name, whatever its form.
 	config.ServerName = []string{"", "localhost", "localhost:2379"}[variant%3]
@@ -81,7 +44,7 @@ func (m *member) acceptsClient(s sample, variant int) bool {
 		// The member lacks the first group, so with TLS 1.3 it asks for a second ClientHello.
 		config.CurvePreferences = []tls.CurveID{tls.X25519MLKEM768, tls.CurveP256}
 	}
-	connection := tls.Client(withDeadline(must(net.Dial("tcp", m.address))), config)
+	connection := tls.Client(withDeadline(must(net.Dial("tcp", m.Address))), config)
 	defer connection.Close()
 	// With TLS 1.3 a client learns of its rejection only when it reads.
 	_, err := io.WriteString(connection, "GET /version HTTP/1.0\r\n\r\n")

@@ -23,6 +23,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"graven/peers/member"
 )
 
 func withDeadline(connection net.Conn) net.Conn {
@@ -107,7 +109,7 @@ func needsListedKey(state tls.ConnectionState) bool {
 }
 
 // checkListedKeysAreLogged runs first, because the member limits the rate of its log lines on rejections.
-func checkListedKeysAreLogged(m *member, seed uint64, smallRSA crypto.Signer) {
+func checkListedKeysAreLogged(m *member.Member, seed uint64, smallRSA crypto.Signer) {
 	p224 := ecdsaKey(rand.New(rand.NewPCG(seed, 0)), elliptic.P224())
 	for i, listed := range []struct {
 		depth int
@@ -124,10 +126,13 @@ func checkListedKeysAreLogged(m *member, seed uint64, smallRSA crypto.Signer) {
 		g.links[listed.depth].key = listed.key
 		s := g.finish()
 		writeFile(anchorsFile, encodePEM(s.anchors))
-		if m.acceptsClient(s, i) {
+		if acceptsClient(m, s, i) {
 			panic("the member accepts " + listed.text)
 		}
-		awaitLog(fmt.Sprintf(`rejected connection.*link %d of %d\\" has %s`, listed.depth, g.index, listed.text))
+		pattern := fmt.Sprintf(`rejected connection.*link %d of %d\\" has %s`, listed.depth, g.index, listed.text)
+		if groups, log := m.AwaitLog(pattern); groups == nil {
+			panic(fmt.Sprintf("the member has not logged %q:\n%s", pattern, log))
+		}
 	}
 }
 
@@ -139,7 +144,7 @@ func compare(graven, gravenctl string, seed uint64, indexes []int) (differences 
 		rsaKey(r, 3072, 65537)}
 	own := newGenerator(seed, -1, nil).finish()
 	m := startMember(graven, own)
-	defer m.stop()
+	defer m.Stop()
 	checkListedKeysAreLogged(m, seed, rsaKeys[0])
 
 	tallies = map[string]*tally{}
@@ -149,7 +154,7 @@ func compare(graven, gravenctl string, seed uint64, indexes []int) (differences 
 	for _, index := range indexes {
 		s := generate(seed, index, rsaKeys)
 		writeFile(anchorsFile, encodePEM(s.anchors))
-		verdicts := [...]bool{client: m.acceptsClient(s, index), server: ctlAcceptsServer(gravenctl, s)}
+		verdicts := [...]bool{client: acceptsClient(m, s, index), server: ctlAcceptsServer(gravenctl, s)}
 		for presenter, accepted := range verdicts {
 			state, err := verifyWithGo(s, side(presenter), own)
 			switch t := tallies[s.themes[0]]; {

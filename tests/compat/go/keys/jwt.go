@@ -21,12 +21,12 @@ const rootLogin = `{"name":"root","password":"password of root"}`
 // enableAuthentication prepares the data directory, and returns its auth revision.
 func enableAuthentication(s *setup) float64 {
 	m := must(s.start("http"))
-	defer m.stop()
-	must(m.call("auth/user/add", "", rootLogin))
-	must(m.call("auth/user/grant", "", `{"user":"root","role":"root"}`))
-	must(m.call("auth/enable", "", "{}"))
-	token := must(m.call("auth/authenticate", "", rootLogin))["token"].(string)
-	return must(strconv.ParseFloat(must(m.call("auth/status", token, "{}"))["authRevision"].(string), 64))
+	defer m.Stop()
+	must(call(m.Address, "auth/user/add", "", rootLogin))
+	must(call(m.Address, "auth/user/grant", "", `{"user":"root","role":"root"}`))
+	must(call(m.Address, "auth/enable", "", "{}"))
+	token := must(call(m.Address, "auth/authenticate", "", rootLogin))["token"].(string)
+	return must(strconv.ParseFloat(must(call(m.Address, "auth/status", token, "{}"))["authRevision"].(string), 64))
 }
 
 func (t *trial) method(key key) jwt.SigningMethod {
@@ -126,19 +126,19 @@ func tryTokenKeys(t *trial) (bool, error) {
 	}
 	m, got := t.start("http", "--auth-token", option)
 	if got == nil {
-		defer m.stop()
+		defer m.Stop()
 		if verdict == nil {
-			got = exchangeTokens(m, token, private != nil, public)
+			got = exchangeTokens(m.Address, token, private != nil, public)
 		}
 	}
 	return verdict == nil, compare(verdict, got, key.limit, "jwt.key", "jwt.pub", "keys don't match", "missing key data")
 }
 
-func exchangeTokens(m *member, token string, canSign bool, public crypto.PublicKey) error {
-	if _, err := m.call("auth/user/list", token, "{}"); err != nil || !canSign {
+func exchangeTokens(address, token string, canSign bool, public crypto.PublicKey) error {
+	if _, err := call(address, "auth/user/list", token, "{}"); err != nil || !canSign {
 		return err
 	}
-	response, err := m.call("auth/authenticate", "", rootLogin)
+	response, err := call(address, "auth/authenticate", "", rootLogin)
 	if err != nil {
 		return err
 	}

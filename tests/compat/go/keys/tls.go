@@ -73,9 +73,9 @@ func tryMemberPair(t *trial) (bool, error) {
 	p, version := t.pair(), t.version()
 	m, got := t.start("https", "--cert-file", p.certificate, "--key-file", p.key)
 	if got == nil {
-		defer m.stop()
-		if connection, err := dial(m.address, &tls.Config{MaxVersion: version}); err != nil {
-			got = fmt.Errorf("%w\n%s", err, m.warnings)
+		defer m.Stop()
+		if connection, err := dial(m.Address, &tls.Config{MaxVersion: version}); err != nil {
+			got = fmt.Errorf("%w\n%s", err, m.Warnings)
 		} else {
 			got = p.sameChain(connection.ConnectionState())
 			connection.Close()
@@ -146,7 +146,7 @@ func tryCAFile(t *trial) (bool, error) {
 	pool, verdict := tlsutil.NewCertPool([]string{reference})
 	m, got := t.start("https", "--cert-file", own, "--key-file", own, "--trusted-ca-file", path)
 	if got == nil {
-		defer m.stop()
+		defer m.Stop()
 	}
 	if got != nil || verdict != nil {
 		return false, compare(verdict, got, "", path)
@@ -154,22 +154,22 @@ func tryCAFile(t *trial) (bool, error) {
 	var expected, served []bool
 	for _, ca := range cas {
 		_, err := ca.certificate.Verify(x509.VerifyOptions{Roots: pool})
-		expected, served = append(expected, err == nil), append(served, isServed(m, ca.identity()))
+		expected, served = append(expected, err == nil), append(served, isServed(m.Address, ca.identity()))
 	}
 	if !slices.Equal(expected, served) {
 		return true, fmt.Errorf("Go trusts the CAs %v, Graven %v", expected, served)
 	}
 	// A file that ends between two blocks shows no damage.
 	isIntact := expected[0] && bytes.Count(contents.reference, []byte("-----BEGIN ")) == 1
-	if slices.Contains(served, false) && !isIntact && !strings.Contains(m.warnings, path) {
+	if slices.Contains(served, false) && !isIntact && !strings.Contains(m.Warnings, path) {
 		return false, fmt.Errorf("Graven trusts the CAs %v, and does not warn of the file", served)
 	}
 	return !slices.Contains(expected, false), nil
 }
 
-func isServed(m *member, identity tls.Certificate) bool {
+func isServed(address string, identity tls.Certificate) bool {
 	present := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &identity, nil }
-	connection, err := dial(m.address, &tls.Config{GetClientCertificate: present})
+	connection, err := dial(address, &tls.Config{GetClientCertificate: present})
 	if err != nil {
 		return false
 	}
