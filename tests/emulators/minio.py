@@ -11,7 +11,7 @@ import hashlib
 import json
 import os
 import random
-import socket
+import signal
 import subprocess
 import sys
 import tempfile
@@ -27,6 +27,9 @@ from xml.etree import ElementTree
 from stores import BUCKET, SECRET
 
 ROOT = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT / "tests/programs"))
+from programs import TIMEOUT, Process, ProcessGroup, free_ports, member_flags  # noqa: E402
+
 KEY_ID = "dummy"
 LOCK = (
     "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
@@ -35,13 +38,8 @@ LOCK = (
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
 def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
+    deadline = time.monotonic() + TIMEOUT
     while time.monotonic() < deadline:
         with suppress(OSError, subprocess.CalledProcessError):
             if condition():
@@ -51,21 +49,21 @@ def until(what: str, condition: Callable[[], object]) -> None:
 
 
 @contextmanager
-def running(command: list, environment: dict[str, str], log: Path) -> Iterator[subprocess.Popen]:
-    with log.open("w") as output, subprocess.Popen(command, env=environment, stdout=output, stderr=output) as process:
-        try:
-            yield process
-        except Exception:
-            print(f"--- {log.name}\n{log.read_text()[-4000:]}", file=sys.stderr)
-            raise
-        finally:
-            process.kill()
+def running(name: str, command: list, environment: dict[str, str]) -> Iterator[Process]:
+    process = ProcessGroup().start(name, command, env=environment)
+    try:
+        yield process
+    except Exception:
+        print(process.tail(), file=sys.stderr)
+        raise
+    finally:
+        process.stop(signal.SIGKILL)
 
 
 class Member:
     """A client of the JSON gateway."""
 
-    def __init__(self, process: subprocess.Popen, url: str) -> None:
+    def __init__(self, process: Process, url: str) -> None:
         self.process, self.url = process, url
 
     def call(self, method: str, **fields: str) -> dict:
@@ -86,7 +84,7 @@ class Member:
 
 class Site:
     def __init__(self, directory: Path, programs: Path) -> None:
-        self.directory, self.programs, self.port = directory, programs, free_port()
+        self.directory, self.programs, self.port = directory, programs, free_ports(1)[0]
         self.endpoint, self.ca = f"https://127.0.0.1:{self.port}", directory / "ca.pem"
         self.base = {"PATH": os.environ["PATH"], "HOME": str(directory)}
         self.environment = self.base | {
@@ -108,7 +106,7 @@ class Site:
         command = [minio, "server", f"--address=127.0.0.1:{self.port}", f"--certs-dir={self.directory}/certs"]
         settings = {"ROOT_USER": KEY_ID, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "UPDATE": "off"}
         environment = self.base | {f"MINIO_{name}": value for name, value in settings.items()}
-        with running([*command, self.directory / "objects"], environment, self.directory / "minio.log"):
+        with running("minio", [*command, self.directory / "objects"], environment):
             until("the bucket", lambda: self.s3("", "-XPUT", "-Hx-amz-bucket-object-lock-enabled: true") == b"")
             md5 = base64.b64encode(hashlib.md5(LOCK.encode()).digest()).decode()
             self.s3("?object-lock=", "-XPUT", f"-HContent-MD5: {md5}", "--data-binary", LOCK)
@@ -126,10 +124,9 @@ class Site:
 
     @contextmanager
     def member(self, name: str, *flags: str, programs: Path | None = None, **variables: str) -> Iterator[Member]:
-        url = f"http://127.0.0.1:{free_port()}"
-        urls = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", "--listen-peer-urls=http://127.0.0.1:0"]
-        command = [(programs or self.programs) / "graven", f"--data-dir={self.directory / name}", *urls, *flags]
-        with running(command, self.environment | variables, self.directory / f"{name}.log") as process:
+        url = f"http://127.0.0.1:{free_ports(1)[0]}"
+        command = [(programs or self.programs) / "graven", *member_flags(self.directory / name, url), *flags]
+        with running(name, command, self.environment | variables) as process:
             member = Member(process, url)
             until("the member", member.state)
             yield member
@@ -182,7 +179,7 @@ def expires_under_the_lock(site: Site, rng: random.Random) -> None:
         member.wait_for_backup()
         write(member, rng)
         state = member.state()
-        until("expiry", lambda: "deleted expired objects" in (site.directory / "expiry.log").read_text())
+        until("expiry", lambda: "deleted expired objects" in "".join(member.process.log))
         member.wait_for_backup()
     assert site.ranges("expiry")[0][0] > 1
     site.assert_restores("expiry", f"--to-revision={state[0]}", state)

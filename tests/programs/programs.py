@@ -33,6 +33,13 @@ def free_ports(count: int) -> list[int]:
     return [holder.getsockname()[1] for holder in holders]
 
 
+def member_flags(data_dir: object, *client_urls: str, peer_url: str = "") -> list[str]:
+    """The flags of a single member. It advertises the first client URL, and `peer_url` if there is one."""
+    peer = [f"--initial-advertise-peer-urls={peer_url}", f"--initial-cluster=default={peer_url}"] if peer_url else []
+    return [f"--data-dir={data_dir}", f"--listen-client-urls={','.join(client_urls)}",
+            f"--advertise-client-urls={client_urls[0]}", f"--listen-peer-urls={peer_url or 'http://127.0.0.1:0'}", *peer]
+
+
 class Process:
     """A child process that can be restarted after it stops."""
 

@@ -20,14 +20,13 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import urllib.request
 
 import certificates
 import terminal
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import free_ports  # noqa: E402
+from programs import ProcessGroup, free_ports, member_flags  # noqa: E402
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TIMEOUT = 60
@@ -87,47 +86,27 @@ class Etcd:
     """An etcd member, initially empty."""
 
     def __init__(self, binary, directory, ports, pki):
-        self.binary, self.directory, self.ports, self.pki = binary, directory, ports, pki
+        self.directory, self.programs = directory, ProcessGroup()
         client, peer, secure = (f"http://127.0.0.1:{port}" for port in ports)
         self.endpoint, self.secure = client.removeprefix("http://"), secure.removeprefix("http://")
         self.socket = os.path.join(directory, "localhost:1")
-        self.log = open(os.path.join(directory, "log"), "ab")
-        self.process = subprocess.Popen(
-            [binary, "--data-dir", os.path.join(directory, "data"),
-             "--listen-client-urls", f"{client},https://{self.secure},unixs://{self.socket}",
-             "--advertise-client-urls", client, "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
-             "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
-             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-             "--initial-cluster", f"default={peer}", "--watch-progress-notify-interval", "100ms",
-             # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
-             "--unsafe-no-fsync"],
-            stdout=self.log, stderr=self.log)
-        deadline = time.monotonic() + 120
-        while not self.ready(directory):
-            if time.monotonic() > deadline or self.process.poll() is not None:
-                sys.exit(f"etcd did not start, see {directory}/log")
-            time.sleep(0.05)
+        urls = client, f"https://{self.secure}", f"unixs://{self.socket}"
+        self.args = [
+            binary, *member_flags(f"{directory}/data", *urls, peer_url=peer), "--watch-progress-notify-interval=100ms",
+            "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
+            "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
+            # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
+            "--unsafe-no-fsync"]
+        # Setting the cluster version is the last write of the first start.
+        self.start("cluster version is updated")
 
-    @staticmethod
-    def ready(directory):
-        """Whether etcd is serving and has set its cluster version, which is the last write of the first start."""
-        with open(os.path.join(directory, "log"), encoding="utf-8", errors="replace") as log:
-            text = log.read()
-        first = not os.path.exists(os.path.join(directory, "started"))
-        if "ready to serve client requests" not in text or first and "cluster version is updated" not in text:
-            return False
-        open(os.path.join(directory, "started"), "w", encoding="utf-8").close()
-        return True
-
-    def restart(self):
-        self.stop()
-        os.remove(os.path.join(self.directory, "log"))
-        self.__init__(self.binary, self.directory, self.ports, self.pki)
+    def start(self, *also_logged):
+        self.process = self.programs.start("etcd", self.args)
+        texts = "ready to serve client requests", *also_logged
+        self.programs.wait("etcd is ready", lambda: all(text in "".join(self.process.log) for text in texts))
 
     def stop(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
-        self.log.close()
+        self.process.stop(signal.SIGKILL)
 
 
 class Side:
@@ -266,7 +245,8 @@ def watch_across_restart(side):
     timer = threading.Timer(TIMEOUT, watch.kill)
     timer.start()
     lines = [watch.stdout.readline() for _ in range(3)]
-    side.etcd.restart()
+    side.etcd.stop()
+    side.etcd.start()
     put("1")
     put("2")
     lines += [watch.stdout.readline() for _ in range(6)]

@@ -7,7 +7,6 @@ usage: compare.py ETCD GRAVEN
 
 import os
 import queue
-import subprocess
 import sys
 import tempfile
 import time
@@ -17,14 +16,13 @@ import grpc
 from aetcd.rpc import rpc_pb2 as rpc
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import free_ports  # noqa: E402
+from programs import TIMEOUT, ProcessGroup, free_ports, member_flags  # noqa: E402
 
 SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 CALLER = "00f067aa0ba902b7"
 METADATA = (("traceparent", f"00-{TRACE}-{CALLER}-01"), ("tracestate", "vendor=1"))
 GRAVEN_EVENTS = {"queue", "sync", "apply"}
-TIMEOUT = 120
 
 
 def fields(data):
@@ -148,21 +146,14 @@ def exported_spans(program):
     collector.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, {"Export": handler})])
     address = f"127.0.0.1:{collector.add_insecure_port('127.0.0.1:0')}"
     collector.start()
-    with tempfile.TemporaryDirectory() as directory:
+    with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         clients, peers = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-        args = ["--data-dir", f"{directory}/data", "--listen-client-urls", clients, "--advertise-client-urls", clients,
-                "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", f"default={peers}",
-                "--enable-distributed-tracing", "--distributed-tracing-address", address,
-                "--distributed-tracing-instance-id", "m1"]
-        with open(f"{directory}/log", "w+", encoding="utf-8") as log:
-            member = subprocess.Popen([program, *args], stdout=log, stderr=log)
-            try:
-                with grpc.insecure_channel(clients.removeprefix("http://")) as channel:
-                    grpc.channel_ready_future(channel).result(TIMEOUT)
-                    send(channel)
-            finally:
-                member.terminate()
-                member.wait(TIMEOUT)
+        programs.start("the member", [
+            program, *member_flags(f"{directory}/data", clients, peer_url=peers), "--enable-distributed-tracing",
+            "--distributed-tracing-address", address, "--distributed-tracing-instance-id", "m1"])
+        with grpc.insecure_channel(clients.removeprefix("http://")) as channel:
+            grpc.channel_ready_future(channel).result(TIMEOUT)
+            send(channel)
     collector.stop(None)
     found = {span: (parent, details) for request in requests for span, parent, details in spans(request)}
     lines = []
