@@ -148,14 +148,14 @@ fn compress(path: &Path) -> io::Result<()> {
         PathBuf::from(name)
     };
     // The temporary name does not match the rotated files.
-    let (half, whole) = (named(".gz.new"), named(".gz"));
+    let (temporary, compressed) = (named(".gz.new"), named(".gz"));
     let mut plain = File::open(path)?;
     let mode = plain.metadata()?.permissions().mode();
-    let file = OpenOptions::new().create(true).write(true).truncate(true).mode(mode).open(&half)?;
+    let file = OpenOptions::new().create(true).write(true).truncate(true).mode(mode).open(&temporary)?;
     let mut encoder = GzEncoder::new(file, Compression::default());
     io::copy(&mut plain, &mut encoder)?;
-    encoder.finish()?;
-    fs::rename(half, whole)?;
+    encoder.finish()?.sync_all()?;
+    files::rename_synced(&temporary, &compressed)?;
     fs::remove_file(path)
 }
 
