@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::authpb::{Permission, permission};
 use serde::Deserialize;
+use text::Encoding;
 
 use super::ROOT;
 use crate::auth::check_password;
@@ -54,7 +55,7 @@ enum RawAccess {
 
 /// Reads the file, and the files of the passwords.
 pub(super) fn read(path: &Path) -> Result<Vec<DeclaredUser>> {
-    let RawFile { users } = serde_json::from_str(without_bom(&fs::read_to_string(path)?))?;
+    let RawFile { users } = serde_json::from_str(&read_text(path)?)?;
     let mut names = BTreeSet::new();
     for RawUser { name, .. } in &users {
         ensure!((1..=MAX_NAME_BYTES).contains(&name.len()), "a name must have 1 to {MAX_NAME_BYTES} bytes");
@@ -98,17 +99,43 @@ impl RawPermission {
     }
 }
 
-/// Editors on Windows begin a file with a byte order mark.
-fn without_bom(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
+fn read_text(path: &Path) -> Result<String> {
+    let bytes = fs::read(path)?;
+    let text = Encoding::detect(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
+    text.context("it is neither UTF-8 nor UTF-16")
 }
 
 fn read_password(path: &Path) -> Result<String> {
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let password = without_bom(&text).trim_end_matches(['\r', '\n']);
+    let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let password = text.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "{} is empty", path.display());
     if let Err(status) = check_password(password) {
         bail!("{}: {}", path.display(), status.message);
     }
     Ok(password.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_and_its_passwords_may_be_saved_on_windows() {
+        let dir = tempfile::tempdir().unwrap();
+        let (users, password) = (dir.path().join("users.json"), dir.path().join("password"));
+        let utf8 = |text: &str| text.as_bytes().to_vec();
+        let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        for encode in [utf8, utf16] {
+            fs::write(
+                &users,
+                encode("\u{feff}{\"users\": [{\"name\": \"root\", \"passwordFile\": \"password\"}]}"),
+            )
+            .unwrap();
+            fs::write(&password, encode("\u{feff}s\u{e9}cret\r\n")).unwrap();
+            assert_eq!(read(&users).unwrap()[0].password.as_deref(), Some("s\u{e9}cret"));
+        }
+        fs::write(&password, b"s\xe9cret").unwrap();
+        let error = format!("{:#}", read(&users).err().unwrap());
+        assert!(error.ends_with("password: it is neither UTF-8 nor UTF-16"), "{error}");
+    }
 }
