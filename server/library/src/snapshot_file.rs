@@ -1,12 +1,11 @@
 //! Writes a view to a snapshot file, as `etcdctl snapshot save` does: a bbolt database followed by its SHA-256.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sha2::{Digest as _, Sha256};
 use snapshot::SnapshotWriter;
 use state::local::LocalMember;
 
@@ -35,10 +34,8 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
 
 fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> {
     let writer = SnapshotWriter::for_client(member.reader().view(), || true)?;
-    let mut sink = Hashing { out: BufWriter::with_capacity(WRITE_BYTES, file), hash: Sha256::new() };
-    writer.write(&mut sink)?;
-    let Hashing { mut out, hash } = sink;
-    out.write_all(&hash.finalize())?;
+    let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
+    out.write_all(&hash)?;
     out.flush()?;
     out.get_ref().sync_all()?;
     Ok(writer.revision())
@@ -54,22 +51,5 @@ fn temporary_path(path: &Path) -> PathBuf {
         if !Path::new(&name).exists() {
             return name.into();
         }
-    }
-}
-
-struct Hashing {
-    out: BufWriter<File>,
-    hash: Sha256,
-}
-
-impl Write for Hashing {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
     }
 }

@@ -20,7 +20,6 @@ use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
 use engine::View;
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
-use sha2::{Digest as _, Sha256};
 use snapshot::SnapshotWriter;
 
 use super::admission::Handler;
@@ -172,9 +171,8 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
         version: storage_version,
         left: total_bytes,
         chunk: Vec::with_capacity(CHUNK_BYTES),
-        hash: Sha256::new(),
     };
-    let sent = saving.write(file).and_then(|file| Ok(file.end()?));
+    let sent = saving.write_hashed(file).and_then(|(mut file, hash)| Ok(file.send_chunk(hash.to_vec())?));
     let took = started.elapsed();
     match &sent {
         Ok(()) => events::snapshot::sent_to_client(total_bytes, storage_version, revision, took),
@@ -189,7 +187,6 @@ struct ChunkWriter<'s> {
     /// Bytes not sent yet.
     left: u64,
     chunk: Vec<u8>,
-    hash: Sha256,
 }
 
 impl ChunkWriter<'_> {
@@ -197,12 +194,6 @@ impl ChunkWriter<'_> {
         let (remaining_bytes, version) = (self.left, self.version.to_owned());
         let response = SnapshotResponse { header: None, remaining_bytes, blob: blob.into(), version };
         self.chunks.send_chunk(Chunk::Message(Frame::encode(&response, &mut BytesMut::new())))
-    }
-
-    /// Sends the SHA-256 of the file, which the receiver verifies.
-    fn end(mut self) -> io::Result<()> {
-        let hash = std::mem::take(&mut self.hash).finalize();
-        self.send_chunk(hash.to_vec())
     }
 }
 
@@ -221,7 +212,6 @@ impl Write for ChunkWriter<'_> {
             return Ok(());
         }
         let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
-        self.hash.update(&chunk);
         self.left -= chunk.len() as u64;
         self.send_chunk(chunk)
     }
@@ -236,19 +226,19 @@ mod tests {
     use super::*;
 
     /// A client that buffers one message.
-    struct Rig {
+    struct Fixture {
         out: SyncSender<Chunk>,
         sending: Sending,
         client: FakeStreamClient,
         now: Instant,
     }
 
-    impl Rig {
-        fn new() -> Rig {
+    impl Fixture {
+        fn new() -> Fixture {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
             let sending = Sending { chunks, _waiting: Arc::default(), sent: 0, consumed: 0, changed: now };
-            Rig { out, sending, client: FakeStreamClient::new(1), now }
+            Fixture { out, sending, client: FakeStreamClient::new(1), now }
         }
 
         fn make(&self) {
@@ -266,37 +256,37 @@ mod tests {
 
     #[test]
     fn s28_a_slow_client_is_served_while_it_reads() {
-        let mut rig = Rig::new();
+        let mut fixture = Fixture::new();
         for _ in 0..10 {
-            rig.make();
-            assert_eq!(rig.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_secs(1)), None);
-            assert_eq!(rig.client.take_sent().len(), 1);
-            rig.client.drain();
+            fixture.make();
+            assert_eq!(fixture.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_secs(1)), None);
+            assert_eq!(fixture.client.take_sent().len(), 1);
+            fixture.client.drain();
         }
-        rig.out.send(Chunk::End(Status::OK)).unwrap();
-        assert_eq!(rig.after(Duration::ZERO), Some(Status::OK));
+        fixture.out.send(Chunk::End(Status::OK)).unwrap();
+        assert_eq!(fixture.after(Duration::ZERO), Some(Status::OK));
     }
 
     #[test]
     fn s28_an_idle_client_times_out_after_a_minute() {
-        let mut rig = Rig::new();
-        rig.make();
-        rig.make();
-        assert_eq!(rig.after(Duration::ZERO), None);
-        assert_eq!(rig.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_millis(1)), None);
-        let end = rig.after(Duration::from_millis(1)).unwrap();
+        let mut fixture = Fixture::new();
+        fixture.make();
+        fixture.make();
+        assert_eq!(fixture.after(Duration::ZERO), None);
+        assert_eq!(fixture.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_millis(1)), None);
+        let end = fixture.after(Duration::from_millis(1)).unwrap();
         assert_eq!(end.code, Code::DeadlineExceeded);
         assert_eq!(end.message, "etcdserver: snapshot given up: nothing of it was taken for 60s");
     }
 
     #[test]
     fn a_slow_first_pass_does_not_count_as_idle() {
-        let mut rig = Rig::new();
-        assert_eq!(rig.after(10 * SNAPSHOT_IDLE_TIMEOUT), None);
-        drop(rig.out);
-        let client = &mut rig.client;
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.after(10 * SNAPSHOT_IDLE_TIMEOUT), None);
+        drop(fixture.out);
+        let client = &mut fixture.client;
         let mut end = None;
-        client.enter(rig.now, |out| end = rig.sending.advance(out));
+        client.enter(fixture.now, |out| end = fixture.sending.advance(out));
         assert_eq!(end.unwrap().message, "etcdserver: the snapshot's thread has failed");
     }
 }

@@ -8,6 +8,7 @@ use api::authpb;
 use bolt::{Layout, Sizes, Writer};
 use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
+use sha2::{Digest as _, Sha256};
 
 use crate::leases::{LeaseTimes, renewed};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
@@ -73,6 +74,29 @@ impl SnapshotWriter {
         let mut writer = Writer::begin(sink, self.layout)?;
         emit_buckets(&self.view, &self.meta, &mut writer)?;
         Ok(writer.finish()?)
+    }
+
+    /// Like [`SnapshotWriter::write`]. Also returns the snapshot's SHA-256, which follows it in a client's file.
+    pub fn write_hashed<W: Write>(&self, sink: W) -> Result<(W, [u8; 32]), Error> {
+        let Hashing { sink, hash } = self.write(Hashing { sink, hash: Sha256::new() })?;
+        Ok((sink, hash.finalize().into()))
+    }
+}
+
+struct Hashing<W> {
+    sink: W,
+    hash: Sha256,
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.sink.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.sink.flush()
     }
 }
 
