@@ -185,5 +185,5 @@ fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
 }
 
 fn put_varint(out: &mut BytesMut, number: usize) {
-    prost::encoding::encode_varint(number as u64, out);
+    wire::varint(out, number as u64);
 }

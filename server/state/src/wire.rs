@@ -2,9 +2,38 @@
 //!
 //! A length precedes its contents, but contents are written once and in place. One byte is reserved for the length, and
 //! only contents of 128 bytes or more are moved to fit a longer one.
+//!
+//! prost writes a varint byte by byte, and without link-time optimization each byte for a `BytesMut` costs two calls. So
+//! varints and headers are encoded on the stack, and appended at once.
 
 use bytes::{BufMut, BytesMut};
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{WireType, encode_varint, encoded_len_varint};
+
+/// Enough for a response header with its key and length.
+const STACK_BYTES: usize = 64;
+
+/// A varint.
+#[inline]
+pub fn varint(out: &mut BytesMut, value: u64) {
+    if value < 0x80 {
+        out.extend_from_slice(&[value as u8]);
+    } else {
+        append_from_stack(out, |stack| encode_varint(value, stack));
+    }
+}
+
+#[inline]
+fn key(out: &mut BytesMut, tag: u32, wire_type: WireType) {
+    varint(out, u64::from(tag << 3 | wire_type as u32));
+}
+
+fn append_from_stack(out: &mut BytesMut, encode: impl FnOnce(&mut &mut [u8])) {
+    let mut stack = [0; STACK_BYTES];
+    let mut rest = &mut stack[..];
+    encode(&mut rest);
+    let length = STACK_BYTES - rest.len();
+    out.extend_from_slice(&stack[..length]);
+}
 
 /// A length-delimited field whose contents `body` appends.
 pub fn nested<E>(
@@ -12,9 +41,8 @@ pub fn nested<E>(
     tag: u32,
     body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
 ) -> Result<(), E> {
-    encode_key(tag, WireType::LengthDelimited, out);
-    let start = out.len();
-    out.put_u8(0);
+    begin_bytes(out, tag, 0);
+    let start = out.len() - 1;
     body(out)?;
     let length = out.len() - start - 1;
     let more = encoded_len_varint(length as u64) - 1;
@@ -28,15 +56,17 @@ pub fn nested<E>(
 }
 
 /// A length-delimited field with these contents.
+#[inline]
 pub fn bytes(out: &mut BytesMut, tag: u32, contents: &[u8]) {
     begin_bytes(out, tag, contents.len());
-    out.put_slice(contents);
+    out.extend_from_slice(contents);
 }
 
 /// What precedes the contents of a length-delimited field.
+#[inline]
 pub fn begin_bytes(out: &mut BytesMut, tag: u32, length: usize) {
-    encode_key(tag, WireType::LengthDelimited, out);
-    encode_varint(length as u64, out);
+    key(out, tag, WireType::LengthDelimited);
+    varint(out, length as u64);
 }
 
 /// The size of a length-delimited field with a number below 16.
@@ -46,15 +76,20 @@ pub fn bytes_len(contents: usize) -> usize {
 
 /// A message field. An empty message is still written, as two bytes.
 pub fn message(out: &mut BytesMut, tag: u32, message: &impl prost::Message) {
-    prost::encoding::message::encode(tag, message, out);
+    if prost::encoding::message::encoded_len(tag, message) <= STACK_BYTES {
+        append_from_stack(out, |stack| prost::encoding::message::encode(tag, message, stack));
+    } else {
+        prost::encoding::message::encode(tag, message, out);
+    }
 }
 
 /// An integer field. Zero is omitted, as in proto3.
+#[inline]
 pub fn int64(out: &mut BytesMut, tag: u32, value: i64) {
     if value != 0 {
-        encode_key(tag, WireType::Varint, out);
+        key(out, tag, WireType::Varint);
         // Negative numbers are encoded in two's complement.
-        encode_varint(value.cast_unsigned(), out);
+        varint(out, value.cast_unsigned());
     }
 }
 
@@ -86,6 +121,19 @@ mod tests {
             let mut expected = BytesMut::from(&b"before"[..]);
             bytes(&mut expected, 2, &contents);
             assert_eq!(out, expected, "{size}");
+        }
+    }
+
+    #[test]
+    fn messages_as_prost_writes_them_on_both_sides_of_the_stack_limit() {
+        for (tag, size) in
+            [1, 16].into_iter().flat_map(|tag| (0..2 * STACK_BYTES).map(move |size| (tag, size)))
+        {
+            let record = api::mvccpb::KeyValue { key: vec![7; size].into(), ..Default::default() };
+            let (mut out, mut expected) = (BytesMut::new(), BytesMut::new());
+            message(&mut out, tag, &record);
+            prost::encoding::message::encode(tag, &record, &mut expected);
+            assert_eq!(out, expected, "field {tag}, {size} bytes");
         }
     }
 

@@ -113,8 +113,7 @@ pub fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
 /// Appends a stored record as field `tag`, without its value.
 pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
-    prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);
-    prost::encoding::encode_varint((before.len() + after.len()) as u64, out);
+    wire::begin_bytes(out, tag, before.len() + after.len());
     out.extend_from_slice(before);
     out.extend_from_slice(after);
 }
@@ -126,8 +125,7 @@ pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
         + encoded_len_varint(key.len() as u64)
         + key.len()
         + numbers.iter().map(|&(field, number)| wire::int64_len(field, number)).sum::<usize>();
-    prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);
-    prost::encoding::encode_varint(length as u64, out);
+    wire::begin_bytes(out, tag, length);
     wire::bytes(out, KEY, key);
     for (field, number) in numbers {
         wire::int64(out, field, number);

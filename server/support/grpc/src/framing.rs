@@ -12,7 +12,7 @@ const MAX_ARENA_BYTES: usize = 64 << 10;
 #[inline]
 pub fn begin(arena: &mut BytesMut) {
     arena.clear();
-    arena.put_bytes(0, PREFIX_BYTES);
+    arena.extend_from_slice(&[0; PREFIX_BYTES]);
 }
 
 /// Fills in the prefix and splits the bytes off. `tail_bytes` more bytes of the message are sent from elsewhere.
