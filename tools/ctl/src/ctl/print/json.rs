@@ -59,8 +59,11 @@ impl Json {
         self.out.push('"');
     }
 
+    /// Base64 needs no escaping.
     fn bytes(&mut self, bytes: &[u8]) {
-        self.text(&STANDARD.encode(bytes));
+        self.out.push('"');
+        STANDARD.encode_string(bytes, &mut self.out);
+        self.out.push('"');
     }
 }
 
