@@ -1,6 +1,7 @@
 //! A member with corrupt files recovers without an operator, and no acknowledged write is lost.
 
 use std::fs::{self, File};
+use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -76,10 +77,16 @@ fn overwrite(file: &File, offset: usize, bytes: usize) -> Result<()> {
 
 fn corrupt_text(files: &[PathBuf], text: &str) -> Result<()> {
     let mut targets = Vec::new();
-    for file in files {
-        let bytes = fs::read(file)?;
+    for path in files {
+        let mut file = match File::options().read(true).write(true).open(path) {
+            // A running member has released this segment since it was listed.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
         let found = bytes.windows(text.len()).enumerate().filter(|(_, found)| *found == text.as_bytes());
-        targets.extend(found.map(|(offset, _)| (File::options().write(true).open(file), offset)));
+        targets.extend(found.map(|(offset, _)| (file.try_clone(), offset)));
     }
     ensure!(!targets.is_empty(), "{text:?} is not in {files:?}");
     // All files were opened first, because the member may quarantine a file as soon as it is corrupt.
