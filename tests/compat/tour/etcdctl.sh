@@ -133,7 +133,7 @@ expect_equal "the lease of a key" "$((16#$lease))" "$(json get tour/leased | sed
 kept=$(etcdctl lease timetolive "$lease" --keys)
 [[ $kept =~ ^lease\ $lease\ granted\ with\ TTL\(600s\),\ remaining\((5[0-9][0-9]|600)s\),\ attached\ keys\(\[tour/leased\]\)$ ]] || die "lease timetolive printed '$kept'"
 checks=$((checks + 1))
-etcdctl lease list | grep -qx "$lease" || die "lease list does not have $lease"
+etcdctl lease list | grep -x "$lease" >/dev/null || die "lease list does not have $lease"
 expect_output "lease $lease keepalived with TTL(600)" lease keep-alive --once "$lease"
 expect_output "lease $lease revoked" lease revoke "$lease" # R+13
 expect_output "" get tour/leased
