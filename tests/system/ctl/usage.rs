@@ -209,6 +209,14 @@ fn a_user_sees_only_readable_keys_and_no_clients() {
 fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
     let mut server = Server::start(&[LONG_TIMEOUTS]).unwrap();
     let now = |server: &Server| number(&usage(server, "revisiontimes", &json!({}))["now_ms"]);
+    // After a start, times are recorded only once a ReadIndex request has shown that the member is up to date.
+    let wait_for_time = |server: &Server, revision: i64| {
+        wait_until("the revision has a time", || {
+            let found = usage(server, "revisiontimes", &json!({"revisions": [revision]}));
+            number(&found["times"][0]["latest_ms"]) > 0
+        });
+    };
+    wait_for_time(&server, 1);
     let before = now(&server);
     wait_until("the next millisecond", || now(&server) > before);
     ctl(&server, "put k v");
@@ -228,12 +236,15 @@ fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
     wait_until("the header and three marks", || file.metadata().is_ok_and(|file| file.len() >= 80));
     server.kill().unwrap();
     server.restart().unwrap();
+    // A linearizable read waits until the last entries of the log are applied.
+    ctl(&server, "get k");
     check(&server);
 
     server.terminate().unwrap();
     std::fs::write(&file, [0x5a; 90]).unwrap();
     server.restart().unwrap();
     assert!(server.log().contains("ignoring times of revisions"));
+    wait_for_time(&server, 2);
     let found = usage(&server, "revisiontimes", &request);
     assert!(
         number(&found["times"][0]["earliest_ms"]) == 0 && number(&found["times"][0]["latest_ms"]) > after
