@@ -128,7 +128,6 @@ pub(crate) async fn outcome(endpoint: &str, raw: Raw) -> String {
 async fn exchange(endpoint: &str, raw: Raw) -> Result<String, h2::Error> {
     let tcp = TcpStream::connect(endpoint).await.unwrap();
     let (mut client, connection) = h2::client::handshake(tcp).await?;
-    let driver = tokio::spawn(connection);
     let mut request = Request::post(format!("http://{endpoint}{}", raw.path))
         .header("content-type", "application/grpc")
         .header("te", "trailers");
@@ -139,6 +138,8 @@ async fn exchange(endpoint: &str, raw: Raw) -> Result<String, h2::Error> {
     if !raw.body.is_empty() {
         body.send_data(Bytes::from(raw.body), true)?;
     }
+    // Nothing is sent before the body is queued: a server that rejects the headers would close the stream for it.
+    let driver = tokio::spawn(connection);
     let response = response.await?;
     let status = response.status();
     let mut headers = response.headers().clone();

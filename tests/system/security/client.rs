@@ -81,7 +81,8 @@ impl Client {
         body: Bytes,
     ) -> Result<Bytes, Rejected> {
         let (mut messages, mut sending) = self.open(path, headers).await?;
-        sending.send_data(body, true)?;
+        // This fails if the member has already rejected the headers. The response then has the reason.
+        let _ = sending.send_data(body, true);
         messages.next().await?.ok_or_else(|| Rejected("no message".to_owned()))
     }
 
