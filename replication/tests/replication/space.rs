@@ -337,7 +337,10 @@ fn an_append_that_finds_no_space_is_retried() {
         let disk = Arc::new(Hooked::new(move |operation| {
             let takes_space = matches!(operation, Operation::WriteDurable | Operation::Grow);
             if takes_space && is_full.load(Ordering::SeqCst) {
-                failures.fetch_add(1, Ordering::SeqCst);
+                // Preallocation retries too, whether or not a proposal has become an entry.
+                if operation == Operation::WriteDurable {
+                    failures.fetch_add(1, Ordering::SeqCst);
+                }
                 return Err(io::Error::from_raw_os_error(ENOSPC));
             }
             Ok(())

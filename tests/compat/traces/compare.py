@@ -136,6 +136,8 @@ def send(channel):
     create = rpc.WatchCreateRequest(key=b"w", range_end=b"x", progress_notify=True, prev_kv=True)
     cancel = rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=0))
     call_stream("/etcdserverpb.Watch/Watch", rpc.WatchRequest(create_request=create), cancel, rpc.WatchResponse)
+    # The member reads the watch's reset before this request, and so before SIGTERM. Without METADATA it has no span.
+    channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=TIMEOUT)
 
 
 def exported_spans(program):

@@ -74,7 +74,10 @@ async fn a_lock_passes_to_the_next_waiter() {
         let late = locks.lock(short).await.expect_err("the lock is held");
         // etcd may reset the stream at the deadline, which tonic reports as a transport error.
         let is_reset = format!("{late:?}").contains("CANCEL");
-        assert!(is_reset || matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
+        // If the deadline passes during the write, etcd may return its own timeout error with the code Unknown.
+        let is_write_timeout = late.message().starts_with("etcdserver: request timed out") && !is_graven();
+        let is_deadline = matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled);
+        assert!(is_reset || is_write_timeout || is_deadline, "{late:?}");
         if timeout(Duration::from_secs(5), wait_for_queue(&mut clients, "l", 1)).await.is_ok() {
             break;
         }

@@ -82,7 +82,9 @@ async fn calls_fail_with_server_stopped_without_a_grace_period() {
 #[tokio::test]
 async fn idle_connections_do_not_delay_shutdown() {
     let mut server = Server::start();
-    let client = Client::open(server.address).await;
+    let mut client = Client::open(server.address).await;
+    // A call completes the handshake, so the connection is idle rather than new.
+    assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);
     let mut plain = Connection::open(server.address).expect("a connection");
     plain.exchange("GET /listener HTTP/1.1\r\nHost: x\r\n\r\n").expect("a response");
     let stopped = stop(&mut server, Duration::from_secs(600));
