@@ -32,7 +32,9 @@ pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<(), Box<dyn Error>
     }
 
     first.stop()?;
-    writeln!(out, "without the first member: {}", read_greeting(&third)?)?;
+    // A read that overlaps the change of leader fails, and clients then repeat it.
+    let greeting = read_greeting(&third).or_else(|_| read_greeting(&third))?;
+    writeln!(out, "without the first member: {greeting}")?;
     Ok(())
 }
 
@@ -45,6 +47,9 @@ fn read_greeting(member: &Server) -> Result<String, Box<dyn Error>> {
     write!(connection, "{head}\r\nConnection: close\r\n\r\n{body}")?;
     let mut response = String::new();
     connection.read_to_string(&mut response)?;
-    let (_head, body) = response.split_once("\r\n\r\n").ok_or("the response is incomplete")?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("the response is incomplete")?;
+    if !head.starts_with("HTTP/1.1 200") {
+        return Err(body.trim().into());
+    }
     Ok(body.trim().to_owned())
 }
