@@ -122,6 +122,26 @@ fn versions_are_in_the_root_manifest_with_a_reason() {
     }
 }
 
+/// The settings that a profile overrides for single crates, by name.
+fn overrides(profile: &str) -> BTreeMap<String, String> {
+    let (manifest, title) = (read("Cargo.toml"), format!("[profile.{profile}.package]"));
+    let section = manifest.lines().skip_while(|line| *line != title).skip(1);
+    let lines = section.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    let settings = lines.filter_map(|line| line.split_once(" = "));
+    settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+#[test]
+fn packages_are_built_without_the_exceptions_of_release() {
+    let (mut release, dist) = (overrides("release"), overrides("dist"));
+    // This crate generates files for the packages, and is not in them.
+    assert!(release.remove("graven-package.opt-level").is_some());
+    for name in release.keys() {
+        let best = if name.ends_with(".opt-level") { "3" } else { "1" };
+        assert_eq!(dist.get(name).map(String::as_str), Some(best), "{name} of the profile dist");
+    }
+}
+
 /// The features of each crate in a build of these packages. Crates for the host are left out.
 fn features(packages: &[&str]) -> BTreeMap<String, String> {
     let mut cargo = Command::new(env!("CARGO"));
