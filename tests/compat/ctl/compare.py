@@ -96,7 +96,9 @@ class Etcd:
             "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
             "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
             # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
-            "--unsafe-no-fsync"]
+            "--unsafe-no-fsync",
+            # A login has only the dial timeout of 2 s.
+            "--bcrypt-cost=4"]
         # Setting the cluster version is the last write of the first start.
         self.start("cluster version is updated")
 
