@@ -337,10 +337,7 @@ fn an_append_that_finds_no_space_is_retried() {
         let disk = Arc::new(Hooked::new(move |operation| {
             let takes_space = matches!(operation, Operation::WriteDurable | Operation::Grow);
             if takes_space && is_full.load(Ordering::SeqCst) {
-                // Preallocation retries too, whether or not a proposal has become an entry.
-                if operation == Operation::WriteDurable {
-                    failures.fetch_add(1, Ordering::SeqCst);
-                }
+                failures.fetch_add(1, Ordering::SeqCst);
                 return Err(io::Error::from_raw_os_error(ENOSPC));
             }
             Ok(())
@@ -356,44 +353,49 @@ fn an_append_that_finds_no_space_is_retried() {
         let mut in_log = 0;
         // Small proposals are applied after their write, and large ones during it.
         for (number, bytes) in [100, 6000, 100, 6000].into_iter().enumerate() {
-            let number = number as u64;
-            let published = loop {
+            let (number, started) = (number as u64, Instant::now());
+            // If preallocation has failed first, the proposal is rejected and never becomes an entry. Then try again.
+            loop {
+                assert!(started.elapsed() < TIMEOUT, "an entry is applied after its append has failed");
+                full.store(false, Ordering::SeqCst);
                 // After a wait, the queue accepts proposals again once the iteration has ended.
-                let started = Instant::now();
                 while let Err(rejected) = propose(2 * number, bytes) {
                     assert!(started.elapsed() < TIMEOUT, "{:?}", rejected.why);
                     std::thread::yield_now();
                 }
                 callers.applied();
-                in_log = journal.lock().unwrap().applied.len();
+                in_log += 1;
+                assert_eq!(support::proposals(&journal).len(), in_log, "no rejected proposal is applied");
                 full.store(true, Ordering::SeqCst);
                 let published = journal.lock().unwrap().progress.last().cloned();
                 let before = rejected.load(Ordering::SeqCst);
-                let mut reported = None;
-                if propose(2 * number + 1, bytes).is_ok() {
-                    let started = Instant::now();
-                    while reported.is_none() && rejected.load(Ordering::SeqCst) < before + 8 {
-                        assert!(started.elapsed() < TIMEOUT, "the append is retried");
-                        std::thread::yield_now();
-                        reported = callers.responses.try_recv().ok();
-                    }
-                    match reported.or_else(|| callers.responses.try_recv().ok()) {
-                        None => break published,
-                        Some((_, Response::Rejected(_))) => {}
-                        reported => panic!("expected no response, got {reported:?}"),
-                    }
+                if propose(2 * number + 1, bytes).is_err() {
+                    continue;
                 }
-                // Preallocation had already failed, so this proposal never became an entry.
+                let mut reported = None;
+                while reported.is_none() && rejected.load(Ordering::SeqCst) < before + 8 {
+                    assert!(started.elapsed() < TIMEOUT, "the append is retried");
+                    std::thread::yield_now();
+                    reported = callers.responses.try_recv().ok();
+                }
+                match reported.or_else(|| callers.responses.try_recv().ok()) {
+                    None => {}
+                    Some((_, Response::Rejected(_))) => continue,
+                    reported => panic!("expected no response, got {reported:?}"),
+                }
+                let now = journal.lock().unwrap().progress.last().cloned();
+                assert_eq!(now.map(|progress| progress.applied), published.map(|progress| progress.applied));
+                assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads still work");
+                if stops && number == 3 {
+                    break;
+                }
                 full.store(false, Ordering::SeqCst);
-            };
-            let now = journal.lock().unwrap().progress.last().cloned();
-            assert_eq!(now.map(|progress| progress.applied), published.map(|progress| progress.applied));
-            assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads still work");
-            if stops && number == 3 {
-                break;
+                // The failures include those of preallocation, so the rejection of a delayed driver may still come.
+                if let (_, Response::Applied(_)) = callers.next() {
+                    in_log += 1;
+                    break;
+                }
             }
-            full.store(false, Ordering::SeqCst);
-            callers.applied();
         }
         if stops {
             // Early apply happens only if the kernel supports asynchronous writes.
