@@ -350,6 +350,12 @@ fn an_append_that_finds_no_space_is_retried() {
             let ticket = callers.ticket(caller);
             driver.proposer().propose(Bytes::from(vec![7; bytes]), ticket, SpaceEffect::Needs)
         };
+        // The first response can precede the end of the iteration in which the leader starts to permit local reads.
+        let started = Instant::now();
+        while !matches!(driver.reads().read_index(), ReadGate::Now) {
+            assert!(started.elapsed() < TIMEOUT, "the member becomes the leader");
+            std::thread::yield_now();
+        }
         let mut in_log = 0;
         // Small proposals are applied after their write, and large ones during it.
         for (number, bytes) in [100, 6000, 100, 6000].into_iter().enumerate() {
