@@ -1,6 +1,8 @@
 //! Former names of public items. Each module is re-exported at its old path.
 #![allow(deprecated, reason = "aliases")]
 
+pub(crate) mod config;
+
 pub(crate) mod root {
     #[deprecated(note = "use `error_chain`")] pub fn reasons(error: &dyn std::error::Error) -> String { crate::error_chain(error) }
     #[deprecated(note = "use `unsupported_arch`")] pub fn refused_processor(allowed: Option<&str>) -> Option<&'static str> { crate::unsupported_arch(allowed) }

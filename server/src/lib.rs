@@ -51,18 +51,24 @@ use state::memory;
 pub use arch::unsupported_arch;
 pub use config::flag_table;
 pub use config::{
-    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Clients, Cluster,
-    ClusterOptions, Config, ConfigError, ConfigNote, FeatureGate, FlagError, Flags, HttpOptions,
-    InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed,
-    Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, StartOptions, Storage, Tls, help,
+    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, ClusterOptions, ConfigError,
+    ConfigNote, FeatureGate, FlagError, Flags, HttpOptions, InitialCluster, InitialMember, JwtOptions,
+    Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed, Rotation, SHADOWED, Security, SelfSigned,
+    SlowThresholds, Tls, help,
+};
+pub use config::{
+    Clients as ClientConfig, Cluster as ClusterConfig, Config as MemberConfig, Storage as StorageConfig,
 };
 pub use data_dir::{DataDir, DataDirError};
-pub use deprecated::{root::*, upkeep};
+pub use deprecated::{config::*, root::*, upkeep};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
-pub use run::{
-    Components, EmbeddedError, EmbeddedServer, Hooks, Removal, Removed, Server, allow_repair,
-    is_failed_start_fatal, log_settings,
-};
+pub use run::{Components, EmbeddedError, EmbeddedServer, Hooks, Removal, Removed, Server};
 pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};
+
+/// For the program `graven` only.
+#[doc(hidden)]
+pub mod program {
+    pub use crate::run::{allow_repair, is_failed_start_fatal, log_settings};
+}

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result};
 use resolver as _;
 use server::{
-    Config, ConfigError, FlagError, Flags, Logging, Parsed, Removal, Removed, Server, ServiceManager,
+    ConfigError, FlagError, Flags, Logging, MemberConfig, Parsed, Removal, Removed, Server, ServiceManager,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 fn main() -> ExitCode {
     if let Some(arch) = server::unsupported_arch(std::env::var("ETCD_UNSUPPORTED_ARCH").ok().as_deref()) {
@@ -57,17 +57,18 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     // Start logging first: as in etcd, other configuration errors go to the log.
-    let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(StartError::from)) {
-        Ok(config) => config,
-        Err(rejection) => return rejection.report(),
-    };
+    let config =
+        match start_log(&flags).and_then(|()| MemberConfig::from_flags(&flags).map_err(StartError::from)) {
+            Ok(config) => config,
+            Err(rejection) => return rejection.report(),
+        };
     match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,
         Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
         Ok(Some(signal)) => exit_by(signal),
         Err(error) => {
             let error = server::error_chain(error.as_ref());
-            let fatal = server::is_failed_start_fatal(&config, &error);
+            let fatal = server::program::is_failed_start_fatal(&config, &error);
             error!(error, fatal, "failed to start or run");
             ExitCode::from(1)
         }
@@ -75,17 +76,14 @@ fn main() -> ExitCode {
 }
 
 /// Runs until a stop signal, which it returns, or until the cluster removes the member.
-fn run(flags: &Flags, config: &Config) -> Result<Option<i32>> {
+fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
-    config.remarks.iter().for_each(server::ConfigNote::log);
-    for notice in &config.notices {
-        warn!("{notice}");
-    }
-    server::log_settings(flags, config);
+    config.log_notes();
+    server::program::log_settings(flags, config);
     server::raise_descriptor_limit();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
-    server::allow_repair(config);
-    let server = Server::start_with(config, server::StartOptions::from_flags(flags))?;
+    server::program::allow_repair(config);
+    let server = Server::open(config)?;
     manager.ready();
     manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
     let signal = signals.wait(server.removal()).context("cannot start the removal thread")?;

@@ -53,12 +53,12 @@ impl Default for Auth {
 }
 
 impl Auth {
-    pub(super) fn from_flags(flags: &Flags, notices: &mut Vec<String>) -> Result<Auth, ConfigError> {
+    pub(super) fn from_flags(flags: &Flags, warnings: &mut Vec<String>) -> Result<Auth, ConfigError> {
         let cost = flags.uint("bcrypt-cost");
         let bcrypt_cost = match COSTS.contains(&cost) {
             true => cost as u32,
             false => {
-                notices.push(format!(
+                warnings.push(format!(
                     "--bcrypt-cost must be from 4 to 31 (set to {cost}): using {DEFAULT_COST}"
                 ));
                 DEFAULT_COST
@@ -68,11 +68,11 @@ impl Auth {
             0 => DEFAULT_TTL,
             seconds => Duration::from_secs(seconds.min(u32::MAX.into())),
         };
-        Ok(Auth { tokens: tokens(flags.text("auth-token"), notices)?, bcrypt_cost, token_ttl })
+        Ok(Auth { tokens: tokens(flags.text("auth-token"), warnings)?, bcrypt_cost, token_ttl })
     }
 }
 
-fn tokens(text: &str, notices: &mut Vec<String>) -> Result<AuthTokens, ConfigError> {
+fn tokens(text: &str, warnings: &mut Vec<String>) -> Result<AuthTokens, ConfigError> {
     let (kind, options) = text.split_once(',').map_or((text, None), |(kind, rest)| (kind, Some(rest)));
     let mut given: Vec<(&str, &str)> = Vec::new();
     for option in options.into_iter().flat_map(|options| options.split(',')) {
@@ -105,7 +105,7 @@ fn tokens(text: &str, notices: &mut Vec<String>) -> Result<AuthTokens, ConfigErr
                 ttl,
             };
             if let Some((name, _)) = given.first() {
-                notices.push(format!("--auth-token has an unknown option {name:?}"));
+                warnings.push(format!("--auth-token has an unknown option {name:?}"));
             }
             Ok(AuthTokens::Jwt(options))
         }

@@ -6,12 +6,12 @@ use super::{Config, ConfigError, Flags, InitialCluster, MemberSource, reject};
 
 const CONFIG_MAP: &str = "configmap:";
 
-/// The flags as given. `StartOptions` is `Copy`, so they live as long as the process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The flags as given. They are validated when the member starts, against the whole configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AutoJoinFlags {
     is_on: bool,
-    founding_record: Option<&'static str>,
-    stateful_set: Option<&'static str>,
+    founding_record: Option<String>,
+    stateful_set: Option<String>,
 }
 
 /// Settings for a member that joins its cluster by itself.
@@ -23,33 +23,28 @@ pub(crate) struct AutoJoinSettings {
     pub(crate) position: usize,
     pub(crate) founding_record: Option<RecordLocation>,
     /// The StatefulSet whose replicas say how many of `listed` are wanted.
-    pub(crate) stateful_set: Option<&'static str>,
+    pub(crate) stateful_set: Option<String>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum RecordLocation {
     File(PathBuf),
-    ConfigMap(&'static str),
-}
-
-/// The text of a flag, for the life of the process. `None` if it is empty.
-pub(super) fn static_text(flags: &Flags, name: &str) -> Option<&'static str> {
-    Some(flags.text(name)).filter(|text| !text.is_empty()).map(|text| &*text.to_owned().leak())
+    ConfigMap(String),
 }
 
 impl AutoJoinFlags {
-    pub(super) fn from_flags(flags: &Flags) -> AutoJoinFlags {
+    pub(crate) fn from_flags(flags: &Flags) -> AutoJoinFlags {
         AutoJoinFlags {
             is_on: flags.bool("auto-join"),
-            founding_record: static_text(flags, "founding-record"),
-            stateful_set: static_text(flags, "statefulset"),
+            founding_record: flags.nonempty_text("founding-record").map(str::to_owned),
+            stateful_set: flags.nonempty_text("statefulset").map(str::to_owned),
         }
     }
 
     /// `None` without `--auto-join`.
-    pub(crate) fn validate(self, config: &Config) -> Result<Option<AutoJoinSettings>, ConfigError> {
+    pub(crate) fn validate(&self, config: &Config) -> Result<Option<AutoJoinSettings>, ConfigError> {
         if !self.is_on {
-            return match self.founding_record.or(self.stateful_set) {
+            return match self.founding_record.as_ref().or(self.stateful_set.as_ref()) {
                 Some(_) => reject("--founding-record and --statefulset need --auto-join"),
                 None => Ok(None),
             };
@@ -81,24 +76,28 @@ impl AutoJoinFlags {
                 config.cluster.peer_urls.join(",")
             ));
         };
-        let location = |text: &'static str| match text.strip_prefix(CONFIG_MAP) {
+        let location = |text: &str| match text.strip_prefix(CONFIG_MAP) {
             Some(name) => object_name("founding-record", name).map(RecordLocation::ConfigMap),
             None => Ok(RecordLocation::File(Path::new(text).to_owned())),
         };
         Ok(Some(AutoJoinSettings {
             listed,
             position,
-            founding_record: self.founding_record.map(location).transpose()?,
-            stateful_set: self.stateful_set.map(|name| object_name("statefulset", name)).transpose()?,
+            founding_record: self.founding_record.as_deref().map(location).transpose()?,
+            stateful_set: self
+                .stateful_set
+                .as_deref()
+                .map(|name| object_name("statefulset", name))
+                .transpose()?,
         }))
     }
 }
 
 /// The name becomes part of a URL.
-fn object_name(flag: &str, name: &'static str) -> Result<&'static str, ConfigError> {
+fn object_name(flag: &str, name: &str) -> Result<String, ConfigError> {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     match name.starts_with(is_plain) && name.chars().all(|c| is_plain(c) || "-.".contains(c)) {
-        true => Ok(name),
+        true => Ok(name.to_owned()),
         false => reject(format!("--{flag}: {name:?} is not the name of a Kubernetes object")),
     }
 }

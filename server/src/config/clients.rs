@@ -15,6 +15,7 @@ const MIN_PROGRESS: Duration = Duration::from_millis(100);
 
 /// Settings for serving clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Clients {
     /// Addresses to serve clients on.
     pub listeners: Vec<Listener>,
@@ -39,9 +40,15 @@ pub struct Clients {
     /// The interval of watch progress notifications.
     pub progress_interval: Duration,
     /// Settings for plain HTTP.
-    pub browsers: HttpOptions,
+    pub http: HttpOptions,
     /// The number of event loops.
     pub loops: usize,
+    /// Whether to serve the console below `/console/`.
+    pub console: bool,
+    /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
+    pub response_memory_bytes: u64,
+    /// Whether to count requests by prefix and by client.
+    pub count_requests: bool,
 }
 
 impl Clients {
@@ -54,10 +61,11 @@ impl Clients {
             .collect()
     }
 
-    pub(super) fn from_flags(flags: &Flags, notices: &mut Vec<String>) -> Result<Clients, ConfigError> {
+    pub(super) fn from_flags(flags: &Flags, warnings: &mut Vec<String>) -> Result<Clients, ConfigError> {
         // As in etcd, a configuration file that sets only one of them keeps the default of the other.
-        let is_alone = flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls");
-        if is_alone && flags.file.is_none() {
+        let lacks_advertised =
+            flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls");
+        if lacks_advertised && flags.file.is_none() {
             return reject("--advertise-client-urls is required when --listen-client-urls is set explicitly");
         }
         let listeners = urls::listeners(flags, "listen-client-urls")?;
@@ -71,20 +79,21 @@ impl Clients {
                 url.text
             ));
         }
-        if (1..MIN_RESPONSE_MEMORY_BYTES).contains(&flags.uint("response-memory-bytes")) {
+        let response_memory_bytes = flags.uint("response-memory-bytes");
+        if (1..MIN_RESPONSE_MEMORY_BYTES).contains(&response_memory_bytes) {
             return reject(format!(
                 "--response-memory-bytes must be 0 or at least {MIN_RESPONSE_MEMORY_BYTES}"
             ));
         }
         let mut max_request_bytes = at_least_one(flags, "max-request-bytes")?;
         if max_request_bytes > MAX_REQUEST_BYTES {
-            notices.push(format!(
+            warnings.push(format!(
                 "--max-request-bytes {max_request_bytes} is more than can be stored; requests over {MAX_REQUEST_BYTES} bytes are rejected"
             ));
             max_request_bytes = MAX_REQUEST_BYTES;
         }
         if max_request_bytes > RECOMMENDED_REQUEST_BYTES {
-            notices.push(format!("--max-request-bytes is over the recommended {RECOMMENDED_REQUEST_BYTES}"));
+            warnings.push(format!("--max-request-bytes is over the recommended {RECOMMENDED_REQUEST_BYTES}"));
         }
         Ok(Clients {
             listeners,
@@ -101,8 +110,11 @@ impl Clients {
                 Duration::ZERO => DEFAULT_PROGRESS,
                 given => given.max(MIN_PROGRESS),
             },
-            browsers: HttpOptions::from_flags(flags)?,
+            http: HttpOptions::from_flags(flags)?,
             loops: loops(flags)?,
+            console: flags.bool("console"),
+            response_memory_bytes,
+            count_requests: flags.bool("count-requests"),
         })
     }
 }

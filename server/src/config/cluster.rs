@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::auto_join::AutoJoinFlags;
 use super::bootstrap::Bootstrap;
 use super::command_line::Flags;
 use super::gates::{FeatureGate, is_on};
@@ -16,6 +17,7 @@ const MIN_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Settings for this member's part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Cluster {
     /// Addresses to serve peers on.
     pub listeners: Vec<Listener>,
@@ -43,6 +45,11 @@ pub struct Cluster {
     pub local_address: Option<IpAddr>,
     /// Whether to remove all other members (`--force-new-cluster`).
     pub force_new: bool,
+    /// Whether to join etcd members of releases that apply some entries differently.
+    pub allow_outdated_etcd: bool,
+    /// Whether the reported version was set explicitly. It then overrides the one from a takeover.
+    pub has_reported_version: bool,
+    pub(crate) auto_join: AutoJoinFlags,
 }
 
 impl Cluster {
@@ -76,6 +83,9 @@ impl Cluster {
             initial_corrupt_check: is_on(gates, "InitialCorruptCheck"),
             local_address,
             force_new: flags.bool("force-new-cluster"),
+            allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
+            has_reported_version: flags.is_given("reported-version"),
+            auto_join: AutoJoinFlags::from_flags(flags),
         })
     }
 

@@ -75,9 +75,9 @@ pub struct Flags {
     /// The configuration file, if the values come from one.
     pub(super) file: Option<PathBuf>,
     /// Warnings to log once logging has started.
-    pub(crate) notices: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Other messages to log then.
-    pub(super) remarks: Vec<ConfigNote>,
+    pub(super) notes: Vec<ConfigNote>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Flags {
             Some(path) => {
                 let beside = flags.ignored_settings(&environment);
                 flags = file::read(&path)?;
-                flags.remarks.extend(beside);
+                flags.notes.extend(beside);
                 flags.read_image_default(&environment)?;
             }
             None => flags.read_environment(&environment)?,
@@ -143,7 +143,7 @@ impl Flags {
                 return Ok(Line::Help);
             }
             if IGNORED.contains(&name) {
-                self.remarks.push(ConfigNote::IgnoredFlag(name.to_owned()));
+                self.notes.push(ConfigNote::IgnoredFlag(name.to_owned()));
                 continue;
             }
             let former = FormerFlag::named(name);
@@ -187,7 +187,7 @@ impl Flags {
                 Source::File(_) => file::key_of(flag.name),
             };
             let value = redacted(flag, &value);
-            self.notices.push(format!("the value of {place} has quotes as a part of it: {value}"));
+            self.warnings.push(format!("the value of {place} has quotes as a part of it: {value}"));
         }
         self.given.insert(flag.name, source);
         let before = self.values.remove(flag.name);
@@ -201,7 +201,7 @@ impl Flags {
     /// Adds etcd's warnings about deprecated flags.
     fn note_deprecated(&mut self) {
         let given = DEPRECATED.iter().filter(|(name, _)| self.given.contains_key(name));
-        self.remarks.extend(given.map(|(_, text)| ConfigNote::Deprecated(text)));
+        self.notes.extend(given.map(|(_, text)| ConfigNote::Deprecated(text)));
     }
 
     fn reject_unsupported(&self) -> Result<(), FlagError> {
@@ -224,6 +224,11 @@ impl Flags {
             Some(value) => value,
             None => default_of(name),
         }
+    }
+
+    /// Like [`text`](Self::text), but `None` if the text is empty.
+    pub(crate) fn nonempty_text(&self, name: &str) -> Option<&str> {
+        Some(self.text(name)).filter(|text| !text.is_empty())
     }
 
     /// Whether the flag, its environment variable or its key in the file was given.

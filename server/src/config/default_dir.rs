@@ -18,7 +18,7 @@ pub(super) enum Start {
 }
 
 /// Chooses the directory, relative to `working_dir`. If it is etcd's, opening it fails with advice to import it.
-pub(super) fn choose(working_dir: &Path, name: &str, start: Start, notices: &mut Vec<String>) -> PathBuf {
+pub(super) fn choose(working_dir: &Path, name: &str, start: Start, warnings: &mut Vec<String>) -> PathBuf {
     let (own, etcds) = (format!("{name}.graven"), format!("{name}.etcd"));
     let contents = Contents::of(&working_dir.join(&etcds), None);
     let has_data = !matches!(contents, Ok(Contents::Vacant));
@@ -29,9 +29,9 @@ pub(super) fn choose(working_dir: &Path, name: &str, start: Start, notices: &mut
             Start::Other => !has_data,
         };
     let chosen = if uses_own { &own } else { &etcds };
-    notices.push(format!("'data-dir' was empty; using default: {chosen}"));
+    warnings.push(format!("'data-dir' was empty; using default: {chosen}"));
     if uses_own && has_data {
-        notices.push(format!(
+        warnings.push(format!(
             "{etcds} holds data that this member does not serve; `gravenutl import` converts etcd's data, and \
              --data-dir selects a directory"
         ));
@@ -63,14 +63,14 @@ mod tests {
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 std::fs::write(path, "").unwrap();
             }
-            let mut notices = Vec::new();
+            let mut warnings = Vec::new();
             assert_eq!(
-                choose(dir.path(), "m", start, &mut notices),
+                choose(dir.path(), "m", start, &mut warnings),
                 Path::new(expected),
                 "{entries}, {start:?}"
             );
             assert_eq!(
-                notices.iter().any(|text| text.starts_with("m.etcd holds")),
+                warnings.iter().any(|text| text.starts_with("m.etcd holds")),
                 warns,
                 "{entries}, {start:?}"
             );

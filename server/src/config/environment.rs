@@ -66,7 +66,7 @@ impl Flags {
             let name = env_name(flag.name);
             let Some(value) = find(environment, &name) else { continue };
             if name == SPECIAL {
-                self.remarks.push(ConfigNote::SpecialVariable { key: name, value: value.to_owned() });
+                self.notes.push(ConfigNote::SpecialVariable { key: name, value: value.to_owned() });
                 continue;
             }
             match checked(flag, value) {
@@ -76,21 +76,20 @@ impl Flags {
                     result = Err(FlagError::Refused(format!("invalid value {value:?} for {name}: {reason}")));
                 }
             }
-            self.remarks.push(ConfigNote::UsedVariable { name, value: redacted(flag, value) });
+            self.notes.push(ConfigNote::UsedVariable { name, value: redacted(flag, value) });
         }
         for former in FORMER {
             let name = env_name(former.name);
             let Some(value) = find(environment, &name) else { continue };
             self.add_former(former, Ok(value.to_owned()), Source::Env);
             if former.is_alias() {
-                self.remarks
-                    .push(ConfigNote::UsedVariable { name, value: redacted(&former.as_flag(), value) });
+                self.notes.push(ConfigNote::UsedVariable { name, value: redacted(&former.as_flag(), value) });
             }
         }
         // Ignored flags still have their variables.
         for name in IGNORED.iter().map(|flag| env_name(flag)) {
             if let Some(value) = find(environment, &name) {
-                self.remarks.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
+                self.notes.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
             }
         }
         self.note_unknown(environment);
@@ -106,7 +105,7 @@ impl Flags {
         let unknown = environment
             .iter()
             .filter(|(name, value)| name.starts_with(PREFIX) && (value.is_empty() || !is_known(name)));
-        self.remarks.extend(unknown.map(|(name, value)| {
+        self.notes.extend(unknown.map(|(name, value)| {
             let value = if names_a_secret(name) { "..." } else { value };
             ConfigNote::UnknownVariable(format!("{name}={value}"))
         }));
@@ -159,7 +158,7 @@ mod tests {
             unknown("ETCD_WHAT=1"),
             unknown("ETCD_ROOT_PASSWORD=..."),
         ];
-        assert_eq!(flags.remarks, expected);
+        assert_eq!(flags.notes, expected);
     }
 
     #[test]
@@ -203,7 +202,7 @@ mod tests {
     fn the_version_is_no_variable() {
         let flags = parse("", &[("ETCD_VERSION", "3.7")]).unwrap();
         assert!(!flags.asks_for_version());
-        assert_eq!(flags.remarks, [ConfigNote::SpecialVariable { key: SPECIAL.into(), value: "3.7".into() }]);
+        assert_eq!(flags.notes, [ConfigNote::SpecialVariable { key: SPECIAL.into(), value: "3.7".into() }]);
         // `--version` works even with an invalid environment.
         assert!(parse("--version", &[("ETCD_SNAPSHOT_COUNT", "x")]).unwrap().asks_for_version());
     }
@@ -221,7 +220,7 @@ mod tests {
             let flags = flags.unwrap();
             assert_eq!((flags.text("name"), flags.uint("max-wals")), ("f", 5));
             let beside = ConfigNote::BesideFile("--name, ETCD_MAX_WALS".to_owned());
-            assert_eq!(flags.remarks, [ConfigNote::File(path.into()), beside]);
+            assert_eq!(flags.notes, [ConfigNote::File(path.into()), beside]);
         }
         let none = format!("{path}.none");
         let text = format!("open {none}: no such file or directory");
@@ -243,6 +242,6 @@ mod tests {
         // A name may contain quotes.
         let flags = parse("", &[("ETCD_NAME", "'a'")]).unwrap();
         assert_eq!(flags.text("name"), "'a'");
-        assert!(flags.notices.iter().any(|n| n == "the value of ETCD_NAME has quotes as a part of it: 'a'"));
+        assert!(flags.warnings.iter().any(|n| n == "the value of ETCD_NAME has quotes as a part of it: 'a'"));
     }
 }

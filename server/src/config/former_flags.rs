@@ -163,7 +163,7 @@ impl Flags {
     ) {
         match value.and_then(|value| checked(&flag.as_flag(), &value)) {
             Ok(value) => self.former.push(FormerSetting { flag, value, source }),
-            Err(reason) => self.notices.push(format!("{} is ignored: {reason}", flag.place(source))),
+            Err(reason) => self.warnings.push(format!("{} is ignored: {reason}", flag.place(source))),
         }
     }
 
@@ -193,7 +193,7 @@ impl Flags {
                     format!("was removed from etcd and has no effect: {advice}")
                 }
             };
-            self.notices.push(format!("{} {outcome}", flag.place(source)));
+            self.warnings.push(format!("{} {outcome}", flag.place(source)));
         }
     }
 
@@ -244,10 +244,10 @@ mod tests {
             ] {
                 assert_eq!(flags.text(name), expected, "{}", former.name);
                 gates::parse(flags.text("feature-gates")).unwrap();
-                assert!(flags.notices[0].contains(&format!("use --{name}")), "{:?}", flags.notices);
+                assert!(flags.warnings[0].contains(&format!("use --{name}")), "{:?}", flags.warnings);
                 let is_unknown =
                     |note| matches!(note, ConfigNote::UnknownVariable(_) | ConfigNote::UnknownKey { .. });
-                assert!(!flags.remarks.into_iter().any(is_unknown), "{}", former.name);
+                assert!(!flags.notes.into_iter().any(is_unknown), "{}", former.name);
             }
         }
     }
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(error, "invalid value \"x\" for flag -experimental-max-learners: parse error");
         let variable = parse("", &[("ETCD_EXPERIMENTAL_MAX_LEARNERS", "x")]).unwrap();
         for flags in [variable, parse_file("experimental-max-learners: x")] {
-            assert!(!flags.is_given("max-learners") && flags.notices[0].contains("is ignored"));
+            assert!(!flags.is_given("max-learners") && flags.warnings[0].contains("is ignored"));
         }
     }
 
@@ -294,9 +294,9 @@ mod tests {
         }
         for flags in [parse("", &[("ETCD_DEBUG", "true")]).unwrap(), parse_file("debug: true")] {
             assert!(
-                flags.notices[0].ends_with("has no effect: use --log-level=debug"),
+                flags.warnings[0].ends_with("has no effect: use --log-level=debug"),
                 "{:?}",
-                flags.notices
+                flags.warnings
             );
         }
     }

@@ -109,7 +109,7 @@ pub(super) fn check(gates: &[FeatureGate]) -> Result<(), ConfigError> {
 }
 
 /// A warning for each gate that is set but has no effect.
-pub(super) fn notices(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
+pub(super) fn warnings(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
     gates.iter().zip(&KNOWN).filter(|(gate, known)| gate.enabled != known.default).filter_map(
         |(gate, known)| {
             Some(format!("feature gate {}={} changes nothing here: {}", gate.name, gate.enabled, known.here?))
@@ -166,9 +166,9 @@ mod tests {
 
     #[test]
     fn warns_about_gates_without_effect() {
-        assert_eq!(notices(&parse("FastLeaseKeepAlive=true").unwrap()).count(), 0);
+        assert_eq!(warnings(&parse("FastLeaseKeepAlive=true").unwrap()).count(), 0);
         let reported: Vec<_> =
-            notices(&parse("InitialCorruptCheck=true,PriorityRequest=true").unwrap()).collect();
+            warnings(&parse("InitialCorruptCheck=true,PriorityRequest=true").unwrap()).collect();
         assert_eq!(reported.len(), 1);
         assert!(
             reported[0].starts_with("feature gate PriorityRequest=true changes nothing here: "),

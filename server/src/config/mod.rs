@@ -28,17 +28,17 @@ mod logging;
 mod membership;
 mod notes;
 mod slow;
-mod start_options;
 mod storage;
 mod tls;
 mod traces;
 mod urls;
 mod values;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
-pub(crate) use auto_join::{AutoJoinSettings, RecordLocation};
+pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, RecordLocation};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use clients::Clients;
@@ -53,7 +53,6 @@ pub use membership::ClusterOptions;
 pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
 pub use slow::SlowThresholds;
-pub use start_options::StartOptions;
 pub use storage::Storage;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
@@ -83,11 +82,14 @@ fn reject<T>(text: impl Into<String>) -> Result<T, ConfigError> {
 
 /// A member's complete configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Config {
     /// The member's name.
     pub name: String,
     /// Authentication settings.
     pub auth: Auth,
+    /// The file of users that the member creates when it starts.
+    pub users_file: Option<PathBuf>,
     /// Settings for serving clients.
     pub clients: Clients,
     /// Settings for peers and raft timing.
@@ -117,37 +119,37 @@ pub struct Config {
     /// Every feature gate.
     pub gates: Vec<FeatureGate>,
     /// Warnings to log once logging has started.
-    pub notices: Vec<String>,
+    pub warnings: Vec<String>,
     /// Other messages to log then.
-    pub remarks: Vec<ConfigNote>,
+    pub notes: Vec<ConfigNote>,
 }
 
 impl Config {
     /// Validates the flags and converts them.
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
-        let mut notices = flags.notices.clone();
+        let mut warnings = flags.warnings.clone();
         let logging = Logging::from_flags(flags)?;
         let name = flags.text("name").to_owned();
         if name == "default" {
-            notices.push("the server is using default name; --name sets another".to_owned());
+            warnings.push("the server is using default name; --name sets another".to_owned());
         }
-        let clients = Clients::from_flags(flags, &mut notices)?;
-        let auth = Auth::from_flags(flags, &mut notices)?;
+        let clients = Clients::from_flags(flags, &mut warnings)?;
+        let auth = Auth::from_flags(flags, &mut warnings)?;
         let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
         let cluster = Cluster::from_flags(flags, &gates)?;
-        let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut notices)?;
+        let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut warnings)?;
         let auto_compaction = compaction::from_flags(flags)?;
         reject_meaningless_values(flags)?;
         let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients.all_listeners())?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;
-        let traces = traces::from_flags(flags, &mut notices)?;
+        let traces = traces::from_flags(flags, &mut warnings)?;
         gates::check(&gates)?;
-        notices.extend(gates::notices(&gates));
+        warnings.extend(gates::warnings(&gates));
         let reuse_port = flags.bool("socket-reuse-port");
-        let remarks = flags.remarks.clone();
         Ok(Config {
             name,
             auth,
+            users_file: flags.nonempty_text("users-file").map(PathBuf::from),
             clients,
             membership: membership::from_flags(flags, &gates, cluster.election)?,
             cluster,
@@ -162,9 +164,17 @@ impl Config {
             extensive_metrics: flags.text("metrics") == "extensive",
             reuse_port,
             gates,
-            notices,
-            remarks,
+            warnings,
+            notes: flags.notes.clone(),
         })
+    }
+
+    /// Logs the notes and warnings about the flags. Call it once logging has started.
+    pub fn log_notes(&self) {
+        self.notes.iter().for_each(ConfigNote::log);
+        for warning in &self.warnings {
+            tracing::warn!("{warning}");
+        }
     }
 }
 
@@ -196,8 +206,6 @@ fn nonzero(duration: Duration) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
 
     fn config(line: &str) -> Result<Config, ConfigError> {
@@ -261,7 +269,10 @@ mod tests {
             let c = config(&format!("--max-request-bytes {given}")).unwrap();
             assert_eq!(c.clients.max_request_bytes, effective);
             assert_eq!(c.storage.segment_bytes, 2 * (effective as u64 + (64 << 10)));
-            assert_eq!(c.notices.iter().any(|it| it.contains("more than can be stored")), given != effective);
+            assert_eq!(
+                c.warnings.iter().any(|it| it.contains("more than can be stored")),
+                given != effective
+            );
         }
     }
 
@@ -290,8 +301,8 @@ mod tests {
         let Ok(Parsed::Run(flags)) = Flags::parse(words.map(str::to_owned), environment) else {
             panic!("rejected")
         };
-        let Config { notices, remarks, .. } = Config::from_flags(&flags).unwrap();
-        assert!(!format!("{notices:?}{remarks:?}").contains("planted"));
+        let Config { warnings, notes, .. } = Config::from_flags(&flags).unwrap();
+        assert!(!format!("{warnings:?}{notes:?}").contains("planted"));
     }
 
     #[test]
@@ -331,7 +342,7 @@ mod tests {
             let config = config(&format!("{line} {given}")).unwrap();
             assert_eq!(config.traces.unwrap().address, address);
             assert_eq!(
-                config.notices.iter().any(|notice| notice.contains("traces go nowhere")),
+                config.warnings.iter().any(|warning| warning.contains("traces go nowhere")),
                 warns,
                 "{given}"
             );

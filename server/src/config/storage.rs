@@ -15,6 +15,7 @@ const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 
 /// Settings of the log and the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Storage {
     /// The data directory.
     pub data_dir: PathBuf,
@@ -40,6 +41,8 @@ pub struct Storage {
     pub scrub_interval: Option<Duration>,
     /// A durable log write that takes longer is logged; `None` turns this off.
     pub disk_stall_warning: Option<Duration>,
+    /// Whether to convert the data directory in place if it is etcd's.
+    pub adopt_etcd_data: bool,
 }
 
 impl Storage {
@@ -48,22 +51,23 @@ impl Storage {
         flags: &Flags,
         name: &str,
         max_request_bytes: usize,
-        notices: &mut Vec<String>,
+        warnings: &mut Vec<String>,
     ) -> Result<Storage, ConfigError> {
+        let adopt_etcd_data = flags.bool("adopt-etcd-data");
         let data_dir = match flags.text("data-dir") {
             "" => {
                 let start = match flags.text("initial-cluster-state") {
                     _ if crate::version::is_invoked_as_etcd() => Start::AsEtcd,
-                    "existing" if !flags.bool("adopt-etcd-data") => Start::Joining,
+                    "existing" if !adopt_etcd_data => Start::Joining,
                     _ => Start::Other,
                 };
-                default_dir::choose(Path::new(""), name, start, notices)
+                default_dir::choose(Path::new(""), name, start, warnings)
             }
             dir => PathBuf::from(dir),
         };
         Ok(Storage {
             data_dir,
-            wal_dir: Some(flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
+            wal_dir: flags.nonempty_text("wal-dir").map(PathBuf::from),
             snapshot_count: match flags.uint("snapshot-count") {
                 0 => DEFAULT_SNAPSHOT_COUNT,
                 given => given,
@@ -83,6 +87,7 @@ impl Storage {
             auto_defragment: flags.bool("auto-defragment"),
             scrub_interval: nonzero(flags.duration("scrub-interval")),
             disk_stall_warning: nonzero(flags.duration("disk-stall-warning")),
+            adopt_etcd_data,
         })
     }
 }

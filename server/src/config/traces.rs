@@ -7,7 +7,7 @@ const MILLION: i64 = 1_000_000;
 /// The other tracing flags are ignored without `--enable-distributed-tracing`.
 pub(super) fn from_flags(
     flags: &Flags,
-    notices: &mut Vec<String>,
+    warnings: &mut Vec<String>,
 ) -> Result<Option<spans::Options>, ConfigError> {
     if !flags.bool("enable-distributed-tracing") {
         return Ok(None);
@@ -28,7 +28,7 @@ pub(super) fn from_flags(
         .is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok());
     if !is_address {
         // etcd also starts, and never reaches its collector.
-        notices.push(format!("traces go nowhere: --distributed-tracing-address {given:?} is no host:port"));
+        warnings.push(format!("traces go nowhere: --distributed-tracing-address {given:?} is no host:port"));
     }
     let instance_id = flags.text("distributed-tracing-instance-id");
     Ok(Some(spans::Options {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use replication::{ReadGate, Reads, Status};
 
-use crate::config::{Config, StartOptions};
+use crate::config::Config;
 use crate::member::Member;
 
 /// In `member/`. No other file refers to it, and it may be deleted.
@@ -21,9 +21,9 @@ const PENDING: u8 = 1;
 const CONFIRMED: u8 = 2;
 
 /// Call this before clients connect.
-pub(super) fn start(config: &Config, options: StartOptions, member: &Member) -> Result<usage::Recorder> {
+pub(super) fn start(config: &Config, member: &Member) -> Result<usage::Recorder> {
     let accounts = Arc::clone(&member.metrics.accounts);
-    if options.skip_request_counts {
+    if !config.clients.count_requests {
         accounts.stop_counting_requests();
     }
     let path = files::member(&config.storage.data_dir).join(REVISION_TIMES);

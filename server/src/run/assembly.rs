@@ -22,7 +22,7 @@ use crate::apply::{Applier, FailStop, Parts, TaskNotifier};
 use crate::auth::Authorizer;
 use crate::cluster::Members;
 use crate::compaction::AutoCompactionResult;
-use crate::config::{Config, StartOptions};
+use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
 use crate::lease::{Clock, Lessor};
@@ -76,7 +76,6 @@ impl Assembled {
 /// Replays the log and starts the driver.
 pub(super) fn assemble(
     config: &Config,
-    options: StartOptions,
     opened: Opened,
     client: peers::Client,
     authorizer: Arc<Authorizer>,
@@ -86,7 +85,7 @@ pub(super) fn assemble(
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
-    let links = PeerLinks::new(config, options, first, client, &metrics, hosting);
+    let links = PeerLinks::new(config, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
@@ -99,7 +98,7 @@ pub(super) fn assemble(
     }
     let components =
         Components::new(config, identity, store.reader(), (quota, sizes), (authorizer, metrics), hooks);
-    if options.allow_outdated_etcd {
+    if config.cluster.allow_outdated_etcd {
         components.members.allow_outdated_etcd();
     }
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
@@ -123,7 +122,7 @@ pub(super) fn assemble(
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
-    let _accounts = super::accounts::start(config, options, &member)?;
+    let _accounts = super::accounts::start(config, &member)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;

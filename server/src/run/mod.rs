@@ -29,7 +29,7 @@ use spans::Exporter;
 use tracing::info;
 
 use crate::auth::Authorizer;
-use crate::config::{Config, StartOptions};
+use crate::config::Config;
 use crate::limits::response_memory_limit;
 use crate::logging::events;
 use crate::memory;
@@ -68,56 +68,52 @@ impl Server {
     ///
     /// # Errors
     /// The error may be [`Removed`].
-    pub fn start(config: &Config) -> Result<Server> {
-        Server::start_with(config, StartOptions::default())
-    }
-
-    /// Like [`Server::start`], with further settings.
-    pub fn start_with(config: &Config, options: StartOptions) -> Result<Server> {
-        let join = AutoJoin::new(config, options)?;
+    pub fn open(config: &Config) -> Result<Server> {
+        let join = AutoJoin::new(config)?;
         // Bind first, so that an address in use fails before any file is touched.
         let sockets = Sockets::bind(config)?;
-        Server::try_start(config, options, join.as_ref(), (sockets, None), &Hosting::Standalone).inspect_err(
-            |error| match &join {
+        Server::try_start(config, join.as_ref(), (sockets, None), &Hosting::Standalone).inspect_err(|error| {
+            match &join {
                 Some(join) if error.is::<Removed>() => join.restart_after_removal(),
                 _ => repair::attempt(error.as_ref()),
-            },
-        )
+            }
+        })
     }
 
     /// `admitted` is the cluster of a new member that needs no bootstrap.
     fn try_start(
         config: &Config,
-        options: StartOptions,
         join: Option<&Arc<AutoJoin>>,
         (mut sockets, admitted): (Sockets, Option<InitialPeers>),
         hosting: &Hosting,
     ) -> Result<Server> {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
-        let users = UsersFile::read(options)?;
+        let users = UsersFile::read(config)?;
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
         hosting.register(|resources| resources.client = Some(client.clone()));
-        let config = &*takeover::prepare(config, options, &client, (&sockets, &listener_tls), hosting)?;
+        let config = &*takeover::prepare(config, &client, (&sockets, &listener_tls), hosting)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
+        metrics
+            .budget()
+            .set_limit(response_memory_limit(config.clients.response_memory_bytes, memory::bytes()));
         let _watchdog_pings = repair::run_pending(config, &client, &metrics, hosting)?;
         let entered = match join.filter(|_| admitted.is_none()) {
-            Some(join) => join.enter(config, options, &client, (&sockets, &listener_tls), hosting)?,
+            Some(join) => join.enter(config, &client, (&sockets, &listener_tls), hosting)?,
             None => admitted,
         };
-        let mut opened = storage::open(config, options, &client, &metrics, entered, hosting)?;
+        let mut opened = storage::open(config, &client, &metrics, entered, hosting)?;
         join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity))?;
         backup_setup.attach(config, &mut opened.store);
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         listener_tls.export_expiries(&metrics);
         let (assembled, loops) =
-            assembly::assemble(config, options, opened, client, Arc::new(authorizer), metrics, hosting)?;
-        let mut server = Server::run_loops(config, options, assembled, loops, sockets.of_clients())?;
+            assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
+        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
@@ -138,13 +134,13 @@ impl Server {
 
     fn run_loops(
         config: &Config,
-        options: StartOptions,
         assembled: Assembled,
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
     ) -> Result<Server> {
-        let router = Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone());
-        let services = Arc::new(if options.console { router.with_console(&config.clients) } else { router });
+        let router = Router::new(Arc::clone(&assembled.member), config.clients.http.clone());
+        let services =
+            Arc::new(if config.clients.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
                 let (tracer, exporter) =

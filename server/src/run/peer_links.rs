@@ -13,7 +13,7 @@ use super::bootstrap::{self, InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::removal::Removal;
 use crate::cluster::{Members, Membership};
-use crate::config::StartOptions;
+use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
 use crate::descriptors;
 use crate::metrics::Metrics;
@@ -57,7 +57,7 @@ pub(super) struct PeerLinks {
     pub(super) peers: Peers,
     pub(super) removal: Removal,
     first: InitialPeers,
-    start_options: StartOptions,
+    cluster: Cluster,
     hosting: Hosting,
     may_send: Arc<AtomicBool>,
 }
@@ -65,7 +65,6 @@ pub(super) struct PeerLinks {
 impl PeerLinks {
     pub(super) fn new(
         config: &Config,
-        start_options: StartOptions,
         first: InitialPeers,
         client: Client,
         metrics: &Metrics,
@@ -90,7 +89,7 @@ impl PeerLinks {
         peers.on_removed(move || reported.announce());
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
-        PeerLinks { peers, removal, first, start_options, hosting: hosting.clone(), may_send }
+        PeerLinks { peers, removal, first, cluster: cluster.clone(), hosting: hosting.clone(), may_send }
     }
 
     /// Fails if the member must give up its start.
@@ -126,7 +125,7 @@ impl PeerLinks {
     /// records a confirmation in `file`.
     pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
         if self.first.origin == Origin::Unconfirmed
-            && bootstrap::confirm(&self.first, self.start_options, self.peers.client(), CONFIRM_TIMEOUT)?
+            && bootstrap::confirm(&self.first, &self.cluster, self.peers.client(), CONFIRM_TIMEOUT)?
         {
             // Persist first: once the member sends, its peers report that it has run.
             self.first.confirm(file)?;

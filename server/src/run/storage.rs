@@ -12,7 +12,7 @@ use super::bootstrap::{self, InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::repair;
 use super::{has_log, start_log};
-use crate::config::{Config, MemberSource, StartOptions};
+use crate::config::{Config, MemberSource};
 use crate::data_dir::DataDir;
 use crate::limits::batch_bytes;
 use crate::memory;
@@ -32,7 +32,6 @@ pub(super) struct Opened {
 /// Locks the data directory, and bootstraps a member if it is new. `entered` is the result of `--auto-join`.
 pub(super) fn open(
     config: &Config,
-    options: StartOptions,
     client: &peers::Client,
     metrics: &Metrics,
     entered: Option<InitialPeers>,
@@ -40,7 +39,7 @@ pub(super) fn open(
 ) -> Result<Opened> {
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
-    let (data_dir, mut first) = lock_directory(config, options, client, entered, hosting)?;
+    let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));
@@ -85,7 +84,6 @@ pub(super) fn open(
 /// An existing directory is locked first, so that no peer is contacted for a directory that is etcd's or in use.
 fn lock_directory(
     config: &Config,
-    options: StartOptions,
     client: &peers::Client,
     entered: Option<InitialPeers>,
     hosting: &Hosting,
@@ -106,7 +104,7 @@ fn lock_directory(
         .as_ref()
         .and_then(repair::in_progress)
         .or(entered)
-        .map_or_else(|| bootstrap::begin(config, options, client, hosting), Ok)?;
+        .map_or_else(|| bootstrap::begin(config, client, hosting), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;

@@ -20,7 +20,7 @@ use super::bootstrap;
 use super::hosting::Hosting;
 use super::listener_tls::ListenerTls;
 use super::sockets::{self, Sockets};
-use crate::config::{self, Config, StartOptions};
+use crate::config::{self, Config};
 use crate::services::ConversionProbes;
 use crate::version::ETCD_VERSION;
 
@@ -30,7 +30,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// the version to report.
 pub(super) fn prepare<'c>(
     config: &'c Config,
-    options: StartOptions,
     client: &peers::Client,
     (sockets, listener_tls): (&Sockets, &ListenerTls),
     hosting: &Hosting,
@@ -40,7 +39,8 @@ pub(super) fn prepare<'c>(
     if dirs.recover(&OsDisk).context("cannot recover from an interrupted conversion")? {
         warn!(data_dir = %data_dir.display(), "cleaned up after an interrupted conversion");
     }
-    if options.adopt_etcd_data && matches!(Contents::of(data_dir, wal_dir), Ok(Contents::Etcd { .. })) {
+    if config.storage.adopt_etcd_data && matches!(Contents::of(data_dir, wal_dir), Ok(Contents::Etcd { .. }))
+    {
         let counters = Arc::new(front::Counters::new(1));
         let listeners = sockets.share_for_probes(listener_tls)?;
         let _probes = Loops::prepare(1).start(
@@ -49,7 +49,7 @@ pub(super) fn prepare<'c>(
             Arc::new(ConversionProbes),
             counters,
         )?;
-        adopt(config, options, client, &dirs, hosting)
+        adopt(config, client, &dirs, hosting)
             .with_context(|| format!("cannot take over etcd's data in {}", data_dir.display()))?;
     } else if let replaced @ [_, ..] = &dirs.replaced()[..] {
         info!(
@@ -57,23 +57,17 @@ pub(super) fn prepare<'c>(
             "files from before a conversion are kept; remove them to free their space"
         );
     }
-    with_kept_version(config, options)
+    with_kept_version(config)
 }
 
-fn adopt(
-    config: &Config,
-    options: StartOptions,
-    client: &peers::Client,
-    dirs: &Directories,
-    hosting: &Hosting,
-) -> Result<()> {
+fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &Hosting) -> Result<()> {
     let started = Instant::now();
     let takeover = Takeover::open(dirs)?;
     let takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
     let (identity, state, total_bytes) = (takeover.identity(), takeover.state(), takeover.database_bytes());
     let others = state.members.iter().filter(|member| member.id != identity.member_id);
     let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    bootstrap::reject_outdated(options, client, &urls, 2 * config.cluster.election)?;
+    bootstrap::reject_outdated(&config.cluster, client, &urls, 2 * config.cluster.election)?;
     if let Some(torn) = takeover.torn_tail() {
         warn!(path = %torn.path.display(), offset = torn.offset, "dropping a torn, unacknowledged write of etcd's");
     }
@@ -104,8 +98,8 @@ fn list(dirs: &[PathBuf]) -> String {
     dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn with_kept_version(config: &Config, options: StartOptions) -> Result<Cow<'_, Config>> {
-    if options.has_reported_version || config.membership.version != ETCD_VERSION {
+fn with_kept_version(config: &Config) -> Result<Cow<'_, Config>> {
+    if config.cluster.has_reported_version || config.membership.version != ETCD_VERSION {
         return Ok(Cow::Borrowed(config));
     }
     let file = reported_version_file(&config.storage.data_dir);

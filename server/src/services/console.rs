@@ -12,10 +12,7 @@ use crate::gateway;
 impl Router {
     pub(crate) fn with_console(self, clients: &Clients) -> Router {
         let advertised = clients.advertise_urls.iter().map(String::as_str);
-        Router {
-            console: Some(Arc::new(Site::new(advertised.chain(clients.browsers.hosts.names())))),
-            ..self
-        }
+        Router { console: Some(Arc::new(Site::new(advertised.chain(clients.http.hosts.names())))), ..self }
     }
 
     /// The RPC that a call of the console's page maps to, if it is allowed.

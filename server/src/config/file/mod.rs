@@ -35,7 +35,7 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     let root = yaml::parse(&text).map_err(|wrong| at(wrong.line, &wrong.reason))?;
     let mut reader = Reader { path, flags: Flags::default() };
     reader.flags.file = Some(path.to_owned());
-    reader.flags.remarks.push(ConfigNote::File(path.to_owned()));
+    reader.flags.notes.push(ConfigNote::File(path.to_owned()));
     match root.as_ref().map(|root| &root.value) {
         None | Some(Value::Scalar(scalar::Scalar::Null)) => {}
         Some(Value::Map(entries)) => reader.section("", entries)?,
@@ -87,7 +87,7 @@ impl Reader<'_> {
                 (_, value) if value::is_null(value) => {}
                 (Key::Section(_), _) => return reject("must be a section with keys of its own".to_owned()),
                 (Key::Absent, _) => return reject("is not supported yet; leave it out".to_owned()),
-                (Key::Unknown, _) => self.flags.remarks.push(ConfigNote::UnknownKey {
+                (Key::Unknown, _) => self.flags.notes.push(ConfigNote::UnknownKey {
                     path: self.path.to_owned(),
                     line: *line,
                     key: full,
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn unknown_keys_are_noted() {
         let flags = parse("color: 'off'\nname: a\ncert-file: x\n").unwrap();
-        let unknown = flags.remarks.iter().filter_map(|remark| match remark {
+        let unknown = flags.notes.iter().filter_map(|note| match note {
             ConfigNote::UnknownKey { line, key, .. } => Some((*line, key.as_str())),
             _ => None,
         });

@@ -54,7 +54,7 @@ use anyhow::{Context as _, Result};
 use replication::Identity;
 use tracing::{error, warn};
 
-use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation, StartOptions};
+use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation};
 use crate::logging::error_chain;
 use crate::member::Member;
 pub(super) use admission::Admission;
@@ -72,7 +72,7 @@ pub(super) struct AutoJoin {
     /// The position of this member in `listed`.
     position: usize,
     record: Option<FoundingRecord>,
-    stateful_set: Option<(Kubernetes, &'static str)>,
+    stateful_set: Option<(Kubernetes, String)>,
     local: LocalState,
     /// Set once the log is open.
     cluster_id: OnceLock<u64>,
@@ -80,8 +80,8 @@ pub(super) struct AutoJoin {
 
 impl AutoJoin {
     /// `None` without `--auto-join`. Sends no request, and writes nothing.
-    pub(super) fn new(config: &Config, options: StartOptions) -> Result<Option<Arc<AutoJoin>>> {
-        let Some(settings) = options.auto_join.validate(config)? else { return Ok(None) };
+    pub(super) fn new(config: &Config) -> Result<Option<Arc<AutoJoin>>> {
+        let Some(settings) = config.cluster.auto_join.validate(config)? else { return Ok(None) };
         let AutoJoinSettings { listed, position, founding_record, stateful_set } = settings;
         let stateful_set = match stateful_set {
             Some(name) => Some((Kubernetes::of_pod().context("--statefulset")?, name)),

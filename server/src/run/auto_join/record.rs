@@ -14,7 +14,7 @@ const KEY: &str = "clusterID";
 
 pub(super) enum FoundingRecord {
     File(PathBuf),
-    ConfigMap(Kubernetes, &'static str),
+    ConfigMap(Kubernetes, String),
 }
 
 impl FoundingRecord {

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::admission::{ID_IS_USED, JoinRequest};
 use super::{AutoJoin, CANDIDATE_PATH, JOIN_PATH, is_same_set};
-use crate::config::{Config, InitialMember, StartOptions};
+use crate::config::{Config, InitialMember};
 use crate::data_dir::{DataDir, DataDirError, has_wal};
 use crate::logging::error_chain;
 use crate::run::bootstrap::{self, InitialPeers, Origin, peer_queries};
@@ -55,7 +55,6 @@ struct Published {
 struct Waiting<'a> {
     join: &'a AutoJoin,
     config: &'a Config,
-    options: StartOptions,
     client: &'a Client,
     runtime: Runtime,
     published: Arc<Mutex<Published>>,
@@ -69,7 +68,6 @@ impl AutoJoin {
     pub(in crate::run) fn enter(
         &self,
         config: &Config,
-        options: StartOptions,
         client: &Client,
         (sockets, tls): (&Sockets, &ListenerTls),
         hosting: &Hosting,
@@ -101,8 +99,7 @@ impl AutoJoin {
         let _peers = serve(sockets.share(Audience::Peers, tls)?, Published::peer_page);
         let _probes = serve(sockets.share(Audience::Metrics, tls)?, Published::probe_page);
         let runtime = runtime::Builder::new_current_thread().build()?;
-        let mut waiting =
-            Waiting { join: self, config, options, client, runtime, published, removed_from, data_dir };
+        let mut waiting = Waiting { join: self, config, client, runtime, published, removed_from, data_dir };
         let first = waiting.run(hosting)?;
         self.local.delete_removed_data()?;
         Ok(Some(first))
@@ -151,7 +148,7 @@ impl Waiting<'_> {
                  cluster {former:x}: delete the directory to join"
             );
         }
-        bootstrap::check_versions(self.config, self.options, self.client, &[url.to_owned()])?;
+        bootstrap::check_versions(self.config, self.client, &[url.to_owned()])?;
         let Candidate { id: member_id, peer_urls, .. } = lock(&self.published).candidate.clone();
         let request = Request::post(JOIN_PATH)
             .header("X-Etcd-Cluster-ID", &format!("{cluster_id:x}"))

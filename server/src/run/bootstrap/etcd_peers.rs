@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::peer_queries;
-use crate::config::StartOptions;
+use crate::config::Cluster;
 
 /// Fails if an outdated etcd responds at one of the `urls`, unless `--allow-outdated-etcd` is set.
 pub(in crate::run) fn reject_outdated(
-    options: StartOptions,
+    cluster: &Cluster,
     client: &peers::Client,
     urls: &[String],
     limit: Duration,
 ) -> Result<()> {
-    if options.allow_outdated_etcd {
+    if cluster.allow_outdated_etcd {
         return Ok(());
     }
     let replies = peer_queries::all(client, urls, "/version", limit, |response| {

@@ -13,16 +13,11 @@ use tracing::warn;
 use super::peer_queries::{self, RemoteCluster, Reply};
 use super::{InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls};
 use crate::cluster::Version;
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn join(
-    config: &Config,
-    options: StartOptions,
-    listed: InitialCluster,
-    client: &peers::Client,
-) -> Result<InitialPeers> {
+pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Client) -> Result<InitialPeers> {
     own(&listed, &config.name)?;
     reject_duplicate_urls(&listed)?;
     if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
@@ -39,21 +34,16 @@ pub(super) fn join(
     // The cluster may have members that `--initial-cluster` does not list.
     let unlisted = first.peer_urls_of_others().into_iter().filter(|url| !urls.contains(url));
     let urls: Vec<_> = urls.iter().cloned().chain(unlisted).collect();
-    super::etcd_peers::reject_outdated(options, client, &urls, config.cluster.request_timeout())?;
+    super::etcd_peers::reject_outdated(&config.cluster, client, &urls, config.cluster.request_timeout())?;
     let learners = first.members.iter().filter(|member| member.is_learner).count();
     ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
     Ok(first)
 }
 
 /// Fails unless this member may join the members at `urls`.
-pub(in crate::run) fn check_versions(
-    config: &Config,
-    options: StartOptions,
-    client: &peers::Client,
-    urls: &[String],
-) -> Result<()> {
+pub(in crate::run) fn check_versions(config: &Config, client: &peers::Client, urls: &[String]) -> Result<()> {
     ensure!(is_compatible(config, client, urls), "the cluster version is undecided, or above this member's");
-    super::etcd_peers::reject_outdated(options, client, urls, config.cluster.request_timeout())
+    super::etcd_peers::reject_outdated(&config.cluster, client, urls, config.cluster.request_timeout())
 }
 
 fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {

@@ -30,18 +30,13 @@ pub(super) use join::check_versions;
 pub(super) use new_cluster::{confirm, single_member};
 
 use super::hosting::Hosting;
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
 /// How long to wait for the host names in URLs to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Queries the sources that the flags name. Writes nothing.
-pub(super) fn begin(
-    config: &Config,
-    options: StartOptions,
-    client: &peers::Client,
-    hosting: &Hosting,
-) -> Result<InitialPeers> {
+pub(super) fn begin(config: &Config, client: &peers::Client, hosting: &Hosting) -> Result<InitialPeers> {
     let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
     let listed = match &config.cluster.bootstrap.source {
         MemberSource::Listed(listed) => listed.clone()?,
@@ -54,8 +49,8 @@ pub(super) fn begin(
         }
     };
     match config.cluster.bootstrap.joins {
-        true => join::join(config, options, listed, client),
-        false => new_cluster::found(config, options, listed, client, hosting),
+        true => join::join(config, listed, client),
+        false => new_cluster::found(config, listed, client, hosting),
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, peer_queries, reject_duplicate_urls,
 };
 use crate::cluster::{cluster_id, member_id};
-use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
+use crate::config::{Cluster, Config, InitialCluster, InitialMember, MemberSource};
 use crate::run::hosting::{Hosting, Interrupted};
 
 /// Short, because founders that start together already listen, but respond only after their own queries.
@@ -19,7 +19,6 @@ const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn found(
     config: &Config,
-    options: StartOptions,
     mut listed: InitialCluster,
     client: &peers::Client,
     hosting: &Hosting,
@@ -39,7 +38,7 @@ pub(super) fn found(
         "discovery cluster {listed} has another member called {:?}: each needs a --name of its own",
         config.name
     );
-    if !confirm(&first, options, client, FIRST_QUERY_TIMEOUT)? {
+    if !confirm(&first, &config.cluster, client, FIRST_QUERY_TIMEOUT)? {
         first.origin = Origin::Unconfirmed;
     }
     Ok(first)
@@ -54,7 +53,7 @@ pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
 /// is an outdated etcd.
 pub(in crate::run) fn confirm(
     first: &InitialPeers,
-    options: StartOptions,
+    cluster: &Cluster,
     client: &peers::Client,
     limit: Duration,
 ) -> Result<bool> {
@@ -70,7 +69,7 @@ pub(in crate::run) fn confirm(
             confirming_urls.push(reply.url);
         }
     }
-    super::etcd_peers::reject_outdated(options, client, &confirming_urls, limit)?;
+    super::etcd_peers::reject_outdated(cluster, client, &confirming_urls, limit)?;
     let has_confirmed =
         |member: &&MemberRecord| member.peer_urls.iter().any(|url| confirming_urls.contains(url));
     Ok(first.members.iter().filter(has_confirmed).count() >= first.members.len() / 2)

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::EmbeddedError;
 use super::setup::Setup;
-use crate::config::{Config, ConfigNote, StartOptions};
+use crate::config::Config;
 use crate::logging::error_chain;
 use crate::run::auto_join::AutoJoin;
 use crate::run::bootstrap::InitialPeers;
@@ -79,11 +79,10 @@ impl Supervisor {
             // Declared first, so that it is removed last.
             let _temporary = temporary;
             let finish = finish;
-            config.remarks.iter().for_each(ConfigNote::log);
-            config.notices.iter().for_each(|notice| warn!("{notice}"));
+            config.log_notes();
             log_settings(&flags, &config);
             let Finish(state, progress) = &finish;
-            let result = start(&config, StartOptions::from_flags(&flags), (sockets, admitted), state)
+            let result = start(&config, (sockets, admitted), state)
                 .and_then(|server| server.map_or(Ok(()), |server| serve(server, state, progress)));
             progress.advance(Phase::Ended(state.failure().map_or(result, Err)));
         };
@@ -119,13 +118,12 @@ impl Drop for Supervisor {
 /// `None` if the start is interrupted, or has a failure that `state` records.
 fn start(
     config: &Config,
-    options: StartOptions,
     (sockets, admitted): (Sockets, Option<InitialPeers>),
     state: &Arc<EmbeddedState>,
 ) -> Result<Option<Server>, EmbeddedError> {
-    let join = AutoJoin::new(config, options).map_err(EmbeddedError::start)?;
+    let join = AutoJoin::new(config).map_err(EmbeddedError::start)?;
     let hosting = Hosting::Embedded(Arc::clone(state));
-    match Server::try_start(config, options, join.as_ref(), (sockets, admitted), &hosting) {
+    match Server::try_start(config, join.as_ref(), (sockets, admitted), &hosting) {
         Ok(server) => Ok(Some(server)),
         Err(error) if error.is::<Interrupted>() => Ok(None),
         Err(error) if error.is::<Removed>() => {

@@ -21,7 +21,7 @@ use tracing::{error, warn};
 
 use super::hosting::Hosting;
 use crate::auth::AuthPolicy;
-use crate::config::StartOptions;
+use crate::config::Config;
 use crate::kv::Operation;
 use crate::member::Member;
 use file::DeclaredUser;
@@ -37,9 +37,9 @@ pub(super) struct UsersFile(Vec<DeclaredUser>);
 
 impl UsersFile {
     /// `None` without `--users-file`.
-    pub(super) fn read(options: StartOptions) -> Result<Option<UsersFile>> {
-        let read = |path| file::read(Path::new(path)).with_context(|| format!("--users-file {path}"));
-        Ok(options.users_file.map(read).transpose()?.map(UsersFile))
+    pub(super) fn read(config: &Config) -> Result<Option<UsersFile>> {
+        let read = |path: &Path| file::read(path).with_context(|| format!("--users-file {}", path.display()));
+        Ok(config.users_file.as_deref().map(read).transpose()?.map(UsersFile))
     }
 
     /// Blocks at least until authentication is enabled, or the member must stop.
