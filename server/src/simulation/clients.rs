@@ -1,4 +1,4 @@
-//! Simulated clients. They replace the services, which need sockets and a runtime.
+//! The random clients of a seeded run. They propose and read without the RPC handlers.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use replication::{ReadGate, RejectReason};
 
+use super::event_loop::is_rpc;
 use super::observed::{Applied, Seen};
 use super::plan::{ELECTION, FAULTS_END, TICK};
 use super::request::{KEYS, Key, Request};
@@ -176,12 +177,19 @@ impl World {
     pub(super) fn collect_outputs(&mut self, member: u64) {
         let (before, has_news) = (self.oracle.last(), !self.process(member).stepper.state().seen.is_empty());
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
+            let seen = match seen {
+                Seen::MemberProposal { at, id, entry, has_caller } => {
+                    Seen::Applied(at, self.oracle.identify(id, &entry, has_caller))
+                }
+                seen => seen,
+            };
             self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
-                Seen::Rejected(call, why) => {
-                    let id = self.end_call(member, call).expect("a call that has ended is rejected");
-                    self.oracle.rejected(id, why);
-                }
+                Seen::Rejected(call, why) => match self.end_call(member, call) {
+                    Some(id) => self.oracle.rejected(id, why),
+                    // An RPC may have timed out, or its client may have left.
+                    None => assert!(is_rpc(call), "a call that has ended is rejected"),
+                },
                 Seen::Applied(at, Applied::Task(_, ref request)) if at.index > self.oracle.last().index => {
                     self.observe_task(request)
                 }
@@ -199,10 +207,12 @@ impl World {
         {
             self.audit(last);
         }
+        self.run_event_loop(member);
         for (call, respond) in front::testing::take_completions(&self.process(member).shared.loops) {
             if let Some(id) = self.end_call(member, call) {
                 // Every response starts with its header.
                 let header = respond
+                    .as_ref()
                     .ok()
                     .and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
                 let at = self.oracle.check_response(id, header.map(|header| header.revision));
@@ -210,6 +220,7 @@ impl World {
                     self.audit_response(member, at);
                 }
             }
+            self.finish_rpc(call, respond);
         }
         for (read, result) in mem::take(&mut self.process(member).read_calls) {
             match result.try_recv() {
@@ -233,7 +244,7 @@ impl World {
     }
 
     /// Returns the id of the call's request, if it was still waiting.
-    fn end_call(&mut self, member: u64, call: CallId) -> Option<u64> {
+    pub(super) fn end_call(&mut self, member: u64, call: CallId) -> Option<u64> {
         self.process(member).calls.extract_if(.., |_, waiting| *waiting == call).next().map(|(id, _)| id)
     }
 }

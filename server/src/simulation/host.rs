@@ -213,6 +213,7 @@ impl World {
 
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
         self.interrupt_writes(id);
+        self.close_connections(id);
         let host = self.hosts.get_mut(&id).unwrap();
         host.schedules.iter_mut().for_each(|schedule| schedule.busy_until = 0);
         host.disk.crash(&mut self.rng);

@@ -6,9 +6,12 @@
 //!                 network  log --------> disk       faults are injected here, and in clocks and processes
 //! ```
 //!
-//! `stages` decides when raft, the log and apply run. `oracle`, `durability`, `task_checks` and `watcher` check
-//! invariants at every step; `phases` checks the final state. A failing run is shrunk to fewer faults, and printed as a
-//! command that repeats it with a trace. For a long search:
+//! There are two kinds of tests. A **scenario** in `tests` is a fixed sequence of RPCs and faults with known outcomes;
+//! `scenario.rs` shows how to write one. A **seeded run**, the subject of this file, has random clients and faults.
+//!
+//! `stages` decides when raft, the log and apply run. `oracle`, `durability`, `rpc_checks`, `task_checks` and `watcher`
+//! check invariants at every step of both kinds; `phases` checks the final state of a seeded run. A failing run is
+//! shrunk to fewer faults, and printed as a command that repeats it with a trace. For a long search:
 //!
 //! ```text
 //! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
@@ -22,6 +25,7 @@ mod clients;
 mod database;
 mod disk_faults;
 mod durability;
+mod event_loop;
 mod faults;
 mod host;
 mod live_corruption;
@@ -34,9 +38,13 @@ mod phases;
 mod plan;
 mod process;
 mod request;
+mod rpc_checks;
+mod scenario;
+mod scenario_clients;
 mod stages;
 mod task_checks;
 mod tasks;
+mod tests;
 mod unequal_disks;
 mod watcher;
 mod world;

@@ -7,14 +7,18 @@ use bytes::Bytes;
 use super::request::{GUEST, KEYS, Key, ROOT, Request};
 
 /// A put, or a deletion if the value is `None`.
-pub(super) type Change = (Key, Option<Bytes>);
+pub(super) type Change = (Bytes, Option<Bytes>);
+
+fn change(key: Key, value: Option<Bytes>) -> Change {
+    (vec![key].into(), value)
+}
 
 #[derive(Default)]
 pub(super) struct Model {
     /// The changes of each revision, starting at 2.
     history: Vec<Vec<Change>>,
     /// Each key's mod revision and lease.
-    keys: BTreeMap<Key, (i64, i64)>,
+    keys: BTreeMap<Bytes, (i64, i64)>,
     /// Each lease's TTL.
     pub(super) leases: BTreeMap<i64, i64>,
     pub(super) compacted: i64,
@@ -22,7 +26,7 @@ pub(super) struct Model {
     has_guest_role: bool,
     with_role: BTreeSet<&'static str>,
     permitted: BTreeSet<Key>,
-    is_auth_enabled: bool,
+    pub(super) is_auth_enabled: bool,
 }
 
 impl Model {
@@ -34,13 +38,13 @@ impl Model {
         &self.history[revision as usize - 2]
     }
 
-    pub(super) fn value_at(&self, key: Key, revision: i64) -> Option<&[u8]> {
+    pub(super) fn value_at(&self, key: &[u8], revision: i64) -> Option<&[u8]> {
         let mut changes = self.history[..revision as usize - 1].iter().flatten();
-        changes.rfind(|(changed, _)| *changed == key)?.1.as_deref()
+        changes.rfind(|(changed, _)| changed == key)?.1.as_deref()
     }
 
     pub(super) fn changed(&self, key: Key) -> i64 {
-        self.keys.get(&key).map_or(0, |(revision, _)| *revision)
+        self.keys.get(&[key][..]).map_or(0, |(revision, _)| *revision)
     }
 
     pub(super) fn admits_guest(&self, key: Key) -> bool {
@@ -68,16 +72,17 @@ impl Model {
     /// Returns whether the request succeeds.
     pub(super) fn apply(&mut self, request: Request) -> bool {
         match request {
-            Request::Put { lease, .. } if lease != 0 && !self.leases.contains_key(&lease) => return false,
-            Request::Put { key, value, lease } => self.write(vec![(key, Some(value))], lease),
+            Request::Put { key, value, lease } => {
+                return self.try_write(vec![change(key, Some(value))], lease);
+            }
             Request::GuestPut { key, .. } if !self.admits_guest(key) => return false,
             Request::PutAndReadOld { revision, .. } if revision < self.compacted => return false,
             Request::GuestPut { key, value } | Request::PutAndReadOld { key, value, .. } => {
-                self.write(vec![(key, Some(value))], 0)
+                self.write(vec![change(key, Some(value))], 0)
             }
-            Request::Delete(key) => self.write(vec![(key, None)], 0),
+            Request::Delete(key) => self.write(vec![change(key, None)], 0),
             Request::Swap { key, revision, value } if self.changed(key) == revision => {
-                self.write(vec![(key, Some(value)), (key + 1, None)], 0);
+                self.write(vec![change(key, Some(value)), change(key + 1, None)], 0);
             }
             Request::Compact(revision) if revision <= self.compacted || revision > self.revision() => {
                 return false;
@@ -86,10 +91,12 @@ impl Model {
             Request::Grant { lease, ttl } => _ = self.leases.insert(lease, ttl),
             Request::Revoke(lease) => {
                 let attached = self.keys.iter().filter(|(_, (_, of))| *of == lease);
-                self.write(attached.map(|(key, _)| (*key, None)).collect(), 0);
+                self.write(attached.map(|(key, _)| (key.clone(), None)).collect(), 0);
                 return self.leases.remove(&lease).is_some();
             }
             Request::AddUser(user) => return self.users.insert(user),
+            Request::AddRootWithPassword => return self.users.insert(ROOT),
+            Request::LogInAsRoot => return self.is_auth_enabled,
             Request::AddGuestRole => return !std::mem::replace(&mut self.has_guest_role, true),
             Request::GrantRole(user) => _ = self.with_role.insert(user),
             Request::GrantPermission(key) => _ = self.permitted.insert(key),
@@ -101,11 +108,20 @@ impl Model {
         true
     }
 
+    /// Fails if the lease does not exist.
+    pub(super) fn try_write(&mut self, changes: Vec<Change>, lease: i64) -> bool {
+        let is_valid = lease == 0 || self.leases.contains_key(&lease);
+        if is_valid {
+            self.write(changes, lease);
+        }
+        is_valid
+    }
+
     fn write(&mut self, mut changes: Vec<Change>, lease: i64) {
         let revision = self.revision() + 1;
         changes.retain(|(key, value)| match value {
             Some(_) => {
-                self.keys.insert(*key, (revision, lease));
+                self.keys.insert(key.clone(), (revision, lease));
                 true
             }
             None => self.keys.remove(key).is_some(),

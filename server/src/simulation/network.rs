@@ -83,6 +83,7 @@ impl World {
                     host.arm_sync_failure();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);
                     self.wake(to);
+                    self.count("snapshots received");
                     delivery = SnapshotDelivery::Arrived;
                 }
                 Err(error) if host.disk.faults().has_failed => self.stopped(to, &error),

@@ -37,8 +37,20 @@ pub(super) enum Applied {
 pub(super) enum Seen {
     Leads(u64),
     Applied(Position, Applied),
+    /// A proposal whose id a member made: for an RPC, or for one of its tasks. The oracle knows which.
+    MemberProposal {
+        at: Position,
+        id: u64,
+        entry: Bytes,
+        has_caller: bool,
+    },
     Installed,
-    State { index: u64, revision: i64, digest: u64, readable: Vec<Key> },
+    State {
+        index: u64,
+        revision: i64,
+        digest: u64,
+        readable: Vec<Key>,
+    },
     Rejected(CallId, RejectReason),
 }
 
@@ -150,13 +162,14 @@ impl Apply for Observed {
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
         let id = self.request_id(&proposal).unwrap();
-        let (what, call) = match proposer_of(id) {
-            Some(_) => (Applied::Task(id, TaskRequest::decode(&proposal)), None),
-            None => (Applied::Request(id), Some(front::testing::call(id as u32))),
-        };
-        let is_own = |waiter: Waiter| waiter.ticket.caller() == call;
-        assert!(waiter.is_none_or(is_own), "a caller got the response of another entry");
-        self.unpublished.push(Seen::Applied(at, what));
+        if proposer_of(id).is_some() {
+            let has_caller = waiter.is_some_and(|waiter| waiter.ticket.caller().is_some());
+            self.unpublished.push(Seen::MemberProposal { at, id, entry: proposal.clone(), has_caller });
+        } else {
+            let is_own = |waiter: Waiter| waiter.ticket.caller() == Some(front::testing::call(id as u32));
+            assert!(waiter.is_none_or(is_own), "a caller got the response of another entry");
+            self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
+        }
         self.machine.apply_proposal(at, proposal, waiter);
     }
 

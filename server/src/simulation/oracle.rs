@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use engine::View;
 use replication::{Membership, Message, MessageKind, Position, RejectReason};
 
@@ -10,6 +11,7 @@ use super::model::Model;
 use super::observed::{Applied, Seen};
 use super::plan::{Millis, Settings};
 use super::request::{KEYS, Key, Request};
+use super::rpc_checks::Effect;
 use super::task_checks::TaskRequest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +27,7 @@ enum RequestState {
 }
 
 struct Submitted {
-    request: Request,
+    effect: Effect,
     at: Millis,
     request_state: RequestState,
 }
@@ -56,6 +58,8 @@ pub(super) struct Oracle {
     pub(super) now: Millis,
     /// A request's id is its position, starting at 1.
     submitted: Vec<Submitted>,
+    /// The request of each RPC, by the id that its member gave to the proposal.
+    rpc_requests: BTreeMap<u64, u64>,
     log: Vec<Chosen>,
     pub(super) membership: Membership,
     pub(super) former_membership: Membership,
@@ -71,6 +75,8 @@ pub(super) struct Oracle {
     pub(super) retention: Option<Millis>,
     /// The member whose hashes are falsified.
     pub(super) diverged: Option<u64>,
+    /// If set, only its hash at this revision is falsified.
+    pub(super) diverged_revision: Option<i64>,
     /// The highest revision in any response.
     pub(super) acknowledged: i64,
     /// What the caller of each proposal was told.
@@ -103,11 +109,46 @@ impl Oracle {
     }
 
     pub(super) fn submit(&mut self, request: Request) {
-        self.submitted.push(Submitted { request, at: self.now, request_state: RequestState::Open });
+        self.submit_effect(Effect::Of(request));
     }
 
-    fn request(&self, id: u64) -> &Request {
-        &self.submitted[id as usize - 1].request
+    /// Records that an RPC handler has made the proposal with this id. Returns the request's id.
+    pub(super) fn submit_rpc(&mut self, proposal: u64) -> u64 {
+        let id = self.next_id();
+        self.rpc_requests.insert(proposal, id);
+        self.submit_effect(Effect::Unknown);
+        id
+    }
+
+    fn submit_effect(&mut self, effect: Effect) {
+        self.submitted.push(Submitted { effect, at: self.now, request_state: RequestState::Open });
+    }
+
+    /// Tells the proposals of RPCs from those of tasks.
+    pub(super) fn identify(&mut self, proposal: u64, entry: &Bytes, has_caller: bool) -> Applied {
+        let Some(&id) = self.rpc_requests.get(&proposal) else {
+            assert!(!has_caller, "a caller got the response of a task's entry");
+            return Applied::Task(proposal, TaskRequest::decode(entry));
+        };
+        if matches!(self.submitted[id as usize - 1].effect, Effect::Unknown) {
+            self.submitted[id as usize - 1].effect = self.effect_of(entry);
+        }
+        Applied::Request(id)
+    }
+
+    /// The entry of a request that was applied.
+    pub(super) fn position_of(&self, id: u64) -> Option<Position> {
+        match self.submitted[id as usize - 1].request_state {
+            RequestState::Applied { at, .. } => Some(at),
+            RequestState::Open | RequestState::Rejected(_) => None,
+        }
+    }
+
+    /// The last entry up to `index` that is not a lease checkpoint. Those continue as long as any lease exists.
+    pub(super) fn last_change(&self, index: u64) -> Option<usize> {
+        let is_checkpoint =
+            |chosen: &Chosen| matches!(chosen.what, Applied::Task(_, TaskRequest::Checkpoint(_)));
+        self.log.iter().take(index as usize).rposition(|chosen| !is_checkpoint(chosen))
     }
 
     pub(super) fn see(&mut self, member: u64, seen: Seen) {
@@ -129,6 +170,7 @@ impl Oracle {
                 );
             }
             Seen::Installed | Seen::Rejected(..) => {}
+            Seen::MemberProposal { .. } => unreachable!("it is identified first"),
         }
     }
 
@@ -161,10 +203,10 @@ impl Oracle {
             }
             Applied::Task(id, request) => self.choose_task(at, *id, request),
             Applied::Request(id) => {
-                let request = self.request(*id).clone();
-                let succeeded = self.model.apply(request.clone());
+                let effect = self.submitted[*id as usize - 1].effect.clone();
+                let succeeded = effect.clone().apply(&mut self.model);
                 self.resolve(*id, RequestState::Applied { at, succeeded, revision: self.model.revision() });
-                if succeeded {
+                if succeeded && let Effect::Of(request) = effect {
                     self.follow_leases(request, self.submitted[*id as usize - 1].at);
                 }
             }
@@ -202,11 +244,11 @@ impl Oracle {
 
     /// Checks a response, whose header revision is `None` for an error. Returns the position of its entry.
     pub(super) fn check_response(&mut self, id: u64, reported: Option<i64>) -> Position {
-        let Submitted { request, request_state, .. } = &self.submitted[id as usize - 1];
+        let Submitted { effect, request_state, .. } = &self.submitted[id as usize - 1];
         let RequestState::Applied { at, succeeded, revision } = *request_state else {
-            panic!("{request:?} gets a response while {request_state:?}")
+            panic!("{effect:?} gets a response while {request_state:?}")
         };
-        assert_eq!(reported, succeeded.then_some(revision), "the response to {request:?}");
+        assert_eq!(reported, succeeded.then_some(revision), "the response to {effect:?}");
         self.acknowledged = self.acknowledged.max(revision);
         self.outcomes.insert(id, Ok(()));
         self.responses += 1;
@@ -218,7 +260,7 @@ impl Oracle {
         let (revision, name) = (view.revision(), [key]);
         assert!(revision >= floor, "stale read: revision {revision} after {floor} was acknowledged");
         let value = view.get(&name, revision)?.map(|item| item.value()).transpose()?;
-        assert_eq!(value, self.model.value_at(key, revision), "key {key} at revision {revision}");
+        assert_eq!(value, self.model.value_at(&name, revision), "key {key} at revision {revision}");
         self.acknowledged = self.acknowledged.max(revision);
         self.responses += 1;
         Ok(())

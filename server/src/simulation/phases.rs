@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let members = self.hosts.values().map(|host| {
             let stands = host
                 .status()
@@ -266,7 +266,9 @@ impl World {
     fn diverge(&mut self, member: u64) {
         self.count("end: diverged");
         self.oracle.diverged = Some(member);
-        self.within(4 * self.settings.hash_check_interval, "the alarm CORRUPT", World::has_alarm);
+        self.within(4 * self.settings.hash_check_interval, "the alarm CORRUPT", |world| {
+            world.oracle.has_corrupt_alarm()
+        });
     }
 
     fn force_new_cluster(&mut self) {

@@ -16,6 +16,8 @@ pub(super) const KEYS: Range<Key> = b'a'..b'g';
 /// The users. Each has a role of the same name.
 pub(super) const ROOT: &str = "root";
 pub(super) const GUEST: &str = "guest";
+/// A token is this prefix, a dot, and the index before its login entry. Members ignore a short prefix.
+pub(super) const TOKEN_PREFIX: &str = "simulatedtokenprefixletters";
 
 #[derive(Clone, Debug)]
 pub(super) enum Request {
@@ -49,6 +51,9 @@ pub(super) enum Request {
     Revoke(i64),
     ListAlarms,
     AddUser(&'static str),
+    AddRootWithPassword,
+    /// What a member proposes after it has verified the password.
+    LogInAsRoot,
     AddGuestRole,
     GrantRole(&'static str),
     /// Lets the guest use this key and the next one.
@@ -89,6 +94,18 @@ impl Request {
                 let options = Some(UserAddOptions { no_password: true });
                 let request = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
                 (Operation::AuthUserAdd, request.encode_to_vec())
+            }
+            Request::AddRootWithPassword => {
+                let hashed_password = "aGFzaA==".into();
+                let request =
+                    pb::AuthUserAddRequest { name: ROOT.into(), hashed_password, ..Default::default() };
+                (Operation::AuthUserAdd, request.encode_to_vec())
+            }
+            Request::LogInAsRoot => {
+                let simple_token = TOKEN_PREFIX.into();
+                let request =
+                    pb::InternalAuthenticateRequest { name: ROOT.into(), simple_token, ..Default::default() };
+                (Operation::Authenticate, request.encode_to_vec())
             }
             Request::GrantRole(name) => {
                 let request = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };

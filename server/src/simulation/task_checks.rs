@@ -27,12 +27,14 @@ pub(super) enum TaskRequest {
     Checkpoint(Vec<(i64, i64)>),
     Compact(i64),
     Version(Version),
+    /// Enables or cancels a downgrade.
+    Downgrade,
     Publish(u64),
     /// Declares this member corrupt.
     Alarm(u64),
 }
 
-/// The member whose task made the request with this id. `None` for a client's request.
+/// The member that made the proposal with this id. `None` for a request of the random clients.
 pub(super) fn proposer_of(id: u64) -> Option<u64> {
     Some(id >> 48).filter(|member| *member > 0)
 }
@@ -53,6 +55,7 @@ impl TaskRequest {
             Operation::ClusterVersionSet => TaskRequest::Version(
                 Version::parse(&ClusterVersionSetRequest::decode(body).unwrap().ver).unwrap(),
             ),
+            Operation::DowngradeInfoSet => TaskRequest::Downgrade,
             Operation::ClusterMemberAttrSet => {
                 TaskRequest::Publish(ClusterMemberAttrSetRequest::decode(body).unwrap().member_id)
             }
@@ -97,8 +100,12 @@ impl Oracle {
                     "member {member} is called corrupt"
                 )
             }
-            TaskRequest::Expire { .. } | TaskRequest::Version(_) => {}
+            TaskRequest::Expire { .. } | TaskRequest::Version(_) | TaskRequest::Downgrade => {}
         }
+    }
+
+    pub(super) fn has_corrupt_alarm(&self) -> bool {
+        self.tasks.values().any(|request| matches!(request, TaskRequest::Alarm(_)))
     }
 
     fn expire(&mut self, id: i64) {
@@ -125,6 +132,7 @@ impl World {
             TaskRequest::Checkpoint(_) => "task: lease checkpoint",
             TaskRequest::Compact(_) => "task: auto-compaction",
             TaskRequest::Version(_) => "task: cluster version",
+            TaskRequest::Downgrade => "task: downgrade",
             TaskRequest::Publish(_) => "task: publish",
             TaskRequest::Alarm(_) => "task: corruption alarm",
         });
@@ -163,9 +171,5 @@ impl World {
                 && membership.version() == Some(self.lowest_version())
                 && process.shared.lessor.revocations_in_flight() == 0
         })
-    }
-
-    pub(super) fn has_alarm(&mut self) -> bool {
-        self.oracle.tasks.values().any(|request| matches!(request, TaskRequest::Alarm(_)))
     }
 }

@@ -1,8 +1,8 @@
 //! Runs a member's production tasks in simulated time, and carries their HTTP requests to its peers.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use api::membershippb::Attributes;
 use front::http::{HttpRequest, HttpResponse};
 use peers::{HttpHandler as _, Request, Response};
 use rand::RngExt as _;
+use tokio::runtime::{self, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use super::plan::Settings;
@@ -20,6 +21,11 @@ use crate::lease::Clock;
 use crate::member::{BoxFuture, Environment, Member};
 use crate::services::PeerHttpHandler;
 use crate::tasks::{LocalTasks, run_cluster_tasks};
+
+/// The context for code that uses tokio's timers instead of the member's `Environment`. Nothing drives this runtime, so
+/// those timers never expire, and real time cannot change a run.
+static STOPPED_RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| runtime::Builder::new_current_thread().enable_time().build().unwrap());
 
 /// A request or a response on its way between two members.
 pub(super) struct PeerCall<T> {
@@ -111,6 +117,7 @@ impl Tasks {
             self.next_step = now + self.local.step(member, now);
         }
         while self.woken.0.swap(false, Ordering::Relaxed) {
+            let _timers = STOPPED_RUNTIME.enter();
             let waker = Waker::from(Arc::clone(&self.woken));
             let context = &mut Context::from_waker(&waker);
             while let Poll::Ready(Some(task)) = self.spawned.poll_recv(context) {
@@ -142,9 +149,10 @@ fn from_http(response: HttpResponse) -> Response {
     head.body(response.body).unwrap().into()
 }
 
-fn falsify_hash(response: &mut Response) {
+fn falsify_hash(response: &mut Response, only_at: Option<i64>) {
     if let Ok(mut body) = serde_json::from_slice::<serde_json::Value>(&response.body)
         && let Some(hash) = body["hash"].as_u64()
+        && only_at.is_none_or(|revision| body["hash_revision"] == revision)
     {
         body["hash"] = (hash ^ 1).into();
         response.body = body.to_string().into();
@@ -167,6 +175,13 @@ impl World {
         }
     }
 
+    /// Sends a request to a member's peer endpoints, over a link that no partition cuts.
+    pub(super) fn request_as_peer(&mut self, to: u64, contents: Request) -> oneshot::Receiver<Response> {
+        let (reply, response) = oneshot::channel();
+        self.deliver_request(to, PeerCall { to, contents, reply });
+        response
+    }
+
     pub(super) fn deliver_request(&mut self, from: u64, call: PeerCall<Request>) {
         let to = self.listener_at(call.to);
         let process = self.hosts.get(&to).and_then(|host| host.process.as_ref());
@@ -182,7 +197,7 @@ impl World {
 
     pub(super) fn deliver_response(&mut self, from: u64, mut call: PeerCall<Response>) {
         if self.oracle.diverged == Some(from) {
-            falsify_hash(&mut call.contents);
+            falsify_hash(&mut call.contents, self.oracle.diverged_revision);
         }
         if !self.is_cut(from, call.to) && call.reply.send(call.contents).is_ok() {
             self.wake(call.to);

@@ -83,7 +83,7 @@ impl Watcher {
     fn wanted_at(&self, revision: i64, model: &Model) -> Vec<Change> {
         let is_wanted = |(key, value): &&Change| {
             let hidden_by = if value.is_some() { FilterType::Noput } else { FilterType::Nodelete };
-            *key >= self.first_key && self.filter != Some(hidden_by)
+            key[0] >= self.first_key && self.filter != Some(hidden_by)
         };
         model.changes_at(revision).iter().filter(is_wanted).cloned().collect()
     }
@@ -148,7 +148,7 @@ impl Watcher {
 fn check_prev_kv(event: &Event, model: &Model) {
     let (revision, (key, value)) = (revision_of(event), change_of(event));
     let (reported, before) =
-        (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(key, revision - 1));
+        (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(&key, revision - 1));
     assert!(
         reported == before || (reported.is_none() && revision <= model.compacted),
         "the past of {event:?}"
@@ -163,5 +163,5 @@ fn revision_of(event: &Event) -> i64 {
 
 fn change_of(event: &Event) -> Change {
     let kv = event.kv.as_ref().unwrap();
-    (kv.key[0], (event.r#type == 0).then(|| kv.value.clone()))
+    (kv.key.clone(), (event.r#type == 0).then(|| kv.value.clone()))
 }

@@ -10,6 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, InitialMember, Message};
 
 use super::database::Sent;
+use super::event_loop::Rpcs;
 use super::faults::DiskSnapshot;
 use super::host::Host;
 use super::network::Network;
@@ -61,6 +62,7 @@ pub(super) struct World {
     pub(super) last_member: u64,
     pub(super) metrics: Arc<Metrics>,
     pub(super) network: Network,
+    pub(super) rpcs: Rpcs,
     /// (member, fault, end time) for ongoing faults.
     pub(super) lasting: Vec<(u64, Kind, Millis)>,
     pub(super) goals: VecDeque<(u64, Goal)>,
@@ -95,6 +97,7 @@ impl World {
             last_member: 0,
             metrics: Arc::new(Metrics::new(1, crate::version::ETCD_VERSION)),
             network: Network::default(),
+            rpcs: Rpcs::default(),
             lasting: Vec::new(),
             goals: VecDeque::new(),
             oracle: Oracle::new(&settings),

@@ -1,0 +1,33 @@
+//! A member catches up before it decides about a client.
+
+use api::etcdserverpb::{LeaseKeepAliveRequest, MemberPromoteRequest};
+use front::grpc;
+
+use super::Result;
+use crate::simulation::scenario::cluster;
+use crate::simulation::scenario_clients::{Client, get_request, put_request};
+
+#[test]
+fn a_lagging_member_accepts_a_new_token_and_rejects_anonymous_clients() -> Result {
+    let mut cluster = cluster(3);
+    let [leader, lagging, _] = cluster.leader_first();
+    cluster.partition(&[lagging]);
+    let root = Client::with_token(lagging, &cluster.enable_auth(leader));
+    let put = cluster.send(&root, put_request("key", "value"));
+    let renewal = cluster.send(&root, LeaseKeepAliveRequest { id: 7 });
+    let anonymous = cluster.send(lagging, get_request("key"));
+
+    cluster.heal();
+    cluster.wait(put)?;
+    cluster.wait(renewal)?;
+    assert_eq!(cluster.wait(anonymous), Err(grpc::USER_EMPTY));
+    Ok(())
+}
+
+#[test]
+fn a_forwarded_promotion_carries_the_token_to_the_leader() {
+    let mut cluster = cluster(3);
+    let [leader, follower, _] = cluster.leader_first();
+    let root = Client::with_token(follower, &cluster.enable_auth(leader));
+    assert_eq!(cluster.call(root, MemberPromoteRequest { id: 77 }), Err(grpc::MEMBER_NOT_FOUND));
+}

@@ -1,0 +1,79 @@
+//! The leader tracks lease TTLs for all members, and the remaining TTL survives a leader change.
+
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest};
+
+use super::Result;
+use crate::simulation::scenario::cluster;
+use crate::simulation::scenario_clients::put_request;
+
+const UNKNOWN_LEASE: i64 = 7;
+
+#[test]
+fn every_member_forwards_lease_requests_to_the_leader() -> Result {
+    let mut cluster = cluster(3);
+    let lease = cluster.grant(1, 600)?;
+    cluster.call(1, PutRequest { lease, ..put_request("key", "") })?;
+    for member in 1..=3 {
+        assert_eq!(cluster.keep_alive(member, lease)?, 600);
+        assert_eq!(cluster.keep_alive(member, UNKNOWN_LEASE)?, 0);
+        let found = cluster.call(member, LeaseTimeToLiveRequest { id: lease, keys: true })?;
+        assert_eq!((found.granted_ttl, found.keys), (600, vec!["key".into()]));
+        assert_eq!(found.header.unwrap().member_id, member);
+        assert_eq!(cluster.time_to_live(member, UNKNOWN_LEASE)?, -1);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_lease_lasts_while_a_follower_renews_it_and_then_expires_with_its_keys() -> Result {
+    let mut cluster = cluster(3);
+    let [_, follower, _] = cluster.leader_first();
+    let lease = cluster.grant(follower, 2)?;
+    cluster.call(follower, PutRequest { lease, ..put_request("key", "") })?;
+    for _ in 0..5 {
+        cluster.run_for(1000);
+        assert_eq!(cluster.keep_alive(follower, lease)?, 2);
+    }
+    cluster.run_until_idle();
+    assert_eq!(cluster.time_to_live(follower, lease)?, -1);
+    assert_eq!(cluster.get(follower, "key")?, None);
+    Ok(())
+}
+
+#[test]
+fn a_deposed_leader_renews_no_lease() -> Result {
+    let mut cluster = cluster(3);
+    let [deposed, other, _] = cluster.leader_first();
+    let id = cluster.grant(deposed, 600)?;
+    cluster.keep_alive(deposed, id)?;
+    cluster.freeze(deposed);
+    cluster.partition(&[deposed]);
+    cluster.run_until_idle();
+    assert_eq!(cluster.keep_alive(other, id)?, 600, "forwarded to the new leader");
+    cluster.call(other, LeaseRevokeRequest { id })?;
+
+    cluster.resume(deposed);
+    assert!(cluster.status(deposed).is_leader());
+    let renewal = cluster.send(deposed, LeaseKeepAliveRequest { id });
+    cluster.run_until("the leader stepping down", |cluster| cluster.status(deposed).leader() == 0);
+    assert!(!cluster.has_result(&renewal));
+    cluster.heal();
+    assert_eq!(cluster.wait(renewal)?.ttl, 0);
+    Ok(())
+}
+
+#[test]
+fn remaining_ttls_and_renewals_survive_a_full_restart() -> Result {
+    let mut cluster = cluster(3);
+    let renewed = cluster.grant(1, 290)?;
+    let unused = cluster.grant(1, 290)?;
+    cluster.run_for(60_000);
+    cluster.keep_alive(1, renewed)?;
+
+    cluster.restart(&[1, 2, 3]);
+    cluster.run_until_idle();
+    // The TTLs would be equal if the leader ignored lease checkpoints, or missed that the renewal cleared one.
+    let difference = cluster.time_to_live(1, renewed)? - cluster.time_to_live(1, unused)?;
+    assert!((50..=62).contains(&difference), "{difference} s");
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! Scenarios, by subject. `simulation/scenario.rs` shows how to write one.
+
+mod auth;
+mod corruption;
+mod disks;
+mod leases;
+mod membership;
+mod outages;
+mod peer_http;
+mod proposals;
+mod snapshots;
+mod versions;
+
+/// Lets a scenario use `?` on the result of an RPC.
+type Result<T = ()> = std::result::Result<T, front::grpc::Status>;
