@@ -34,43 +34,6 @@ async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) 
 }
 
 #[tokio::test]
-async fn new_leaders_continue_the_history_and_a_restored_cluster_begins_another() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let url = format!("--backup-url={}", dir.path().display());
-    let mut cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
-    backed_up(&cluster, &url, "first", 1).await?;
-
-    let paused = cluster.leader().await?;
-    let revision = cluster.put("key", "just before the pause").await?;
-    cluster[paused].pause()?;
-    backed_up(&cluster, &url, "second", 1).await?;
-    // The resumed member still considers itself the leader.
-    cluster[paused].resume()?;
-    cluster.converged().await?;
-    let killed = cluster.leader().await?;
-    cluster[killed].kill()?;
-    backed_up(&cluster, &url, "third", 1).await?;
-
-    cluster.iter_mut().try_for_each(Member::kill)?;
-    let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
-    for member in cluster.iter_mut() {
-        member.wipe()?;
-        restore(&[
-            &url,
-            &initial,
-            &format!("--to-revision={revision}"),
-            &format!("--name={}", member.name()),
-            &format!("--data-dir={}", member.data_dir().display()),
-            &format!("--initial-advertise-peer-urls={}", member.peer_url()),
-        ])?;
-    }
-    cluster.start().await?;
-    assert_eq!(cluster.converged().await?, revision);
-    assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("just before the pause"));
-    backed_up(&cluster, &url, "anew", 2).await.map(drop)
-}
-
-#[tokio::test]
 async fn a_restart_keeps_the_history_and_a_forced_cluster_begins_another() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let url = format!("--backup-url={}", dir.path().display());
@@ -92,4 +55,46 @@ async fn a_restart_keeps_the_history_and_a_forced_cluster_begins_another() -> Re
         Ok(())
     })
     .await
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn new_leaders_continue_the_history_and_a_restored_cluster_begins_another() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        let url = format!("--backup-url={}", dir.path().display());
+        let mut cluster = Plan::of(3).real_timers().flags(&[&url, "--backup-max-lag=1s"]).start().await?;
+        backed_up(&cluster, &url, "first", 1).await?;
+
+        let paused = cluster.leader().await?;
+        let revision = cluster.put("key", "just before the pause").await?;
+        cluster[paused].pause()?;
+        backed_up(&cluster, &url, "second", 1).await?;
+        // The resumed member still considers itself the leader.
+        cluster[paused].resume()?;
+        cluster.converged().await?;
+        let killed = cluster.leader().await?;
+        cluster[killed].kill()?;
+        backed_up(&cluster, &url, "third", 1).await?;
+
+        cluster.iter_mut().try_for_each(Member::kill)?;
+        let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
+        for member in cluster.iter_mut() {
+            member.wipe()?;
+            restore(&[
+                &url,
+                &initial,
+                &format!("--to-revision={revision}"),
+                &format!("--name={}", member.name()),
+                &format!("--data-dir={}", member.data_dir().display()),
+                &format!("--initial-advertise-peer-urls={}", member.peer_url()),
+            ])?;
+        }
+        cluster.start().await?;
+        assert_eq!(cluster.converged().await?, revision);
+        assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("just before the pause"));
+        backed_up(&cluster, &url, "anew", 2).await.map(drop)
+    }
 }

@@ -1,4 +1,4 @@
-//! Each of the three corruption checks finds a member that has a different value at the same revision.
+//! The corruption checks find a member that has a different value at the same revision.
 
 use std::process::Command;
 
@@ -8,12 +8,11 @@ use cluster_tests::{Cluster, Plan};
 use test_support::binary;
 
 use super::retry::{expect_error, final_outcome, until};
-use crate::member::LONG_TIMEOUTS;
 
 const DIVERGED: usize = 2;
 
 async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
-    let source = Plan::of(1).flags(&[LONG_TIMEOUTS]).start().await?;
+    let source = Plan::of(1).start().await?;
     source[0].client().put("key", value).await?;
     let mut parts = source[0].client().maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
     let mut file = Vec::new();
@@ -52,23 +51,6 @@ async fn members_with_corrupt_alarm(cluster: &Cluster) -> Result<Vec<u64>> {
     Ok(found.into_inner().alarms.iter().map(|alarm| alarm.member_id).collect())
 }
 
-/// Expects no alarm after a round of the check without the diverged member, and an alarm for it once it runs.
-async fn expect_alarm(mut cluster: Cluster, round: &str) -> Result<()> {
-    until("a round ends", async || Ok(cluster.iter().any(|member| member.log().contains(round)))).await?;
-    assert!(members_with_corrupt_alarm(&cluster).await?.is_empty());
-    cluster.start().await?;
-    let diverged_id = cluster[DIVERGED].id().await?;
-    until("the alarm is raised", async || {
-        // The periodic check assumes that the leader is correct.
-        if cluster.leader().await? == DIVERGED {
-            cluster.move_leader(0).await?;
-        }
-        Ok(members_with_corrupt_alarm(&cluster).await?.contains(&diverged_id))
-    })
-    .await?;
-    expect_error("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
-}
-
 #[tokio::test]
 async fn the_initial_check_stops_a_diverged_member() -> Result<()> {
     let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
@@ -102,16 +84,31 @@ async fn the_initial_check_stops_a_diverged_member_that_missed_a_compaction() ->
     cluster[DIVERGED].logs("found data inconsistency with peers").await
 }
 
+/// Scenarios show that each of the two checks raises the alarm without the other.
 #[tokio::test]
-async fn the_periodic_check_raises_an_alarm() -> Result<()> {
-    expect_alarm(diverged(&["--corrupt-check-time=200ms"]).await?, "finished peer corruption check").await
-}
-
-#[tokio::test]
-async fn the_compact_hash_check_raises_an_alarm() -> Result<()> {
-    let cluster =
-        diverged(&["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"]).await?;
+async fn flags_enable_the_checks_of_a_running_cluster_and_they_raise_an_alarm() -> Result<()> {
+    let flags = [
+        "--corrupt-check-time=200ms",
+        "--feature-gates=CompactHashCheck=true",
+        "--compact-hash-check-time=200ms",
+    ];
+    let mut cluster = diverged(&flags).await?;
     let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
     _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
-    expect_alarm(cluster, "failed hash kv request").await
+    for line in ["failed hash kv request", "finished peer corruption check", "finished compaction hash check"]
+    {
+        until(line, async || Ok(cluster.iter().any(|member| member.log().contains(line)))).await?;
+    }
+    assert!(members_with_corrupt_alarm(&cluster).await?.is_empty());
+    cluster.start().await?;
+    let diverged_id = cluster[DIVERGED].id().await?;
+    until("the alarm is raised", async || {
+        // The periodic check assumes that the leader is correct.
+        if cluster.leader().await? == DIVERGED {
+            cluster.move_leader(0).await?;
+        }
+        Ok(members_with_corrupt_alarm(&cluster).await?.contains(&diverged_id))
+    })
+    .await?;
+    expect_error("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
 }

@@ -8,47 +8,10 @@ use test_support::http;
 
 use super::retry::until;
 
-/// Several heartbeat intervals, but less than an election timeout.
-const STALL: Duration = Duration::from_millis(400);
-
 pub(super) fn counter(member: &Member, name: &str) -> Result<u64> {
     let page = http::get(member.endpoint(), "/metrics")?.body;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no {name}"))?.parse()?)
-}
-
-#[tokio::test]
-async fn a_leader_that_stalls_counts_late_heartbeats() -> Result<()> {
-    const LATE: &str = "etcd_server_heartbeat_send_failures_total";
-    let mut cluster = Plan::of(2).start().await?;
-    until("a late heartbeat is counted", async || {
-        let leader = cluster.leader().await?;
-        let before = counter(&cluster[leader], LATE)?;
-        cluster[leader].pause()?;
-        tokio::time::sleep(STALL).await;
-        cluster[leader].resume()?;
-        cluster.put("key", "value").await?;
-        let is_logged = cluster[leader].log().contains("leader failed to send out heartbeat on time");
-        Ok(counter(&cluster[leader], LATE)? > before && is_logged)
-    })
-    .await
-}
-
-#[tokio::test]
-async fn a_read_without_a_quorum_counts_as_slow_and_as_failed() -> Result<()> {
-    const SLOW: &str = "etcd_server_slow_read_indexes_total";
-    const FAILED: &str = "etcd_server_read_indexes_failed_total";
-    let mut cluster = Plan::of(2).start().await?;
-    let (slow, failed) = (counter(&cluster[0], SLOW)?, counter(&cluster[0], FAILED)?);
-    cluster[1].kill()?;
-    until("both are counted", async || {
-        assert!(cluster[0].client().get("key").await.is_err());
-        Ok(counter(&cluster[0], SLOW)? > slow && counter(&cluster[0], FAILED)? > failed)
-    })
-    .await?;
-    let probe = http::get(cluster[0].endpoint(), "/readyz")?.body;
-    assert!(probe.contains("[-]linearizable_read failed: ") && !probe.contains("rpc error"), "{probe}");
-    Ok(())
 }
 
 #[tokio::test]
@@ -68,4 +31,47 @@ async fn only_existing_peers_have_series() -> Result<()> {
     cluster.move_leader(0).await?;
     cluster.remove(2).await?;
     until("the removed peer has no series", async || has_active_peers(&[stays])).await
+}
+
+mod timed {
+    use super::*;
+
+    /// Several heartbeat intervals, but less than an election timeout.
+    const STALL: Duration = Duration::from_millis(400);
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_leader_that_stalls_counts_late_heartbeats() -> Result<()> {
+        const LATE: &str = "etcd_server_heartbeat_send_failures_total";
+        let mut cluster = Plan::of(2).real_timers().start().await?;
+        until("a late heartbeat is counted", async || {
+            let leader = cluster.leader().await?;
+            let before = counter(&cluster[leader], LATE)?;
+            cluster[leader].pause()?;
+            tokio::time::sleep(STALL).await;
+            cluster[leader].resume()?;
+            cluster.put("key", "value").await?;
+            let is_logged = cluster[leader].log().contains("leader failed to send out heartbeat on time");
+            Ok(counter(&cluster[leader], LATE)? > before && is_logged)
+        })
+        .await
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_read_without_a_quorum_counts_as_slow_and_as_failed() -> Result<()> {
+        const SLOW: &str = "etcd_server_slow_read_indexes_total";
+        const FAILED: &str = "etcd_server_read_indexes_failed_total";
+        let mut cluster = Plan::of(2).real_timers().start().await?;
+        let (slow, failed) = (counter(&cluster[0], SLOW)?, counter(&cluster[0], FAILED)?);
+        cluster[1].kill()?;
+        until("both are counted", async || {
+            assert!(cluster[0].client().get("key").await.is_err());
+            Ok(counter(&cluster[0], SLOW)? > slow && counter(&cluster[0], FAILED)? > failed)
+        })
+        .await?;
+        let probe = http::get(cluster[0].endpoint(), "/readyz")?.body;
+        assert!(probe.contains("[-]linearizable_read failed: ") && !probe.contains("rpc error"), "{probe}");
+        Ok(())
+    }
 }

@@ -1,4 +1,7 @@
-//! Tests that need several members, each in its own process.
+//! Tests that need several members, each in its own process: their subject is a socket, a flag, a signal or a file.
+//!
+//! Each feature has one test here. Test its rules, and the logic of a cluster, as scenarios in
+//! `server/src/simulation/tests`.
 
 mod abandoned_calls;
 mod auto_join;
@@ -11,9 +14,7 @@ mod log_lines;
 mod metrics;
 mod offline_check;
 mod outages;
-mod peer_http;
 mod peer_names;
-mod proposals;
 mod reconfiguration;
 mod repair;
 mod restore;

@@ -8,7 +8,8 @@ use test_support::server_binary;
 use tls::testing::TestCa;
 
 /// A joining member dials before it accepts connections, so the rejection here cannot come from its listener.
-async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> Result<()> {
+#[tokio::test]
+async fn a_dialed_peer_must_have_an_allowed_common_name() -> Result<()> {
     let mut cluster = Plan::of(1).peer_tls().prepare()?;
     let ca = TestCa::new();
     fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
@@ -16,22 +17,12 @@ async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> R
     cluster.start().await?;
     let new = cluster.add(server_binary(), Role::Learner).await?;
 
-    cluster[new].set_flag(&format!("{flag}={other}"));
+    cluster[new].set_flag("--peer-cert-allowed-cn=host.test");
     cluster[new].start()?;
     let dial = cluster[0].peer_url().replace("https://", "dial ");
     cluster[new].logs(&format!("{dial}: client certificate authentication failed")).await?;
     assert_eq!(cluster[new].exited().await?.code(), Some(1));
 
-    cluster[new].set_flag(&format!("{flag}={other},{allowed}"));
+    cluster[new].set_flag("--peer-cert-allowed-cn=host.test,common");
     cluster.start().await
-}
-
-#[tokio::test]
-async fn a_dialed_peer_must_have_an_allowed_common_name() -> Result<()> {
-    joins_only_an_allowed_peer("--peer-cert-allowed-cn", "common", "host.test").await
-}
-
-#[tokio::test]
-async fn a_dialed_peer_must_have_an_allowed_hostname() -> Result<()> {
-    joins_only_an_allowed_peer("--peer-cert-allowed-hostname", "host.test", "common").await
 }

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use cluster_tests::{Cluster, Member, Plan, eventually};
 use test_support::{TIMEOUT, server_binary};
 
 use super::retry::until;
@@ -129,49 +129,12 @@ async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<(
 }
 
 #[tokio::test]
-async fn a_leader_repairs_each_kind_of_file() -> Result<()> {
-    repair_each_corruption(Plan::of(3).flags(FLAGS).start().await?, 0).await
-}
-
-#[tokio::test]
 async fn a_follower_with_a_separate_wal_dir_repairs_each_kind_of_file() -> Result<()> {
     let mut cluster = Plan::of(3).flags(FLAGS).prepare()?;
     let flag = format!("--wal-dir={}", cluster[1].dir().join("log-disk").display());
     cluster[1].set_flag(&flag);
     cluster.start().await?;
     repair_each_corruption(cluster, 1).await
-}
-
-#[tokio::test]
-async fn a_learner_repairs_each_kind_of_file() -> Result<()> {
-    let mut cluster = Plan::of(1).flags(FLAGS).start().await?;
-    let learner = cluster.join(server_binary(), Role::Learner).await?;
-    repair_each_corruption(cluster, learner).await
-}
-
-/// The vote of the corrupt member could elect a leader that lacks an acknowledged write.
-#[tokio::test]
-async fn a_member_under_repair_does_not_vote_even_after_a_crash() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    wait_for_peer_file(&cluster[1]).await?;
-    cluster.move_leader(0).await?;
-    cluster[2].kill()?;
-    cluster.put("acknowledged", "by 0 and 1").await?;
-    cluster.iter_mut().try_for_each(Member::kill)?;
-    corrupt_at(&database(&cluster[1]), 0, 8192)?;
-    cluster[1].start()?;
-    cluster[1].logs(QUARANTINED).await?;
-    cluster[1].kill()?;
-    let before = cluster[2].log().len();
-    cluster[1].start()?;
-    cluster[2].start()?;
-    let has_failed = async || Ok(cluster[2].log()[before..].contains("failed to publish local member"));
-    until("the two members fail to elect a leader", has_failed).await?;
-    cluster.start().await?;
-    cluster.converged().await?;
-    assert_eq!(cluster[1].client().get_local("acknowledged").await?.as_deref(), Some("by 0 and 1"));
-    cluster[0].kill()?;
-    cluster.put("it votes", "again").await.map(drop)
 }
 
 /// Corrupts the database, and extends it with a hole that makes it larger than the free space of its disk.
@@ -228,7 +191,7 @@ async fn etcd_confirms_the_quorum_for_a_member_on_a_small_disk() -> Result<()> {
 
 #[tokio::test]
 async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
-    let mut cluster = Plan::of(3).flags(FLAGS).prepare()?;
+    let mut cluster = Plan::of(3).on_disk().flags(FLAGS).prepare()?;
     let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));
     if fs::hard_link(server_binary().canonicalize()?, &program).is_err() {
         // If this process wrote the copy, another test's child could inherit the open file and keep it busy.
@@ -296,4 +259,14 @@ async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
     assert!(cluster[2].log().contains(QUARANTINED));
     cluster.converged().await?;
     cluster.move_leader(2).await
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_leader_repairs_each_kind_of_file() -> Result<()> {
+        repair_each_corruption(Plan::of(3).real_timers().flags(FLAGS).start().await?, 0).await
+    }
 }

@@ -9,7 +9,6 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use cluster_tests::{Cluster, Plan, Role, eventually};
 use test_support::{binary, server_binary};
-use tonic::{Code, Status};
 
 const SHORT_LOG: &[&str] =
     &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
@@ -63,11 +62,11 @@ async fn shorten_logs(cluster: &mut Cluster) -> Result<()> {
 
 /// Member 2 misses more entries than the log retains, receives a snapshot, keeps it across a crash, and becomes the
 /// leader.
-async fn catch_up(mut cluster: Cluster) -> Result<()> {
+async fn catch_up(cluster: &mut Cluster) -> Result<()> {
     cluster.move_leader(0).await?;
     cluster[2].kill()?;
-    change_everything(&mut cluster).await?;
-    shorten_logs(&mut cluster).await?;
+    change_everything(cluster).await?;
+    shorten_logs(cluster).await?;
     for _ in 0..2 {
         cluster[2].kill()?;
         cluster[2].start()?;
@@ -88,8 +87,13 @@ async fn catch_up(mut cluster: Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_lagging_follower_catches_up_by_snapshot() -> Result<()> {
-    catch_up(Plan::of(3).flags(SHORT_LOG).peer_tls().start().await?).await
+async fn a_lagging_follower_deletes_a_partial_snapshot_and_catches_up_by_another() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).peer_tls().start().await?;
+    let partial = cluster[2].data_dir().join("member/incoming/99");
+    fs::create_dir_all(&partial)?;
+    catch_up(&mut cluster).await?;
+    assert!(!partial.exists());
+    Ok(())
 }
 
 #[tokio::test]
@@ -104,58 +108,9 @@ async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
             member.set_flag("--experimental-snapshot-catchup-entries=5");
         }
         cluster.start().await?;
-        catch_up(cluster).await?;
+        catch_up(&mut cluster).await?;
     }
     Ok(())
-}
-
-#[tokio::test]
-async fn serves_the_old_state_until_the_snapshot_is_installed() -> Result<()> {
-    let mut cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
-    cluster.move_leader(0).await?;
-    cluster.put("key", "old").await?;
-    cluster.converged().await?;
-    cluster.network().isolate(&[2]);
-    cluster.put("key", "new").await?;
-    fill(&cluster, 30, 32 << 10).await?;
-    shorten_logs(&mut cluster).await?;
-    cluster.network().reset();
-    cluster.network().heal();
-    let client = cluster[2].client();
-    eventually("the new state", async || {
-        let read = client.get_local("key").await;
-        let is_late = |status: &Status| matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
-        assert!(read.as_ref().map_or_else(is_late, Option::is_some), "{read:?}");
-        ensure!(read?.as_deref() == Some("new"));
-        Ok(())
-    })
-    .await?;
-    cluster.converged().await?;
-    cluster[2].logs(RECEIVED).await
-}
-
-#[tokio::test]
-async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> {
-    let mut cluster = Plan::of(1).start().await?;
-    fill(&cluster, 32, 256 << 10).await?;
-    let new = cluster.add(server_binary(), Role::Learner).await?;
-    for moment in ["receiving database snapshot", RECEIVED, "installed snapshot"] {
-        cluster[new].start()?;
-        eventually(moment, async || {
-            let log = cluster[new].log();
-            // An earlier kill may have come just before this line was logged.
-            ensure!(log.contains(moment) || log.contains("ready to serve"));
-            Ok(())
-        })
-        .await?;
-        cluster[new].kill()?;
-    }
-    let left = cluster[new].data_dir().join("member/incoming/99");
-    fs::create_dir_all(&left)?;
-    cluster.start().await?;
-    assert!(!left.exists());
-    cluster.promote(new).await?;
-    cluster.converged().await.map(drop)
 }
 
 /// Runs a gravenutl command on a data directory. Returns its exit code and its JSON report.

@@ -37,27 +37,6 @@ async fn restart(cluster: &mut Cluster, n: usize, version: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_downgrade_is_validated_enabled_and_canceled() -> Result<()> {
-    let cluster = Plan::of(2).start().await?;
-    wait_for_version(&cluster, "3.7.0", "").await?;
-    expect_error("wrong downgrade target version format", async || downgrade(&cluster, Validate, "3").await)
-        .await?;
-    expect_error("invalid downgrade target version", async || downgrade(&cluster, Enable, "3.5").await)
-        .await?;
-    for action in [Cancel, Validate] {
-        assert_eq!(final_outcome(async || downgrade(&cluster, action, "3.6.9").await).await??, "3.7");
-    }
-    _ = final_outcome(async || downgrade(&cluster, Enable, "3.6").await).await?;
-    wait_for_version(&cluster, "3.6.0", "3.6.0").await?;
-    expect_error("cluster has a downgrade job in progress", async || {
-        downgrade(&cluster, Enable, "3.5").await
-    })
-    .await?;
-    final_outcome(async || downgrade(&cluster, Cancel, "").await).await??;
-    wait_for_version(&cluster, "3.7.0", "").await
-}
-
-#[tokio::test]
 async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> Result<()> {
     let mut cluster = Plan::of(2).flags(&["--downgrade-check-time=200ms"]).prepare()?;
     cluster[1].set_flag("--reported-version=3.6");
