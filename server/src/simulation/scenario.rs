@@ -34,6 +34,7 @@
 //!
 //! - A member has no connections to its peers, so the strict reconfiguration check rejects a MemberAdd in a cluster of
 //!   several voters. Use [`Scenario::add_learner`].
+//! - Requests between peers lose their headers, and so the token of a forwarded promotion.
 //! - Password hashes, long reads and the Hash RPCs run on real threads, which simulated time does not wait for.
 //! - Timers that do not come from the member's `Environment` never expire. So a MoveLeader that succeeds gets no
 //!   response, and a lease request or a promotion is sent to the leader again only after a leader change.

@@ -1,11 +1,11 @@
 //! Membership changes that depend on a flag or on the connections to the peers.
 
 use anyhow::Result;
-use api::etcdserverpb::{MemberAddRequest, MemberRemoveRequest};
-use cluster_tests::{Plan, Role};
+use api::etcdserverpb::*;
+use cluster_tests::{Plan, Role, eventually};
 use test_support::server_binary;
 
-use super::retry::{expect_error, until};
+use super::retry::{expect_error, final_outcome, until};
 use super::snapshots::etcd;
 
 #[tokio::test]
@@ -29,6 +29,20 @@ async fn beside_etcd_a_learner_promotes_itself() -> Result<()> {
     cluster.move_leader(new).await?;
     cluster.put("key", "value").await?;
     cluster.converged().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_forwarded_promotion_carries_the_token_to_the_leader() -> Result<()> {
+    let cluster = Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?;
+    let client = cluster[cluster.follower().await?].client();
+    let user = AuthUserAddRequest { name: "root".into(), password: "secret".into(), ..Default::default() };
+    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    // A retried step may be rejected because it is already done. The login proves that all steps succeeded.
+    _ = final_outcome(async || client.auth().user_add(user.clone()).await).await?;
+    _ = final_outcome(async || client.auth().user_grant_role(grant.clone()).await).await?;
+    _ = final_outcome(async || client.auth().auth_enable(AuthEnableRequest {}).await).await?;
+    let root = eventually("a login", async || client.login("root", "secret").await).await?;
+    expect_error("member not found", async || root.cluster().member_promote(MemberPromoteRequest { id: 7 }).await).await
 }
 
 mod timed {

@@ -1,6 +1,6 @@
 //! A member catches up before it decides about a client.
 
-use api::etcdserverpb::{LeaseKeepAliveRequest, MemberPromoteRequest};
+use api::etcdserverpb::LeaseKeepAliveRequest;
 use front::grpc;
 
 use super::Result;
@@ -22,12 +22,4 @@ fn a_lagging_member_accepts_a_new_token_and_rejects_anonymous_clients() -> Resul
     cluster.wait(renewal)?;
     assert_eq!(cluster.wait(anonymous), Err(grpc::USER_EMPTY));
     Ok(())
-}
-
-#[test]
-fn a_forwarded_promotion_carries_the_token_to_the_leader() {
-    let mut cluster = cluster(3);
-    let [leader, follower, _] = cluster.leader_first();
-    let root = Client::with_token(follower, &cluster.enable_auth(leader));
-    assert_eq!(cluster.call(root, MemberPromoteRequest { id: 77 }), Err(grpc::MEMBER_NOT_FOUND));
 }
