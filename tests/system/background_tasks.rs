@@ -1,30 +1,17 @@
 //! Flags that control background work. The metrics and the log show whether the assembled server obeys them.
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use test_support::{Server, http, poll};
+use test_support::{MetricsPage, Server, http, wait_until};
 use tests::Clients;
 
-use crate::member::LONG_TIMEOUTS;
-
-fn start(flags: &[&str]) -> Server {
-    Server::start(&[flags, &[LONG_TIMEOUTS]].concat()).unwrap()
-}
-
-fn metrics(server: &Server) -> String {
-    http::get(server.endpoint(), "/metrics").unwrap().body
-}
-
-/// The value of a metric, whose name includes its labels. `None` if it is absent.
-fn value(metrics: &str, name: &str) -> Option<f64> {
-    let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.map(|value| value.parse().unwrap())
+fn metrics(server: &Server) -> MetricsPage {
+    MetricsPage::get(server.endpoint()).unwrap()
 }
 
 /// Polls until all these metrics are above 0.
 fn await_metrics(server: &Server, names: &[&str]) {
     for name in names {
-        let is_positive = poll(|| value(&metrics(server), name).filter(|value| *value > 0.0)).is_some();
-        assert!(is_positive, "{name} stays at 0:\n{}", server.log());
+        wait_until(name, || metrics(server).value(name).is_some_and(|value| value > 0.0));
     }
 }
 
@@ -41,7 +28,7 @@ async fn flags_enable_stall_warnings_scrubbing_and_slow_request_logs() {
         "--warning-apply-duration=1ns",
         "--warning-unary-request-duration=1ns",
     ];
-    let server = start(&flags);
+    let server = Server::start(&flags).unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     clients.kv.put(put("a", b"1")).await.unwrap();
     // This much data triggers a checkpoint at once.
@@ -95,26 +82,30 @@ async fn flags_enable_stall_warnings_scrubbing_and_slow_request_logs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn flags_disable_stall_warnings_scrubbing_and_auto_defragmentation() {
     let flags = ["--disk-stall-warning=0", "--scrub-interval=0", "--auto-defragment=false"];
-    let server = start(&flags);
+    let server = Server::start(&flags).unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     clients.kv.put(put("a", b"1")).await.unwrap();
-    let text = metrics(&server);
+    let page = metrics(&server);
     for name in [
         "graven_disk_stalls_total",
         "graven_database_stalls_total",
         "graven_scrub_bytes_total",
         "graven_auto_defragments_total",
     ] {
-        assert_eq!(value(&text, name), Some(0.0), "{name}");
+        assert_eq!(page.value(name), Some(0.0), "{name}");
     }
     // The fastest sync method depends on the machine.
-    assert_eq!(text.lines().filter(|line| line.starts_with("graven_wal_sync_method{")).count(), 1, "{text}");
+    assert_eq!(
+        page.samples().filter(|(name, _)| name.starts_with("graven_wal_sync_method{")).count(),
+        1,
+        "{page:?}"
+    );
     server.terminate().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_fragmented_database_is_defragmented_automatically() {
-    let server = start(&["--checkpoint-bytes=1048576"]);
+    let server = Server::start(&["--checkpoint-bytes=1048576"]).unwrap();
     let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
     for number in 0..60 {
         // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.

@@ -6,11 +6,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Server, binary, server_binary};
+use test_support::{Server, binary, memory_dir, server_binary};
 use tests::twin::{difference, populate};
 use tests::{dir_contents, enable_auth, visible_state};
-
-use crate::member::LONG_TIMEOUTS;
 
 const SEED: u64 = 20;
 
@@ -30,8 +28,8 @@ fn export(from: &Path, to: &Path) -> (String, bool) {
 
 #[tokio::test]
 async fn export_and_import_preserve_the_data() {
-    let dir = tempfile::tempdir().unwrap();
-    let first = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let dir = memory_dir();
+    let first = Server::start(&[]).unwrap();
     populate(&first.endpoint(), SEED, 400).await.unwrap();
     enable_auth(&first.endpoint()).await.unwrap();
     let expected = visible_state(&first.endpoint()).await.unwrap();
@@ -49,7 +47,7 @@ async fn export_and_import_preserve_the_data() {
     assert!(dir_contents(&first.data_dir()) == before, "the export has changed what it read");
 
     let before = dir_contents(&etcds);
-    let second = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
+    let second = Server::start_prepared(server_binary(), &[], |data_dir| {
         let (stderr, imported) = import(&etcds, data_dir);
         anyhow::ensure!(imported, "{stderr}");
         Ok(())
@@ -60,7 +58,7 @@ async fn export_and_import_preserve_the_data() {
 
     // The WAL of an imported member does not contain the imported data, so it must not start as empty without its
     // database.
-    let without_database = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
+    let without_database = Server::start_prepared(server_binary(), &[], |data_dir| {
         let (stderr, imported) = import(&etcds, data_dir);
         anyhow::ensure!(imported, "{stderr}");
         Ok(fs::remove_file(data_dir.join("member/db"))?)
@@ -71,7 +69,7 @@ async fn export_and_import_preserve_the_data() {
 
 #[test]
 fn a_failed_import_or_export_changes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (full, new) = (dir.path().join("full"), dir.path().join("new"));
     fs::create_dir(&full).unwrap();
     fs::write(full.join("letter"), "dear diary").unwrap();

@@ -11,7 +11,7 @@ use std::process::{Command, ExitStatus};
 use test_support::{Process, server_binary};
 
 /// Raises the request timeout to 35 s, so that no write times out on a busy machine. A single member starts at once.
-pub(crate) const LONG_TIMEOUTS: &str = "--election-timeout=15000";
+pub(crate) const LONG_ELECTION: &str = "--election-timeout=15000";
 
 /// Logged with the address of each client listener.
 const SERVING: &str = "serving client traffic";
@@ -25,7 +25,7 @@ pub(crate) fn graven(data: &Path) -> Command {
     command
         .args(["--data-dir".as_ref(), data.as_os_str()])
         .args(["--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:1"])
-        .args(["--listen-peer-urls=http://127.0.0.1:0", LONG_TIMEOUTS]);
+        .args(["--listen-peer-urls=http://127.0.0.1:0", LONG_ELECTION, "--wal-segment-bytes=8388608"]);
     command
 }
 

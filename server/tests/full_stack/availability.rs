@@ -15,7 +15,7 @@ use api::health::health_client::HealthClient;
 use api::v3lockpb::LockRequest;
 use api::v3lockpb::lock_client::LockClient;
 use replication::{Message, MessageKind};
-use test_support::http;
+use test_support::{http, until};
 use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::codegen::tokio_stream;
@@ -100,12 +100,6 @@ fn follow(member: &Running, voter: &Message) {
     });
 }
 
-async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    while !condition().await {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[test]
 fn a_lagging_member_rejects_requests_ends_watches_and_fails_its_probes() {
     run(|dir| async move {
@@ -130,21 +124,22 @@ fn a_lagging_member_deletes_the_key_of_a_departed_lock_waiter_once_it_has_caught
         let waiter =
             tokio::spawn(async move { locks.lock(LockRequest { name: "lock".into(), lease: 1 }).await });
         let watchers = || metric(&member, "etcd_debugging_mvcc_watcher_total");
-        until(async || watchers() > 0.0).await;
+        until("the waiter watches", async || Ok(watchers() > 0.0)).await.unwrap();
         let voter = add_voter(&member).await;
         let leader = lead_without_entries(&member, &voter);
-        until(async || member.status().lag().is_some()).await;
+        until("the member lags", async || Ok(member.status().lag().is_some())).await.unwrap();
 
         waiter.abort();
-        until(async || watchers() == 0.0).await;
+        until("the waiter has left", async || Ok(watchers() == 0.0)).await.unwrap();
         let queue = RangeRequest { serializable: true, ..get("lock/", "lock0") };
         assert_eq!(kv.range(queue.clone()).await.unwrap().into_inner().count, 2);
         leader.abort();
-        until(async || {
+        until("its key is deleted", async || {
             follow(&member, &voter);
-            kv.range(queue.clone()).await.unwrap().into_inner().count == 1
+            Ok(kv.range(queue.clone()).await?.into_inner().count == 1)
         })
-        .await;
+        .await
+        .unwrap();
         member.stop();
     });
 }

@@ -20,6 +20,7 @@ use server::metrics::Metrics;
 use server::services::{PeerHttpHandler, Router};
 use server::tasks::BackgroundTasks;
 use server::{Auth, AutoCompaction, Components, Config, Flags, Hooks, Parsed};
+use test_support::{MetricsPage, memory_dir, wait_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -125,11 +126,9 @@ impl Running {
         let (defragments, member) = (member.defragments.clone(), Arc::new(member));
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
         let tasks = BackgroundTasks::start(member.clone(), attributes, setup.auto_compaction).unwrap();
-        let started = Instant::now();
-        while member.members.get().cluster_version.is_none() || driver.status().leader() == 0 {
-            assert!(started.elapsed() < Duration::from_secs(120), "no leader");
-            std::thread::yield_now();
-        }
+        wait_until("a leader", || {
+            member.members.get().cluster_version.is_some() && driver.status().leader() != 0
+        });
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let listeners = vec![Listener {
@@ -172,8 +171,7 @@ impl Running {
 pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce(tempfile::TempDir) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let limit = Duration::from_secs(300);
-    runtime
-        .block_on(async { tokio::time::timeout(limit, test(tempfile::tempdir().unwrap())).await.unwrap() });
+    runtime.block_on(async { tokio::time::timeout(limit, test(memory_dir())).await.unwrap() });
 }
 
 pub(crate) fn put(key: &str, value: &str) -> PutRequest {
@@ -190,7 +188,5 @@ pub(crate) fn error_of<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, 
 }
 
 pub(crate) fn metric(member: &Running, name: &str) -> f64 {
-    let text = member.metrics.render();
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.unwrap_or_else(|| panic!("no {name}")).parse().unwrap()
+    MetricsPage::new(member.metrics.render()).value(name).unwrap_or_else(|| panic!("no {name}"))
 }

@@ -20,6 +20,7 @@ use front::testing::{FakeStreamClient, call};
 use http::HeaderValue;
 use prost::Message;
 use server::services::Router;
+use test_support::memory_dir;
 use tonic::codegen::tokio_stream;
 
 use crate::member::{Running, error_of, get, put, run};
@@ -298,7 +299,7 @@ fn s13_a_certificate_names_its_user() {
 
 #[test]
 fn an_undecodable_request_fails_the_call() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let member = Running::start(dir.path());
     for &method in Method::ALL {
         let (metadata, now) = (Metadata::default(), Instant::now());

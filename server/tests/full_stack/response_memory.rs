@@ -12,7 +12,7 @@ use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
 use front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
-use test_support::TIMEOUT;
+use test_support::{TIMEOUT, until};
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -44,14 +44,6 @@ async fn fill(kv: &mut KvClient<Channel>, keys: usize, value_bytes: usize) {
         let request =
             |at: &usize| put(&format!("k{at:0199}"), &(at * 7 % 10).to_string().repeat(value_bytes));
         kv.txn(txn(batch.iter().map(request).map(Request::RequestPut))).await.unwrap();
-    }
-}
-
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -120,7 +112,7 @@ fn a_response_in_pieces_equals_one_that_is_built_at_once() {
             let json = json_range(member.address).await;
             assert_eq!((json["kvs"].as_array().unwrap().len(), &json["count"]), (2000, &"2000".into()));
             results.push((ranges, json));
-            until("the memory is returned", || budget.used_bytes() == 0).await;
+            until("the memory is returned", async || Ok(budget.used_bytes() == 0)).await.unwrap();
         }
         for (at, request) in requests.iter().enumerate() {
             assert!(results[0].0[at] == results[1].0[at], "{request:?}");
@@ -143,12 +135,15 @@ fn ranges_larger_than_the_budget_are_all_served_from_their_views() {
             readers.spawn(async move { kv.range(get("k", "l")).await.unwrap().into_inner() });
         }
         let sent = format!("grpc_server_msg_sent_total{RANGE_LABELS}");
-        until("all responses have begun", || {
-            // A connection reports its unsent bytes late, and the two counts are not read at one instant.
-            assert!(budget.used_bytes() < 8 * MIB, "{}", budget.used_bytes());
-            metric(&member, &sent) == 11.0
+        until("all responses have begun", async || {
+            Ok({
+                // A connection reports its unsent bytes late, and the two counts are not read at one instant.
+                assert!(budget.used_bytes() < 8 * MIB, "{}", budget.used_bytes());
+                metric(&member, &sent) == 11.0
+            })
         })
-        .await;
+        .await
+        .unwrap();
         let deleted = kv.delete_range(DeleteRangeRequest { prev_kv: false, ..delete_all() }).await.unwrap();
         let revision = deleted.into_inner().header.unwrap().revision;
         kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
@@ -184,7 +179,9 @@ fn large_requests_wait_for_memory_and_small_ones_do_not() {
             .spawn(async move { assert!(concatenated(&mut streaming, get("k", "l")).await.1.count >= 1000) });
         waiting.spawn(async move { assert!(json_range(address).await["kvs"].is_array()) });
         kv.put(put("k-large", &"v".repeat(100_000))).await.unwrap();
-        until("each waits", || metric(&member, "graven_response_memory_waiting") == 7.0).await;
+        until("each waits", async || Ok(metric(&member, "graven_response_memory_waiting") == 7.0))
+            .await
+            .unwrap();
 
         let continued = RangeRequest { limit: 10, revision: 5, ..get("k", "l") };
         let last = RangeRequest { sort_order: 2, limit: 1, ..get("k", "k1") };
@@ -204,7 +201,11 @@ fn large_requests_wait_for_memory_and_small_ones_do_not() {
         waiting.join_all().await;
         assert_eq!(events.message().await.unwrap().unwrap().events.len(), 1);
         assert_eq!(kv.range(get("written", "")).await.unwrap().into_inner().count, 1);
-        until("the memory is returned", || metric(&member, "graven_response_memory_used_bytes") == 0.0).await;
+        until("the memory is returned", async || {
+            Ok(metric(&member, "graven_response_memory_used_bytes") == 0.0)
+        })
+        .await
+        .unwrap();
         member.stop();
     });
 }
@@ -218,17 +219,17 @@ fn a_request_waits_beyond_the_request_timeout_until_its_client_leaves() {
         member.stop();
         let request_timeout = Duration::from_millis(100);
         let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
-        until("the log is replayed", || member.reader.view().revision() == revision).await;
+        until("the log is replayed", async || Ok(member.reader.view().revision() == revision)).await.unwrap();
         let budget = budget(&member, 16 * MIB);
         let taken = budget.charge(16 * MIB);
         let request = RangeRequest { serializable: true, ..get("k", "l") };
         let (mut waiting, mut leaving) = (client(&member).await, client(&member).await);
         let range = tokio::spawn(async move { waiting.range(request).await });
         let delete = tokio::spawn(async move { leaving.delete_range(delete_all()).await });
-        until("both wait", || budget.waiting() == 2).await;
+        until("both wait", async || Ok(budget.waiting() == 2)).await.unwrap();
         tokio::time::sleep(3 * request_timeout).await;
         delete.abort();
-        until("the deletion is dropped", || budget.waiting() == 1).await;
+        until("the deletion is dropped", async || Ok(budget.waiting() == 1)).await.unwrap();
         drop(taken);
         assert_eq!(range.await.unwrap().unwrap().into_inner().kvs.len(), 1000);
         member.stop();
@@ -360,10 +361,11 @@ fn the_long_reads_of_one_connection_do_not_fill_the_queue() {
             ranges.spawn(async move { kv.range(request).await.unwrap().into_inner().count });
         }
         let started = format!("grpc_server_started_total{RANGE_LABELS}");
-        until("only 16 of the first connection wait", || {
-            metric(&member, &started) == 101.0 && budget.waiting() == 17
+        until("only 16 of the first connection wait", async || {
+            Ok({ metric(&member, &started) == 101.0 && budget.waiting() == 17 })
         })
-        .await;
+        .await
+        .unwrap();
         drop(taken);
         assert_eq!(ranges.join_all().await, [1000; 101]);
         member.stop();
@@ -395,7 +397,7 @@ fn long_lists_of_leases_and_of_their_keys_wait_for_memory() {
         let leases = tokio::spawn(async move { first.lease_leases(LeaseLeasesRequest {}).await });
         let keys_of = |id| LeaseTimeToLiveRequest { id, keys: true };
         let keys = tokio::spawn(async move { second.lease_time_to_live(keys_of(i64::MAX)).await });
-        until("both wait", || budget.waiting() == 2).await;
+        until("both wait", async || Ok(budget.waiting() == 2)).await.unwrap();
         assert_eq!(
             lease.lease_time_to_live(keys_of(i64::MAX - 1)).await.unwrap().into_inner().granted_ttl,
             3600
@@ -403,7 +405,7 @@ fn long_lists_of_leases_and_of_their_keys_wait_for_memory() {
         drop(taken);
         assert_eq!(leases.await.unwrap().unwrap().into_inner().leases.len(), LEASES as usize);
         assert_eq!(keys.await.unwrap().unwrap().into_inner().keys.len(), 100);
-        until("the memory is returned", || budget.used_bytes() == 0).await;
+        until("the memory is returned", async || Ok(budget.used_bytes() == 0)).await.unwrap();
         member.stop();
     });
 }
@@ -429,12 +431,15 @@ fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
             stalled.push((tokio::spawn(response), body));
             // On a busy machine the first requests may already have expired.
             let held = || stalled.iter().filter(|(response, _)| !response.is_finished()).count();
-            until("it is held or reset", || budget.request_bytes() >= held() * (MIB - LARGE_RESPONSE_BYTES))
-                .await;
+            until("it is held or reset", async || {
+                Ok(budget.request_bytes() >= held() * (MIB - LARGE_RESPONSE_BYTES))
+            })
+            .await
+            .unwrap();
         }
         assert!(budget.request_bytes() <= 4 * MIB + 2 * LARGE_RESPONSE_BYTES);
         kv.put(put("small", "")).await.unwrap();
-        until("stalled requests are reset", || budget.request_bytes() <= 2 * MIB).await;
+        until("stalled requests are reset", async || Ok(budget.request_bytes() <= 2 * MIB)).await.unwrap();
         kv.put(put("large", &"v".repeat(MIB))).await.unwrap();
         for (response, _) in stalled.into_iter().filter(|(response, _)| response.is_finished()) {
             assert_eq!(response.await.unwrap().unwrap_err().reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));

@@ -45,7 +45,9 @@ impl Plan {
 impl Cluster {
     fn prepare(mut plan: Plan) -> anyhow::Result<Self> {
         let keep = std::env::var_os("GRAVEN_KEEP").is_some();
-        let dir = tempfile::Builder::new().prefix("graven-cluster-").disable_cleanup(keep).tempdir()?;
+        let parent = plan.storage.parent_dir();
+        let dir =
+            tempfile::Builder::new().prefix("graven-cluster-").disable_cleanup(keep).tempdir_in(parent)?;
         if plan.peer_tls {
             plan.flags.splice(..0, write_certificates(dir.path())?);
         }

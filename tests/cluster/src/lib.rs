@@ -5,8 +5,11 @@
 //! cluster kills its processes and prints the end of each log, which `cargo test` shows if the test fails.
 //! `GRAVEN_KEEP=1` keeps logs and data.
 //!
-//! On a busy machine the leader may change at any time, so retry every step that needs a leader with [`eventually`].
-//! `tests/system/cluster/outages.rs` has examples.
+//! Members have their data in memory and an election timeout of 5 s, unless the plan or a flag says otherwise. The first
+//! election still takes about a second, because members advance their election timers at the start. A leader that is
+//! terminated transfers leadership, but one that is killed, paused or isolated is replaced only after the timeout. A
+//! test that waits for this asks for [`Plan::real_timers`]. Its leader may then change at any time on a busy machine,
+//! so it retries every step that needs a leader with [`eventually`].
 
 mod client;
 mod cluster;
@@ -15,7 +18,6 @@ mod membership;
 mod network;
 mod plan;
 mod reaper;
-mod wait;
 
 pub use client::{Client, Connection, Token};
 pub use cluster::Cluster;
@@ -24,4 +26,4 @@ pub use membership::Role;
 pub use network::Network;
 pub use plan::Plan;
 pub use reaper::Reaper;
-pub use wait::{eventually, within};
+pub use test_support::{eventually, within};

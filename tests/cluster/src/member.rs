@@ -4,12 +4,16 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use test_support::{Port, Process, Signal};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::{Client, Network, Plan, Reaper, eventually};
+
+/// Makes the request timeout 15 s. It is no longer because the first election waits for a random part of it.
+const LONG_ELECTION: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -134,6 +138,8 @@ impl Member {
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::new(&self.program);
         command.args(&self.flags).envs(self.environment.clone());
+        self.shared.plan.timers.apply(&mut command, LONG_ELECTION);
+        self.shared.plan.storage.apply(&mut command);
         let process = Process::spawn_with_log(self.shared.reaper.adopt(&mut command), log)?;
         self.shared.network.register(self.number, process.pid());
         self.process = Some(process);

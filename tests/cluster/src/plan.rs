@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use test_support::server_binary;
+use test_support::{Storage, Timers, server_binary};
 
 /// A builder of a [`Cluster`](crate::Cluster).
 #[derive(Clone, Debug, Default)]
@@ -13,6 +13,8 @@ pub struct Plan {
     pub(crate) proxied: bool,
     pub(crate) peer_tls: bool,
     pub(crate) client_tls: bool,
+    pub(crate) timers: Timers,
+    pub(crate) storage: Storage,
 }
 
 impl Plan {
@@ -30,6 +32,17 @@ impl Plan {
     pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(ToString::to_string));
         self
+    }
+
+    /// Keeps the product's timers, for a test that waits for a failover, a timeout or a short lease.
+    pub fn real_timers(self) -> Self {
+        Self { timers: Timers::Real, ..self }
+    }
+
+    /// Puts the cluster's directory on a real disk, and keeps the product's length of log segments. `/dev/shm` may also
+    /// forbid running a program from that directory.
+    pub fn on_disk(self) -> Self {
+        Self { storage: Storage::Disk, ..self }
     }
 
     /// Peers reach each other through [`crate::Cluster::network`].

@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use test_support::Server;
+use test_support::{Server, ServerBuilder};
 use tests::twin::{difference, populate};
 use tests::{SeededRng, VisibleState, enable_auth, visible_state};
 
@@ -64,13 +64,18 @@ async fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// The data must be what default settings produce. It is in `TMPDIR`.
+fn server(program: &Path) -> ServerBuilder {
+    Server::builder(program).real_timers().on_disk()
+}
+
 impl Moves {
     /// Returns how many revisions were compared.
     async fn round_trip(&self, from: &str, to: &str, exit: Exit, seed: u64) -> anyhow::Result<usize> {
         let (_, from) = from.split_once('=').context("VERSION=PROGRAM")?;
         let (version, to) = to.split_once('=').context("VERSION=PROGRAM")?;
         // A low count, so that etcd takes some snapshots.
-        let mut etcd = Server::start_binary(Path::new(from), &["--snapshot-count", "150"])?;
+        let mut etcd = server(Path::new(from)).start(&["--snapshot-count", "150"])?;
         populate(&etcd.endpoint(), seed, self.requests).await?;
         if exit == Exit::Killed {
             enable_auth(&etcd.endpoint()).await?;
@@ -78,7 +83,7 @@ impl Moves {
         stop(&etcd, exit)?;
         let source = etcd.data_dir();
         let before = tests::dir_contents(&source);
-        let graven = Server::start_prepared(&self.graven, &[], |data_dir| {
+        let graven = server(&self.graven).start_prepared(&[], |data_dir| {
             self.run(&["import".as_ref(), "--from".as_ref(), &source, "--data-dir".as_ref(), data_dir])
         })?;
         ensure!(tests::dir_contents(&source) == before, "the import has changed etcd's directory");
@@ -89,7 +94,7 @@ impl Moves {
         compare("in Graven", &expected, &actual)?;
         stop(&graven, exit)?;
         let source = graven.data_dir();
-        let etcd = Server::start_prepared(Path::new(to), &[], |data_dir| {
+        let etcd = server(Path::new(to)).start_prepared(&[], |data_dir| {
             let version = Path::new(version);
             self.run(&[
                 "export".as_ref(),

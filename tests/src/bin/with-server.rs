@@ -1,7 +1,8 @@
 //! Starts servers on empty data directories, runs a command with their addresses, and stops them.
 //!
 //! Each `--server PROGRAM` starts one server. In the command, `{0}`, `{1}` and so on are replaced by their HOST:PORT.
-//! With `--proxy`, that is the address of the server's proxy.
+//! With `--proxy`, that is the address of the server's proxy. The servers keep their default settings, and their data is
+//! in `TMPDIR`.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -48,7 +49,7 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let extra: Vec<_> = flags.flags.iter().map(String::as_str).collect();
     let mut servers = Vec::new();
     for program in &flags.servers {
-        servers.push(Server::start_binary(program, &extra)?);
+        servers.push(Server::builder(program).real_timers().on_disk().start(&extra)?);
     }
     let (mut endpoints, mut proxies): (Vec<_>, _) =
         (servers.iter().map(Server::endpoint).collect(), Vec::new());

@@ -6,57 +6,29 @@
 //! - [`Proxy`] is a gateway or a gRPC proxy in a [`Process`].
 //! - [`child_command`] and [`assert_process_unchanged`] run a part of a test in a process of its own.
 //! - [`http`] sends requests byte for byte over any blocking stream.
+//! - [`MetricsPage`] reads values from `/metrics`.
+//! - [`wait_until`] and [`poll`] wait on a thread, and [`until`] and [`eventually`] in a task.
 //!
+//! A member has long [`Timers`] and its [`Storage`] in memory, unless the test asks otherwise ([`ServerBuilder`]).
 //! Many threads and many test processes may use the harness at the same time.
 
 mod binary;
+mod conditions;
 pub mod http;
+mod metrics;
 mod own_process;
 mod port;
 mod process;
 mod proxy;
 mod server;
-
-use std::time::{Duration, Instant};
+mod wait;
 
 pub use binary::{binary, is_graven, server_binary};
+pub use conditions::{Storage, Timers, memory_dir};
+pub use metrics::MetricsPage;
 pub use own_process::{assert_process_unchanged, child_argument, child_command};
 pub use port::Port;
 pub use process::{Process, Signal};
 pub use proxy::Proxy;
-pub use server::Server;
-
-/// The upper bound of every wait. It is generous because the machine may be busy: only a failing test reaches it.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Polls until `condition` is true.
-///
-/// # Panics
-/// After [`TIMEOUT`], with a message that names `what`.
-#[track_caller]
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    assert!(poll(|| condition().then_some(())).is_some(), "not within {TIMEOUT:?}: {what}");
-}
-
-/// Calls `check` until it returns a value. Returns `None` after [`TIMEOUT`].
-pub fn poll<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
-    let start = Instant::now();
-    loop {
-        let elapsed = start.elapsed();
-        let result = check();
-        if result.is_some() || elapsed > TIMEOUT {
-            return result;
-        }
-        std::thread::sleep((elapsed / 8).clamp(Duration::from_millis(1), Duration::from_millis(50)));
-    }
-}
-
-/// A temporary directory in memory if there is space, for the many short-lived files whose durability is not under test.
-///
-/// # Panics
-/// If no directory can be created.
-pub fn memory_dir() -> tempfile::TempDir {
-    let has_space = rustix::fs::statvfs("/dev/shm").is_ok_and(|shm| shm.f_bavail * shm.f_frsize >= 1 << 30);
-    let in_memory = has_space.then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
-    in_memory.unwrap_or_else(|| tempfile::tempdir().expect("a temporary directory"))
-}
+pub use server::{Server, ServerBuilder};
+pub use wait::{TIMEOUT, eventually, poll, until, wait_until, within};

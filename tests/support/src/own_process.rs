@@ -23,7 +23,9 @@ const END: &str = "the body has ended\n";
 /// If the running executable is not found.
 pub fn child_command(test: &str, argument: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(env::current_exe().expect("the test's executable"));
-    command.args([test, "--exact", "--nocapture", "--test-threads=1"]).env(ARGUMENT, argument);
+    command
+        .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
+        .env(ARGUMENT, argument);
     command
 }
 

@@ -3,16 +3,23 @@
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::ensure;
 use tempfile::TempDir;
 
-use crate::{Port, Process, server_binary};
+use crate::{Port, Process, Storage, Timers, server_binary};
 
 /// Graven and etcd both log this when they accept clients.
 const READY: &str = "ready to serve client requests";
 
+const LOG_LINES_SHOWN: usize = 30;
+
+/// Makes the request timeout 35 s. A single member of Graven elects itself at once.
+const LONG_ELECTION: Duration = Duration::from_secs(15);
+
 /// A single-member cluster with a private data directory and reserved ports. Dereferences to its current [`Process`].
+/// A test that panics prints the end of the log.
 #[derive(Debug)]
 pub struct Server {
     // Declared first, so that it is killed before its directory is removed.
@@ -24,14 +31,15 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts the server under test on an empty data directory and waits until it is ready.
+    /// Starts the server under test on an empty data directory and waits until it is ready. It has long timers and its
+    /// data in memory.
     pub fn start(flags: &[&str]) -> anyhow::Result<Self> {
         Self::start_binary(server_binary(), flags)
     }
 
     /// Like [`start`](Self::start), for any binary that accepts etcd's flags. `--cert-file` enables TLS for clients.
     pub fn start_binary(binary: &Path, flags: &[&str]) -> anyhow::Result<Self> {
-        Self::start_prepared(binary, flags, |_| Ok(()))
+        Self::builder(binary).start(flags)
     }
 
     /// Like [`start_binary`](Self::start_binary), after `prepare` has created the data directory at the given path.
@@ -40,23 +48,12 @@ impl Server {
         flags: &[&str],
         prepare: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
-        let dir = tempfile::tempdir()?;
-        prepare(&dir.path().join("data"))?;
-        let (client_port, peer_port) = (Port::reserve()?, Port::reserve()?);
-        let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) { "https" } else { "http" };
-        let client_url = format!("{scheme}://{}", client_port.address());
-        let peer_url = format!("http://{}", peer_port.address());
-        let mut command = Command::new(binary);
-        command
-            .args(["--name", "default", "--data-dir"])
-            .arg(dir.path().join("data"))
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-            .args(["--initial-cluster", &format!("default={peer_url}")])
-            .args(flags);
-        let mut process = Process::spawn(&mut command)?;
-        process.wait_for_line(READY)?;
-        Ok(Self { process, command, dir, client_port, _peer_port: peer_port })
+        Self::builder(binary).start_prepared(flags, prepare)
+    }
+
+    /// For a server with real timers or on a real disk.
+    pub fn builder(binary: &Path) -> ServerBuilder {
+        ServerBuilder { binary: binary.to_owned(), timers: Timers::default(), storage: Storage::default() }
     }
 
     /// Starts it again after an exit, with the same data and ports and a new log.
@@ -77,10 +74,78 @@ impl Server {
     }
 }
 
+impl Drop for Server {
+    #[expect(clippy::print_stderr, reason = "the test harness shows it with the failure")]
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<_> = log.lines().collect();
+            eprintln!(
+                "--- the end of the server's log\n{}",
+                lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+            );
+        }
+    }
+}
+
 impl Deref for Server {
     type Target = Process;
 
     fn deref(&self) -> &Process {
         &self.process
+    }
+}
+
+/// Starts a [`Server`] under other conditions than the default ones.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ServerBuilder {
+    binary: PathBuf,
+    timers: Timers,
+    storage: Storage,
+}
+
+impl ServerBuilder {
+    /// Keeps the product's timers, for a test of timeouts or of short leases.
+    pub fn real_timers(self) -> Self {
+        Self { timers: Timers::Real, ..self }
+    }
+
+    /// Puts the data on a real disk, for a test of durability.
+    pub fn on_disk(self) -> Self {
+        Self { storage: Storage::Disk, ..self }
+    }
+
+    /// See [`Server::start_binary`].
+    pub fn start(self, flags: &[&str]) -> anyhow::Result<Server> {
+        self.start_prepared(flags, |_| Ok(()))
+    }
+
+    /// See [`Server::start_prepared`].
+    pub fn start_prepared(
+        self,
+        flags: &[&str],
+        prepare: impl FnOnce(&Path) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Server> {
+        let dir = tempfile::tempdir_in(self.storage.parent_dir())?;
+        prepare(&dir.path().join("data"))?;
+        let client_port = Port::reserve()?;
+        let peer_port = Port::reserve()?;
+        let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) { "https" } else { "http" };
+        let client_url = format!("{scheme}://{}", client_port.address());
+        let peer_url = format!("http://{}", peer_port.address());
+        let mut command = Command::new(self.binary);
+        command
+            .args(["--name", "default", "--data-dir"])
+            .arg(dir.path().join("data"))
+            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
+            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
+            .args(["--initial-cluster", &format!("default={peer_url}")])
+            .args(flags);
+        self.timers.apply(&mut command, LONG_ELECTION);
+        self.storage.apply(&mut command);
+        let mut process = Process::spawn(&mut command)?;
+        process.wait_for_line(READY)?;
+        Ok(Server { process, command, dir, client_port, _peer_port: peer_port })
     }
 }

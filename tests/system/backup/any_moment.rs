@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::Server;
+use test_support::{Server, wait_until};
 use tests::{Clients, SeededRng};
 use tokio::task::JoinSet;
 
-use super::{BackupStore, until, wait_for_metric};
+use super::{BackupStore, wait_for_metric};
 
 const WRITES_PER_SECOND: u32 = 5000;
 const WRITERS: u32 = 100;
@@ -52,12 +52,12 @@ async fn any_moment_can_be_restored() {
             server.restart().unwrap();
         }
         if !is_reachable {
-            until(&server, "a warning", || server.log().contains("backup failed"));
+            wait_until("a warning", || server.log().contains("backup failed"));
         }
     }
     let (newest, ..) = state(&server, 0).await;
     wait_for_metric(&server, "revision", newest);
-    until(&server, "one history without a gap", || matches!(store.ranges()[..], [(1, _, false)]));
+    wait_until("one history without a gap", || matches!(store.ranges()[..], [(1, _, false)]));
 
     let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| rng.between(2, newest)).collect();
     revisions.push(newest);
@@ -92,7 +92,7 @@ async fn load(server: &Server, record: &Record, rng: &mut SeededRng) -> JoinSet<
     let writers = (0..WRITERS)
         .map(|_| write(clients.clone(), Arc::clone(record), SeededRng::new(rng.next_u64())))
         .collect();
-    until(server, "writes", || count() >= before + number("WRITES", 2000));
+    wait_until("writes", || count() >= before + number("WRITES", 2000));
     println!("{:.0} writes per second", (count() - before) as f64 / begun.elapsed().as_secs_f64());
     writers
 }

@@ -12,11 +12,11 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::{Server, binary, http, poll, server_binary};
+use test_support::{MetricsPage, Server, Storage, binary, server_binary, wait_until};
 
 const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 /// Flags for a member that starts quickly and uses little disk space.
-const SMALL: [&str; 2] = ["--wal-segment-bytes=3276800", crate::member::LONG_TIMEOUTS];
+const SMALL: [&str; 1] = ["--wal-segment-bytes=3276800"];
 
 /// The location of one encrypted backup.
 pub(crate) struct BackupStore {
@@ -28,7 +28,7 @@ pub(crate) struct BackupStore {
 
 impl BackupStore {
     pub(crate) fn new() -> BackupStore {
-        let dir = tempfile::Builder::new().prefix("site").tempdir().unwrap();
+        let dir = tempfile::Builder::new().prefix("site").tempdir_in(Storage::Memory.parent_dir()).unwrap();
         std::fs::create_dir(dir.path().join("folder")).unwrap();
         std::fs::write(dir.path().join("key"), KEY).unwrap();
         let link = std::env::var("BACKUP_TEST_DOOR").map_or_else(|_| dir.path().join("door"), PathBuf::from);
@@ -95,18 +95,11 @@ fn succeeds(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-/// The backup metrics by name, without their common prefix.
-fn metrics(server: &Server) -> std::collections::BTreeMap<String, f64> {
-    let response = http::get(server.endpoint(), "/metrics").unwrap().body;
-    let lines = response.lines().filter_map(|line| line.strip_prefix("graven_backup_")?.split_once(' '));
-    lines.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
+/// A metric of the backup, by its name without the common prefix.
+fn metric(server: &Server, name: &str) -> f64 {
+    MetricsPage::get(server.endpoint()).unwrap().value(&format!("graven_backup_{name}")).unwrap()
 }
 
-pub(crate) fn wait_for_metric(server: &Server, metric: &str, min: i64) {
-    until(server, metric, || metrics(server)[metric] >= min as f64);
-}
-
-fn until(server: &Server, what: &str, condition: impl Fn() -> bool) {
-    poll(|| condition().then_some(()))
-        .unwrap_or_else(|| panic!("timed out waiting for {what}:\n{}", server.log()));
+pub(crate) fn wait_for_metric(server: &Server, name: &str, min: i64) {
+    wait_until(name, || metric(server, name) >= min as f64);
 }

@@ -9,10 +9,10 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
-use test_support::Server;
+use test_support::{Server, memory_dir, wait_until};
 use tests::{Clients, VisibleState, dir_contents, enable_auth, visible_state};
 
-use super::{BackupStore, KEY, metrics, succeeds, until, wait_for_metric};
+use super::{BackupStore, KEY, metric, succeeds, wait_for_metric};
 use crate::member::{Launcher, Outcome};
 
 async fn put(endpoint: &str, bytes: usize, lease: i64) {
@@ -54,7 +54,7 @@ async fn leases_users_alarms_and_compactions_are_restored() {
     enable_auth(&server.endpoint()).await.unwrap();
     let late = everything(&server).await;
     assert_eq!(late.alarms.len(), 1);
-    until(&server, "an empty buffer", || metrics(&server)["buffered_bytes"] == 0.0);
+    wait_until("an empty buffer", || metric(&server, "buffered_bytes") == 0.0);
     assert_eq!(everything(&store.restored(&["--to-revision=4"])).await, early);
     assert_eq!(everything(&store.restored(&[])).await, late);
     let bumped =
@@ -77,13 +77,13 @@ async fn a_long_outage_is_reported_as_a_gap() {
     for _ in 0..10 {
         put(&server.endpoint(), 20_000, 0).await;
     }
-    let during = metrics(&server);
-    assert!(during["healthy"] == 0.0 && during["revision"] == 1.0 && during["buffered_bytes"] <= 65536.0);
+    assert_eq!(["healthy", "revision"].map(|name| metric(&server, name)), [0.0, 1.0]);
+    assert!(metric(&server, "buffered_bytes") <= 65536.0);
     store.connect();
-    for (metric, min) in [("revision", 11), ("gaps_total", 1), ("healthy", 1)] {
-        wait_for_metric(&server, metric, min);
+    for (name, min) in [("revision", 11), ("gaps_total", 1), ("healthy", 1)] {
+        wait_for_metric(&server, name, min);
     }
-    until(&server, "a warning", || server.log().contains("the backup has a gap"));
+    wait_until("a warning", || server.log().contains("the backup has a gap"));
     assert_eq!(store.ranges(), [(1, 1, false), (1, 11, true), (11, 11, false)]);
     fails_with(store.restore().arg("--to-revision=5"), "there is a gap after revision 1");
     assert_eq!(everything(&store.restored(&[])).await, everything(&server).await);
@@ -94,8 +94,8 @@ async fn old_moments_expire() {
     let store = BackupStore::new();
     let server = store.member(&["--backup-retention=1s"]);
     put(&server.endpoint(), 10, 0).await;
-    until(&server, "revision 1 to expire", || store.ranges() == [(2, 2, false)]);
-    until(&server, "a log line", || server.log().contains("deleted expired objects of the backup"));
+    wait_until("revision 1 to expire", || store.ranges() == [(2, 2, false)]);
+    wait_until("a log line", || server.log().contains("deleted expired objects of the backup"));
     let before = everything(&server).await;
     server.kill().unwrap();
     assert_eq!(everything(&store.restored(&[])).await, before);
@@ -103,7 +103,7 @@ async fn old_moments_expire() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() {
-    let (silent, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+    let (silent, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), memory_dir());
     let endpoint = format!("AWS_ENDPOINT=http://{}", silent.local_addr().unwrap());
     let wrapper = ["env", "-i", &endpoint, "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"]
         .map(Into::into)
@@ -118,7 +118,7 @@ async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() 
 
 #[test]
 fn a_member_without_system_cas_starts_and_signs_with_its_profiles_key() {
-    let (store, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+    let (store, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), memory_dir());
     let (url, home) = (format!("http://{}", store.local_addr().unwrap()), dir.path().display());
     let profile = "[backup]\naws_access_key_id = from-profile\naws_secret_access_key = dummy\n";
     std::fs::write(dir.path().join("credentials"), profile).unwrap();
@@ -195,7 +195,7 @@ async fn a_failed_restore_changes_nothing() {
 
 #[test]
 fn rejects_invalid_settings_before_creating_anything() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (data, url) = (dir.path().join("data"), format!("--backup-url={}", dir.path().display()));
     for (flag, words) in [
         (format!("{url}/data/backups").as_str(), "must not lie in the data directory"),

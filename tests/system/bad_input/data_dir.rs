@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use test_support::{Server, is_graven};
+use test_support::{Server, is_graven, memory_dir};
 use tests::dir_contents;
 
 use crate::member::{Member, graven};
@@ -26,7 +26,7 @@ fn rejects_unusable_data_directories_without_changing_them() {
     if !is_graven() {
         return;
     }
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let make = |name: &str| {
         let path = dir.path().join(name);
         fs::create_dir(&path).unwrap();

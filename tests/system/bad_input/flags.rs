@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use test_support::{Process, server_binary};
+use test_support::{Process, memory_dir, server_binary};
 
 struct Case {
     arguments: &'static [&'static str],
@@ -125,7 +125,7 @@ fn has_expected_exit_code(case: &Case, code: Option<i32>) -> bool {
 fn names_an_invalid_flag_and_creates_nothing() {
     let mut wrong = Vec::new();
     for case in CASES {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let data = dir.path().join("data");
         let mut command = Command::new(server_binary());
         command.args(["--data-dir".as_ref(), data.as_os_str()]).args(case.arguments).current_dir(dir.path());

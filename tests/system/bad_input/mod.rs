@@ -17,7 +17,7 @@ use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
     LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use test_support::{Server, TIMEOUT};
+use test_support::{Server, TIMEOUT, server_binary};
 use tests::Clients;
 use tonic::Status;
 
@@ -124,7 +124,8 @@ async fn prepare(clients: &mut Clients) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn responds_like_etcd_to_invalid_requests() {
-    let server = Server::start(&[]).unwrap();
+    // The expected responses contain the minimum TTL, which follows the election timeout.
+    let server = Server::builder(server_binary()).real_timers().start(&[]).unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     prepare(&mut clients).await;
     let before = everything(&mut clients).await;

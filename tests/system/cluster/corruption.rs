@@ -8,12 +8,11 @@ use cluster_tests::{Cluster, Plan};
 use test_support::binary;
 
 use super::retry::{expect_error, final_outcome, until};
-use crate::member::LONG_TIMEOUTS;
 
 const DIVERGED: usize = 2;
 
 async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
-    let source = Plan::of(1).flags(&[LONG_TIMEOUTS]).start().await?;
+    let source = Plan::of(1).start().await?;
     source[0].client().put("key", value).await?;
     let mut parts = source[0].client().maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
     let mut file = Vec::new();

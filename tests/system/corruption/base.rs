@@ -11,6 +11,7 @@ use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
 };
 use tempfile::TempDir;
+use test_support::memory_dir;
 use tests::Clients;
 
 use super::Origin;
@@ -42,7 +43,7 @@ pub(crate) struct Bases {
 
 impl Bases {
     pub(crate) fn make() -> anyhow::Result<Bases> {
-        let dir = tempfile::tempdir()?;
+        let dir = memory_dir();
         let make = |name: &str, steps, token| {
             make(&dir.path().join(name), steps, token).with_context(|| name.to_owned())
         };

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::HashKvRequest;
 use cluster_tests::{Cluster, Plan, eventually};
-use test_support::binary;
+use test_support::{binary, memory_dir};
 
 /// Puts some keys, and returns the line that `gravenutl hashkv` prints for a database with all of them.
 async fn put_keys(cluster: &Cluster) -> Result<String> {
@@ -20,7 +20,7 @@ async fn put_keys(cluster: &Cluster) -> Result<String> {
 
 /// Restores a copy of the first member's database, and hashes the result.
 fn hash_of_copy(cluster: &Cluster) -> Result<String> {
-    let dir = tempfile::tempdir()?;
+    let dir = memory_dir();
     fs::copy(cluster[0].data_dir().join("member/db"), dir.path().join("copy"))?;
     let run = |args: &[&str]| {
         let output = Command::new(binary("gravenutl")).args(args).current_dir(&dir).output()?;

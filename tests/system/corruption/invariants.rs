@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use test_support::binary;
+use test_support::{binary, memory_dir};
 use tests::dir_contents;
 
 use super::base::{self, Base, Bases};
@@ -39,7 +39,7 @@ struct Location {
 
 pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::Result<()> {
     let base = bases.of(case.origin);
-    let dir = if case.serve { tempfile::tempdir()? } else { test_support::memory_dir() };
+    let dir = memory_dir();
     let data = dir.path().join("data");
     base::copy(&base.data, &data)?;
     (case.corrupt)(&data);

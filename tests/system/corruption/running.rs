@@ -7,11 +7,9 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::{HashKvRequest, PutRequest, SnapshotRequest};
 use cluster_tests::{Cluster, Plan, eventually};
 
-use crate::member::LONG_TIMEOUTS;
-
 /// A member whose value `balance=1000...` has become `balance=9000...` in the file.
 async fn flipped() -> Result<Cluster> {
-    let mut cluster = Plan::of(1).flags(&["--scrub-interval=0", LONG_TIMEOUTS]).start().await?;
+    let mut cluster = Plan::of(1).flags(&["--scrub-interval=0"]).start().await?;
     // Large enough that later records start an extent of their own.
     let value = format!("balance=1000{}", ".".repeat(20_000));
     cluster.put("account", &value).await?;

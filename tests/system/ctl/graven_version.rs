@@ -1,15 +1,14 @@
 //! A member says that it is Graven and which version, but not in output that must stay as etcdctl's.
 
-use test_support::{Server, binary, http};
+use test_support::{Server, binary, http, memory_dir};
 
 use super::run;
-use crate::member::LONG_TIMEOUTS;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
 fn the_metrics_have_the_version() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[]).expect("the member starts");
     let metrics = http::get(server.endpoint(), "/metrics").expect("a response").body;
     let series = metrics.lines().find(|line| line.starts_with("graven_build_info{")).expect("the metric");
     assert!(series.ends_with(&format!("version=\"{VERSION}\"}} 1")), "{series}");
@@ -17,8 +16,8 @@ fn the_metrics_have_the_version() {
 
 #[test]
 fn endpoint_status_has_the_version_unless_it_is_called_as_etcdctl() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let server = Server::start(&[]).expect("the member starts");
+    let dir = memory_dir();
     let (gravenctl, etcdctl) = (binary("gravenctl"), dir.path().join("etcdctl"));
     std::os::unix::fs::symlink(&gravenctl, &etcdctl).expect("a link");
     let status = |program, format| {

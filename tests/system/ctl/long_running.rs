@@ -5,9 +5,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{Server, TIMEOUT, binary, wait_until};
-
-use crate::member::LONG_TIMEOUTS;
+use test_support::{Server, TIMEOUT, binary, memory_dir, wait_until};
 
 fn command(server: &Server, words: &[&str]) -> Command {
     let mut command = Command::new(binary("gravenctl"));
@@ -71,7 +69,7 @@ impl Drop for Running {
 
 #[test]
 fn a_lock_has_one_holder_and_is_released() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[]).expect("the member starts");
     let first = Running::start(&server, &["lock", "l"]);
     let key = first.line();
     assert!(key.starts_with("l/") && first.line().is_empty(), "{key}");
@@ -93,7 +91,7 @@ fn a_lock_has_one_holder_and_is_released() {
 
 #[test]
 fn losing_the_lock_terminates_its_command() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[]).expect("the member starts");
     let script = "trap 'echo told; exit 0' TERM; echo in; while kill -0 $PPID; do sleep 0.01; done";
     let words = ["lock", "l", "--ttl", "15", "--", "sh", "-c", script];
     let mut holder = Running::start(&server, &words);
@@ -112,7 +110,7 @@ fn losing_the_lock_terminates_its_command() {
 /// Keep-alives are ten seconds apart, so that no lease expires on a busy machine.
 #[test]
 fn streams_log_in_again_when_their_token_becomes_invalid() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = memory_dir();
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "secret").expect("a file");
     let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
@@ -127,7 +125,7 @@ fn streams_log_in_again_when_their_token_becomes_invalid() {
 
 /// Starts streams, then runs the command that invalidates their tokens.
 fn outlives_token(tokens: &str, starts_enabled: bool, invalidation: &[&str]) {
-    let server = Server::start(&[tokens, "--bcrypt-cost=4", LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[tokens, "--bcrypt-cost=4"]).expect("the member starts");
     let as_root = |words: &[&str]| {
         let mut command = command(&server, &[&["--user=root:secret"], words].concat());
         let mut child =
@@ -180,7 +178,7 @@ fn outlives_token(tokens: &str, starts_enabled: bool, invalidation: &[&str]) {
 
 #[test]
 fn observers_see_each_leader() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[]).expect("the member starts");
     let observer = Running::start(&server, &["elect", "-l", "e"]);
     for proposal in ["one", "two"] {
         let leader = Running::start(&server, &["elect", "e", proposal]);
@@ -196,10 +194,8 @@ fn observers_see_each_leader() {
 
 #[test]
 fn a_mirror_copies_existing_keys_and_later_changes() {
-    let (source, destination) = (
-        Server::start(&[LONG_TIMEOUTS]).expect("the member starts"),
-        Server::start(&[LONG_TIMEOUTS]).expect("the member starts"),
-    );
+    let (source, destination) =
+        (Server::start(&[]).expect("the member starts"), Server::start(&[]).expect("the member starts"));
     // More keys than fit into one page of a range, or into one txn.
     let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
     for part in script.collect::<Vec<_>>().chunks(100) {

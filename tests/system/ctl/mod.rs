@@ -9,9 +9,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{Server, binary};
-
-use crate::member::LONG_TIMEOUTS;
+use test_support::{Server, binary, memory_dir};
 
 /// gravenctl's default timeouts are too short for a busy machine.
 pub(crate) const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];
@@ -31,7 +29,7 @@ pub(crate) fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8])
 
 #[test]
 fn stores_files_and_scripts_of_any_encoding_correctly() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
+    let server = Server::start(&[]).expect("the member starts");
     let run = |words: &[&str], stdin: &[u8]| run(&binary("gravenctl"), &server, words, stdin);
     let value = |key: &str| run(&["get", key, "--print-value-only"], b"").0;
 
@@ -61,8 +59,8 @@ fn stores_files_and_scripts_of_any_encoding_correctly() {
 
 #[test]
 fn the_exit_code_reports_an_expired_lease() {
-    let server = Server::start(&[LONG_TIMEOUTS]).expect("the member starts");
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let server = Server::start(&[]).expect("the member starts");
+    let dir = memory_dir();
     let etcdctl = dir.path().join("etcdctl");
     std::os::unix::fs::symlink(binary("gravenctl"), &etcdctl).expect("a link");
     let gone = b"lease 0000000000000001 already expired\n".to_vec();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::binary;
+use test_support::{binary, memory_dir};
 use tls::testing::TestCa;
 
 use crate::member::{Member, graven};
@@ -53,7 +53,7 @@ fn certificates(dir: &Path) {
 
 #[test]
 fn both_sides_verify_certificates() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = memory_dir();
     let dir = dir.path();
     certificates(dir);
     let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
@@ -82,7 +82,7 @@ fn both_sides_verify_certificates() {
 /// Otherwise the holder of any certificate from a trusted CA could impersonate the server.
 #[test]
 fn s11_the_server_certificate_must_match_the_endpoint() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = memory_dir();
     let (dir, ca) = (dir.path(), TestCa::new());
     std::fs::write(dir.join("ours.pem"), ca.pem()).expect("a file");
     ca.identity_at("server", &["elsewhere.example", "127.0.0.9"]).write(dir, "server");
@@ -97,7 +97,7 @@ fn s11_the_server_certificate_must_match_the_endpoint() {
 /// Like etcdctl, gravenctl trusts an `--auto-tls` certificate that is given as the CA.
 #[test]
 fn trusts_an_auto_tls_certificate_given_as_the_ca() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = memory_dir();
     let (_member, address) = start(dir.path(), &["--auto-tls"]);
     for trust in [&["--cacert", "data/fixtures/client/cert.pem"][..], &["--insecure-skip-tls-verify"]] {
         let words = [&["--endpoints", &address, "put", "a", "1"][..], trust].concat();
@@ -109,7 +109,7 @@ fn trusts_an_auto_tls_certificate_given_as_the_ca() {
 /// A slower machine only makes fewer attempts.
 #[test]
 fn backs_off_when_the_member_rejects_its_handshake() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = memory_dir();
     certificates(dir.path());
     let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
     let (member, address) = start(dir.path(), &flags);

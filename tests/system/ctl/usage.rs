@@ -20,7 +20,6 @@ use tests::Clients;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
 use super::TIMEOUTS;
-use crate::member::LONG_TIMEOUTS;
 
 /// Makes every request slow.
 const ALL_SLOW: &str = "--warning-unary-request-duration=1ns";
@@ -100,7 +99,7 @@ async fn full_scan(clients: &mut Clients, compact: i64) -> BTreeMap<String, [u64
 
 #[tokio::test]
 async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
-    let mut server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let mut server = Server::start(&[]).unwrap();
     let mut compact = 1;
     for round in 0..4 {
         let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
@@ -137,7 +136,7 @@ async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
 
 #[tokio::test]
 async fn top_names_the_busy_prefix_the_stuck_watcher_and_the_phases_of_slow_requests() {
-    let server = Server::start(&[LONG_TIMEOUTS, ALL_SLOW]).unwrap();
+    let server = Server::start(&[ALL_SLOW]).unwrap();
     let mut stuck = Clients::connect(&server.endpoint()).await.unwrap();
     let mut unread = stuck.watch.watch(watch_all(0)).await.unwrap().into_inner();
     assert!(unread.message().await.unwrap().unwrap().created);
@@ -181,7 +180,7 @@ async fn top_names_the_busy_prefix_the_stuck_watcher_and_the_phases_of_slow_requ
 
 #[test]
 fn a_user_sees_only_readable_keys_and_no_clients() {
-    let server = Server::start(&[LONG_TIMEOUTS, ALL_SLOW, "--bcrypt-cost=4"]).unwrap();
+    let server = Server::start(&[ALL_SLOW, "--bcrypt-cost=4"]).unwrap();
     let setup = "put /app/a/1 x,put /app/b/1 x,put /app/secret/1 x,put /secret/1 x,user add root:r,user add ann:a,\
                  role add app,role grant-permission app read /app/a /app/c,user grant-role ann app,auth enable";
     setup.split(',').for_each(|line| drop(ctl(&server, line)));
@@ -207,7 +206,7 @@ fn a_user_sees_only_readable_keys_and_no_clients() {
 
 #[test]
 fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
-    let mut server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let mut server = Server::start(&[]).unwrap();
     let now = |server: &Server| number(&usage(server, "revisiontimes", &json!({}))["now_ms"]);
     // After a start, times are recorded only once a ReadIndex request has shown that the member is up to date.
     let wait_for_time = |server: &Server, revision: i64| {
@@ -253,7 +252,7 @@ fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
 
 #[test]
 fn rejects_invalid_requests_and_says_when_counting_is_off() {
-    let server = Server::start(&[LONG_TIMEOUTS, "--count-requests=false"]).unwrap();
+    let server = Server::start(&["--count-requests=false"]).unwrap();
     for (method, request, text) in [
         ("space", json!({"limit": 10_001}), "limit is 10001, and must be at most 10000"),
         ("space", json!({"separator": "YWI="}), "separator"),
@@ -282,7 +281,7 @@ fn rejects_invalid_requests_and_says_when_counting_is_off() {
 
 #[test]
 fn names_are_escaped_and_the_live_screen_restores_the_terminal() {
-    let server = Server::start(&[LONG_TIMEOUTS, ALL_SLOW]).unwrap();
+    let server = Server::start(&[ALL_SLOW]).unwrap();
     ctl(&server, "put /\x1b[2J\u{9b}\n/key value");
     for line in
         ["du /", "top --window 1h --count 2 --interval 100ms", "du / -w json", "top --window 1h -w json"]

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
-use cluster_tests::{Client, Cluster, eventually};
+use cluster_tests::{Client, Cluster, Plan, eventually};
 use test_support::http;
 
-use super::{Fixture, doctor, expect_first, graven, hammer};
+use super::{doctor, expect_first, hammer};
 
 /// Adds root and alice, whose passwords are their names. Returns root's client of member 0.
 pub(super) async fn enable_authentication(cluster: &Cluster) -> Result<Client> {
@@ -28,55 +28,75 @@ pub(super) async fn enable_authentication(cluster: &Cluster) -> Result<Client> {
 }
 
 #[tokio::test]
-async fn only_root_sees_clients_and_prefixes() -> Result<()> {
-    let fixture = Fixture::start(graven(3).flags(&["--bcrypt-cost=4"])).await?;
-    let cluster = &fixture.cluster;
-    hammer(&enable_authentication(cluster).await?).await?;
-    expect_first(cluster, &[1], &["--user=root:root"], "hammering-reader", &["root at 127.0.0.1", "/pods"])
-        .await?;
-    expect_first(cluster, &[1], &["--user=alice:alice"], "hammering-reader", &["A client reads"]).await?;
-
-    // The member itself hides them, also in the facts. In base64, "/po" is "L3Bv".
-    for (user, sees_names) in [("root", true), ("alice", false)] {
-        let client = eventually("a login", async || cluster[1].client().login(user, user).await).await?;
-        let token = client.token().context("no token")?.to_owned();
-        let body = eventually("the member names the reader", async || {
-            let (endpoint, token) = (cluster[1].endpoint(), token.clone());
-            let call = move || {
-                http::call(endpoint, "POST", "/v3/graven/doctor/diagnose", &[("Authorization", &token)], "{}")
-            };
-            let body = tokio::task::spawn_blocking(call).await??.body;
-            ensure!(body.contains("hammering-reader"), "{body}");
-            Ok(body)
-        })
-        .await?;
-        assert_eq!(["root at", "/pods", "L3Bv"].map(|name| body.contains(name)), [sees_names; 3], "{body}");
-    }
-    // A login needs a leader.
-    eventually("a wrong password is rejected", async || {
-        let output = doctor(cluster, &[1], &["--user=alice:wrong", "--command-timeout=2m"]).await?;
-        ensure!(output.code == 3 && output.stderr.contains("authentication failed"), "{output:?}");
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
 async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() -> Result<()> {
-    let mut fixture = Fixture::start(graven(3).flags(&["--bcrypt-cost=4"])).await?;
-    let cluster = &mut fixture.cluster;
+    let mut cluster = Plan::of(3).real_timers().flags(&["--bcrypt-cost=4"]).start().await?;
     let token =
-        format!("--auth-jwt-token={}", enable_authentication(cluster).await?.token().context("no token")?);
+        format!("--auth-jwt-token={}", enable_authentication(&cluster).await?.token().context("no token")?);
     eventually("an anonymous caller gets no verdict", async || {
-        let output = doctor(cluster, &[0, 1, 2], &["--sample=0"]).await?;
+        let output = doctor(&cluster, &[0, 1, 2], &["--sample=0"]).await?;
         ensure!(output.code == 3 && output.stdout.contains("NOTE metrics-only"), "{output:?}");
         Ok(())
     })
     .await?;
     cluster[1..].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(cluster, &[0], &[&token], "no-quorum", &["reconnect m1, m2"]).await?;
+    expect_first(&cluster, &[0], &[&token], "no-quorum", &["reconnect m1, m2"]).await?;
     let flags = ["--user=root:root", "--sample=0", "--command-timeout=2s"];
-    let report = expect_first(cluster, &[0], &flags, "no-quorum", &["1 of 3 voters"]).await?;
+    let report = expect_first(&cluster, &[0], &flags, "no-quorum", &["1 of 3 voters"]).await?;
     assert!(report["findings"].to_string().contains("the login"), "{report:#}");
     Ok(())
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn only_root_sees_clients_and_prefixes() -> Result<()> {
+        let cluster = Plan::of(3).flags(&["--bcrypt-cost=4"]).start().await?;
+        hammer(&enable_authentication(&cluster).await?).await?;
+        expect_first(
+            &cluster,
+            &[1],
+            &["--user=root:root"],
+            "hammering-reader",
+            &["root at 127.0.0.1", "/pods"],
+        )
+        .await?;
+        expect_first(&cluster, &[1], &["--user=alice:alice"], "hammering-reader", &["A client reads"])
+            .await?;
+
+        // The member itself hides them, also in the facts. In base64, "/po" is "L3Bv".
+        for (user, sees_names) in [("root", true), ("alice", false)] {
+            let client = eventually("a login", async || cluster[1].client().login(user, user).await).await?;
+            let token = client.token().context("no token")?.to_owned();
+            let body = eventually("the member names the reader", async || {
+                let (endpoint, token) = (cluster[1].endpoint(), token.clone());
+                let call = move || {
+                    http::call(
+                        endpoint,
+                        "POST",
+                        "/v3/graven/doctor/diagnose",
+                        &[("Authorization", &token)],
+                        "{}",
+                    )
+                };
+                let body = tokio::task::spawn_blocking(call).await??.body;
+                ensure!(body.contains("hammering-reader"), "{body}");
+                Ok(body)
+            })
+            .await?;
+            assert_eq!(
+                ["root at", "/pods", "L3Bv"].map(|name| body.contains(name)),
+                [sees_names; 3],
+                "{body}"
+            );
+        }
+        // A login needs a leader.
+        eventually("a wrong password is rejected", async || {
+            let output = doctor(&cluster, &[1], &["--user=alice:wrong", "--command-timeout=2m"]).await?;
+            ensure!(output.code == 3 && output.stderr.contains("authentication failed"), "{output:?}");
+            Ok(())
+        })
+        .await
+    }
 }

@@ -7,7 +7,7 @@ use cluster_tests::{Plan, Role};
 use test_support::server_binary;
 
 use super::access::enable_authentication;
-use super::{Fixture, expect_first, expect_none, fill, repeat};
+use super::{expect_first, expect_none, fill, repeat};
 
 const SAMPLE: &str = "--sample=1s";
 const MIGRATION: [&str; 2] = ["--before-migration", "--sample=0"];
@@ -23,25 +23,24 @@ fn program(name: &str) -> Result<PathBuf> {
 async fn each_version_from_health_to_no_quorum() -> Result<()> {
     for name in ["etcd", "etcd-3.6.17", "etcd-3.5.36"] {
         let etcd = program(name)?;
-        let mut fixture =
-            Fixture::start(Plan::mix(&[&*etcd; 3]).flags(&["--quota-backend-bytes=8000000"])).await?;
-        let cluster = &mut fixture.cluster;
+        let mut cluster =
+            Plan::mix(&[&*etcd; 3]).real_timers().flags(&["--quota-backend-bytes=8000000"]).start().await?;
         repeat(&cluster[0].client(), 20, async |client, round| {
             client.put(&format!("/app/{round}"), "v").await
         });
-        let report = expect_none(cluster, &[0], &[SAMPLE]).await?;
+        let report = expect_none(&cluster, &[0], &[SAMPLE]).await?;
         for member in report["members"].as_array().context("no members")? {
             let facts = &member["facts"];
             assert!(facts["graven_version"].is_null() && facts["sync_p50_us"].is_u64(), "{name}: {report:#}");
         }
         cluster[2].kill()?;
-        expect_first(cluster, &[0], &[SAMPLE], "member-down", &["m2: "]).await?;
+        expect_first(&cluster, &[0], &[SAMPLE], "member-down", &["m2: "]).await?;
         repeat(&cluster[0].client(), 100, async |client, _| {
             client.put("/large", &"x".repeat(1_000_000)).await
         });
-        expect_first(cluster, &[0], &[SAMPLE], "quota-exceeded", &["NOSPACE"]).await?;
+        expect_first(&cluster, &[0], &[SAMPLE], "quota-exceeded", &["NOSPACE"]).await?;
         cluster[1].kill()?;
-        expect_first(cluster, &[0], &[SAMPLE], "no-quorum", &["reconnect m1, m2"]).await?;
+        expect_first(&cluster, &[0], &[SAMPLE], "no-quorum", &["reconnect m1, m2"]).await?;
     }
     Ok(())
 }
@@ -49,12 +48,11 @@ async fn each_version_from_health_to_no_quorum() -> Result<()> {
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn with_authentication_and_without_a_quorum() -> Result<()> {
-    let mut fixture = Fixture::start(Plan::mix(&[&*program("etcd")?; 3])).await?;
-    let cluster = &mut fixture.cluster;
-    enable_authentication(cluster).await?;
-    expect_none(cluster, &[0], &[SAMPLE, "--user=root:root"]).await?;
+    let mut cluster = Plan::mix(&[&*program("etcd")?; 3]).real_timers().start().await?;
+    enable_authentication(&cluster).await?;
+    expect_none(&cluster, &[0], &[SAMPLE, "--user=root:root"]).await?;
     cluster[1..].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(cluster, &[0], &[SAMPLE, "--user=root:root"], "no-quorum", &["1 of 3 voters"])
+    expect_first(&cluster, &[0], &[SAMPLE, "--user=root:root"], "no-quorum", &["1 of 3 voters"])
         .await
         .map(drop)
 }
@@ -63,12 +61,11 @@ async fn with_authentication_and_without_a_quorum() -> Result<()> {
 #[ignore = "tests/doctor/run"]
 async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
     let etcd = program("etcd")?;
-    let fixture = Fixture::start(Plan::mix(&[&etcd, &etcd, server_binary()])).await?;
-    fill(&fixture.cluster[0].client(), "/app/", 10, 10).await?;
+    let cluster = Plan::mix(&[&etcd, &etcd, server_binary()]).real_timers().start().await?;
+    fill(&cluster[0].client(), "/app/", 10, 10).await?;
     for asked in [0, 2] {
         let report =
-            expect_first(&fixture.cluster, &[asked], &[SAMPLE], "versions-differ", &["etcd 3.7", "Graven"])
-                .await?;
+            expect_first(&cluster, &[asked], &[SAMPLE], "versions-differ", &["etcd 3.7", "Graven"]).await?;
         assert!(report["findings"][1].is_null(), "{report:#}");
     }
     Ok(())
@@ -90,9 +87,9 @@ async fn obstacles_to_a_migration() -> Result<()> {
         ("etcd", "--max-request-bytes=100000000", "migration-flag", "63 MiB"),
         ("etcd", "--unsafe-no-fsync=true", "migration-flag", "--unsafe-no-fsync"),
     ] {
-        let fixture = Fixture::start(Plan::mix(&[&program(name)?]).flags(&[flag])).await?;
-        expect_first(&fixture.cluster, &[0], &MIGRATION, code, &[text]).await?;
-        expect_none(&fixture.cluster, &[0], &[SAMPLE]).await?;
+        let cluster = Plan::mix(&[&program(name)?]).real_timers().flags(&[flag]).start().await?;
+        expect_first(&cluster, &[0], &MIGRATION, code, &[text]).await?;
+        expect_none(&cluster, &[0], &[SAMPLE]).await?;
     }
     Ok(())
 }
@@ -101,15 +98,14 @@ async fn obstacles_to_a_migration() -> Result<()> {
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn graven_joins_exactly_the_clusters_without_an_obstacle() -> Result<()> {
-    let mut current = Fixture::start(Plan::mix(&[&program("etcd")?])).await?;
-    expect_none(&current.cluster, &[0], &MIGRATION).await?;
-    let learner = current.cluster.add(server_binary(), Role::Learner).await?;
-    current.cluster[learner].set_flag(&format!("--data-dir={}/learner", current.memory.path().display()));
-    current.cluster.start().await?;
-    expect_first(&current.cluster, &[learner], &MIGRATION, "migration-learner", &["m1: "]).await?;
+    let mut current = Plan::mix(&[&program("etcd")?]).real_timers().start().await?;
+    expect_none(&current, &[0], &MIGRATION).await?;
+    let learner = current.add(server_binary(), Role::Learner).await?;
+    current.start().await?;
+    expect_first(&current, &[learner], &MIGRATION, "migration-learner", &["m1: "]).await?;
 
-    let mut outdated = Fixture::start(Plan::mix(&[&program("etcd-3.5.1")?])).await?;
-    expect_first(&outdated.cluster, &[0], &MIGRATION, "migration-etcd-outdated", &[]).await?;
-    ensure!(outdated.cluster.join(server_binary(), Role::Learner).await.is_err());
-    outdated.cluster[1].logs("outdated etcd members").await
+    let mut outdated = Plan::mix(&[&program("etcd-3.5.1")?]).real_timers().start().await?;
+    expect_first(&outdated, &[0], &MIGRATION, "migration-etcd-outdated", &[]).await?;
+    ensure!(outdated.join(server_binary(), Role::Learner).await.is_err());
+    outdated[1].logs("outdated etcd members").await
 }

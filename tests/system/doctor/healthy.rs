@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{AlarmRequest, CompactionRequest, RangeRequest, WatchCreateRequest, WatchRequest};
-use cluster_tests::{Cluster, eventually};
+use cluster_tests::{Cluster, Plan, eventually};
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
-use super::{Fixture, doctor, graven, repeat};
+use super::{doctor, repeat};
 
 /// On each member: writers, readers, a list now and then, and a watcher. One client compacts, as Kubernetes does.
 fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
@@ -60,57 +60,60 @@ async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
     Ok(runs)
 }
 
-/// A machine that is busy enough causes real elections, so the test may start over.
-#[tokio::test]
-async fn a_cluster_under_load_has_no_findings() -> Result<()> {
-    let fixture = Fixture::start(graven(3)).await?;
-    start_load(&fixture.cluster, 2, 20);
-    eventually("no findings for longer than any rule waits", async || {
-        stays_quiet(&fixture.cluster, Duration::from_secs(7)).await
-    })
-    .await?;
-
-    // The canary: the same check fails on a finding.
-    let cluster = &fixture.cluster;
-    let alarm = AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 1 };
-    eventually("an alarm", async || Ok(cluster[0].client().maintenance().alarm(alarm).await?)).await?;
-    ensure!(stays_quiet(cluster, Duration::from_secs(7)).await.is_err());
-    Ok(())
-}
-
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn a_minute_under_full_load_has_no_findings() -> Result<()> {
-    let fixture = Fixture::start(graven(3)).await?;
-    start_load(&fixture.cluster, 8, 0);
+    let cluster = Plan::of(3).start().await?;
+    start_load(&cluster, 8, 0);
     // Until history is first compacted, its growth looks like that of a runaway writer.
     tokio::time::sleep(Duration::from_secs(15)).await;
-    let runs = stays_quiet(&fixture.cluster, Duration::from_secs(60)).await?;
-    println!("no findings in {runs} runs\n{}", doctor(&fixture.cluster, &[0], &[]).await?.stdout);
-    println!("{} writes", fixture.cluster.put("last", "").await?);
+    let runs = stays_quiet(&cluster, Duration::from_secs(60)).await?;
+    println!("no findings in {runs} runs\n{}", doctor(&cluster, &[0], &[]).await?.stdout);
+    println!("{} writes", cluster.put("last", "").await?);
     Ok(())
 }
 
 #[tokio::test]
 async fn control_characters_are_escaped_and_bad_flags_rejected() -> Result<()> {
     const NAME: &str = "a\u{1b}[2J\u{9b}\u{7}b";
-    let mut fixture = Fixture::prepare(graven(1))?;
-    let cluster = &mut fixture.cluster;
+    let mut cluster = Plan::of(1).prepare()?;
     let list = format!("--initial-cluster={NAME}={}", cluster[0].peer_url());
     [list, format!("--name={NAME}")].iter().for_each(|flag| cluster[0].set_flag(flag));
     cluster.start().await?;
     let alarm = AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 2 };
     cluster[0].client().maintenance().alarm(alarm).await?;
     for format in ["-w=simple", "-w=json"] {
-        let output = doctor(cluster, &[0], &[format, "--command-timeout=2m"]).await?;
+        let output = doctor(&cluster, &[0], &[format, "--command-timeout=2m"]).await?;
         assert!(output.code == 2 && output.stdout.contains("data-corrupt"), "{output:?}");
         // In the table and in the finding.
         assert!(output.stdout.matches("[2J").count() >= 2, "{output:?}");
         assert!(!output.stdout.contains(|letter: char| letter.is_control() && letter != '\n'), "{output:?}");
     }
     for (flag, code) in [("-w=fields", 4), ("--sample=-1s", 128), ("--unknown", 128), ("word", 128)] {
-        let output = doctor(cluster, &[0], &[flag]).await?;
+        let output = doctor(&cluster, &[0], &[flag]).await?;
         assert_eq!((output.code, output.stdout.as_str()), (code, ""), "{flag}: {output:?}");
     }
     Ok(())
+}
+
+mod timed {
+    use super::*;
+
+    /// A machine that is busy enough causes real elections, so the test may start over.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_cluster_under_load_has_no_findings() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        start_load(&cluster, 2, 20);
+        eventually("no findings for longer than any rule waits", async || {
+            stays_quiet(&cluster, Duration::from_secs(7)).await
+        })
+        .await?;
+
+        // The canary: the same check fails on a finding.
+        let alarm = AlarmRequest { action: 1, member_id: cluster[0].id().await?, alarm: 1 };
+        eventually("an alarm", async || Ok(cluster[0].client().maintenance().alarm(alarm).await?)).await?;
+        ensure!(stays_quiet(&cluster, Duration::from_secs(7)).await.is_err());
+        Ok(())
+    }
 }

@@ -12,36 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::RangeRequest;
-use cluster_tests::{Client, Cluster, Plan, eventually};
+use cluster_tests::{Client, Cluster, eventually};
 use serde_json::Value;
-use tempfile::TempDir;
-use test_support::{binary, memory_dir};
-
-/// A cluster whose data is in memory, so that the machine's own disk causes no finding.
-struct Fixture {
-    cluster: Cluster,
-    memory: TempDir,
-}
-
-impl Fixture {
-    fn prepare(plan: Plan) -> Result<Fixture> {
-        let (mut cluster, memory) = (plan.prepare()?, memory_dir());
-        for member in cluster.iter_mut() {
-            member.set_flag(&format!("--data-dir={}", memory.path().join(member.name()).display()));
-        }
-        Ok(Fixture { cluster, memory })
-    }
-
-    async fn start(plan: Plan) -> Result<Fixture> {
-        let mut fixture = Fixture::prepare(plan)?;
-        fixture.cluster.start().await?;
-        Ok(fixture)
-    }
-}
-
-fn graven(members: usize) -> Plan {
-    Plan::of(members).flags(&["--wal-segment-bytes=4194304"])
-}
+use test_support::binary;
 
 #[derive(Debug)]
 struct Output {

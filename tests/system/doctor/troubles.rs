@@ -10,54 +10,44 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
-use cluster_tests::{Role, eventually};
+use cluster_tests::{Cluster, Plan, Role, eventually};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use test_support::{Port, Process, binary, server_binary};
 use tls::testing::TestCa;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
-use super::{Fixture, expect_first, expect_none, fill, graven, hammer, repeat};
+use super::{expect_first, expect_none, fill, hammer, repeat};
 
 const QUOTA_OF_8_MB: &str = "--quota-backend-bytes=8000000";
 
 /// Small writes to a few keys, which are no trouble.
-fn background_load(fixture: &Fixture, member: usize) {
+fn background_load(cluster: &Cluster, member: usize) {
     let put =
         async |client: cluster_tests::Client, round| client.put(&format!("/app/{}", round % 50), "v").await;
-    repeat(&fixture.cluster[member].client(), 20, put);
-}
-
-#[tokio::test]
-async fn runaway_writer() -> Result<()> {
-    let fixture = Fixture::start(graven(3).flags(&["--quota-backend-bytes=40000000"])).await?;
-    background_load(&fixture, 0);
-    repeat(&fixture.cluster[1].client(), 20, async |client, round| {
-        client.put(&format!("/events/{round}"), &"x".repeat(20_000)).await
-    });
-    expect_first(&fixture.cluster, &[0], &[], "runaway-writer", &["127.0.0.1", "\"/events/"]).await.map(drop)
+    repeat(&cluster[member].client(), 20, put);
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn hammering_reader() -> Result<()> {
-    let fixture = Fixture::start(graven(3)).await?;
-    background_load(&fixture, 0);
-    hammer(&fixture.cluster[2].client()).await?;
-    expect_first(&fixture.cluster, &[0], &[], "hammering-reader", &["127.0.0.1", "\"/pods"]).await.map(drop)
+    let cluster = Plan::of(3).start().await?;
+    background_load(&cluster, 0);
+    hammer(&cluster[2].client()).await?;
+    expect_first(&cluster, &[0], &[], "hammering-reader", &["127.0.0.1", "\"/pods"]).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn stuck_watcher() -> Result<()> {
-    let fixture = Fixture::start(graven(3)).await?;
+    let cluster = Plan::of(3).start().await?;
     let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-    let mut events = fixture.cluster[1].client().watch().watch(requests).await?.into_inner();
+    let mut events = cluster[1].client().watch().watch(requests).await?.into_inner();
     events.message().await?;
-    fill(&fixture.cluster[0].client(), "/large/", 40, 500_000).await?;
-    background_load(&fixture, 0);
-    expect_first(&fixture.cluster, &[0], &[], "stuck-watcher", &["m1: ", "127.0.0.1"]).await.map(drop)
+    fill(&cluster[0].client(), "/large/", 40, 500_000).await?;
+    background_load(&cluster, 0);
+    expect_first(&cluster, &[0], &[], "stuck-watcher", &["m1: ", "127.0.0.1"]).await.map(drop)
 }
 
 /// `graven-layer` below a member's data directory. Drop the member first.
@@ -77,13 +67,13 @@ impl FaultyDisk {
     }
 
     /// Starts a cluster whose member 2 uses this disk, and changes a setting of the disk.
-    async fn start_cluster(&self, setting: &str) -> Result<Fixture> {
-        let mut fixture = Fixture::prepare(graven(3))?;
-        fixture.cluster[2].set_flag(&format!("--data-dir={}/mounted/data", self.dir.path().display()));
-        fixture.cluster.start().await?;
+    async fn start_cluster(&self, setting: &str) -> Result<Cluster> {
+        let mut cluster = Plan::of(3).real_timers().prepare()?;
+        cluster[2].set_flag(&format!("--data-dir={}/mounted/data", self.dir.path().display()));
+        cluster.start().await?;
         fs::write(self.dir.path().join("mounted/.layer"), setting)?;
-        background_load(&fixture, 0);
-        Ok(fixture)
+        background_load(&cluster, 0);
+        Ok(cluster)
     }
 }
 
@@ -97,8 +87,8 @@ impl Drop for FaultyDisk {
 #[ignore = "tests/doctor/run"]
 async fn slow_disk() -> Result<()> {
     let disk = FaultyDisk::mount()?;
-    let fixture = disk.start_cluster("sync-latency 20ms").await?;
-    expect_first(&fixture.cluster, &[0], &[], "disk-slow", &["m2: "]).await.map(drop)
+    let cluster = disk.start_cluster("sync-latency 20ms").await?;
+    expect_first(&cluster, &[0], &[], "disk-slow", &["m2: "]).await.map(drop)
 }
 
 /// The member with the stalled disk is the only endpoint.
@@ -106,8 +96,8 @@ async fn slow_disk() -> Result<()> {
 #[ignore = "tests/doctor/run"]
 async fn stalled_disk() -> Result<()> {
     let disk = FaultyDisk::mount()?;
-    let fixture = disk.start_cluster("stall 20s/21s").await?;
-    expect_first(&fixture.cluster, &[2], &[], "disk-stalled", &["m2: ", "has hung"]).await.map(drop)
+    let cluster = disk.start_cluster("stall 20s/21s").await?;
+    expect_first(&cluster, &[2], &[], "disk-stalled", &["m2: ", "has hung"]).await.map(drop)
 }
 
 struct SmallDisk(PathBuf);
@@ -130,73 +120,71 @@ impl Drop for SmallDisk {
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn full_disk() -> Result<()> {
-    let mut fixture = Fixture::prepare(graven(3))?;
-    let disk = SmallDisk::mount(&fixture.cluster[2].dir())?;
-    fixture.cluster[2].set_flag(&format!("--data-dir={}/data", disk.0.display()));
-    fixture.cluster.start().await?;
+    let mut cluster = Plan::of(3).prepare()?;
+    let disk = SmallDisk::mount(&cluster[2].dir())?;
+    cluster[2].set_flag(&format!("--data-dir={}/data", disk.0.display()));
+    cluster.start().await?;
     let mut other = fs::File::create(disk.0.join("other"))?;
     ensure!(other.write_all(&vec![1; 64 << 20]).is_err(), "the disk is not full");
-    fill(&fixture.cluster[0].client(), "/app/", 3, 100_000).await?;
-    expect_first(&fixture.cluster, &[0], &[], "disk-full", &["m2: "]).await.map(drop)
+    fill(&cluster[0].client(), "/app/", 3, 100_000).await?;
+    expect_first(&cluster, &[0], &[], "disk-full", &["m2: "]).await.map(drop)
 }
 
 #[tokio::test]
 async fn quota_near() -> Result<()> {
-    let fixture = Fixture::start(graven(1).flags(&[QUOTA_OF_8_MB])).await?;
-    fill(&fixture.cluster[0].client(), "/app/", 14, 500_000).await?;
-    expect_first(&fixture.cluster, &[0], &[], "quota-near", &["of its quota of 8.0 MB"]).await.map(drop)
+    let cluster = Plan::of(1).flags(&[QUOTA_OF_8_MB]).start().await?;
+    fill(&cluster[0].client(), "/app/", 14, 500_000).await?;
+    expect_first(&cluster, &[0], &[], "quota-near", &["of its quota of 8.0 MB"]).await.map(drop)
 }
 
 #[tokio::test]
 async fn quota_exceeded() -> Result<()> {
-    let fixture = Fixture::start(graven(1).flags(&[QUOTA_OF_8_MB])).await?;
-    let client = fixture.cluster[0].client();
+    let cluster = Plan::of(1).flags(&[QUOTA_OF_8_MB]).start().await?;
+    let client = cluster[0].client();
     fill(&client, "/app/", 15, 500_000).await?;
     ensure!(client.put("/app/last", &"x".repeat(1_000_000)).await.is_err());
-    expect_first(&fixture.cluster, &[0], &[], "quota-exceeded", &["NOSPACE", "alarm disarm"]).await.map(drop)
+    expect_first(&cluster, &[0], &[], "quota-exceeded", &["NOSPACE", "alarm disarm"]).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn no_compaction() -> Result<()> {
-    let fixture = Fixture::start(graven(3).flags(&[QUOTA_OF_8_MB])).await?;
+    let cluster = Plan::of(3).flags(&[QUOTA_OF_8_MB]).start().await?;
     for _ in 0..40 {
-        fill(&fixture.cluster[0].client(), "/app/", 5, 10_000).await?;
+        fill(&cluster[0].client(), "/app/", 5, 10_000).await?;
     }
-    expect_first(&fixture.cluster, &[0], &[], "no-compaction", &["never compacted", "of 5 keys"])
-        .await
-        .map(drop)
+    expect_first(&cluster, &[0], &[], "no-compaction", &["never compacted", "of 5 keys"]).await.map(drop)
 }
 
 #[tokio::test]
 async fn expiring_certificate() -> Result<()> {
-    let (mut fixture, ca) = (Fixture::prepare(graven(3).peer_tls())?, TestCa::new());
-    let dir = fixture.cluster.dir().to_owned();
+    let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
+    let dir = cluster.dir().to_owned();
     fs::write(dir.join("ca.crt"), ca.pem())?;
     ca.identity("peer").write(&dir, "peer");
     let expiry = SystemTime::now() + Duration::from_hours(3 * 24);
     ca.identity_with("old", |params| params.not_after = expiry.into()).write(&dir, "old");
-    fixture.cluster[1].set_flag(&format!("--peer-cert-file={}/old.crt", dir.display()));
-    fixture.cluster[1].set_flag(&format!("--peer-key-file={}/old.key", dir.display()));
-    fixture.cluster.start().await?;
+    cluster[1].set_flag(&format!("--peer-cert-file={}/old.crt", dir.display()));
+    cluster[1].set_flag(&format!("--peer-key-file={}/old.key", dir.display()));
+    cluster.start().await?;
     let texts = ["m1: the certificate \"old\"", "old.crt expires in 3 days"];
-    expect_first(&fixture.cluster, &[0], &[], "certificate-expiring", &texts).await.map(drop)
+    expect_first(&cluster, &[0], &[], "certificate-expiring", &texts).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn clock_drift() -> Result<()> {
-    let mut fixture = Fixture::prepare(graven(3))?;
+    let mut cluster = Plan::of(3).prepare()?;
     let library = std::env::var("GRAVEN_FAKETIME").context("GRAVEN_FAKETIME must name libfaketimeMT.so.1")?;
     let variables = [("LD_PRELOAD", &*library), ("FAKETIME", "+30"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     // A static program loads no library.
     if let Some(program) = std::env::var_os("GRAVEN_FAKETIME_PROGRAM") {
-        fixture.cluster[1].program = program.into();
+        cluster[1].program = program.into();
     }
-    fixture.cluster[1].environment = variables.map(|(name, value)| (name.into(), value.into())).into();
-    fixture.cluster.start().await?;
+    cluster[1].environment = variables.map(|(name, value)| (name.into(), value.into())).into();
+    cluster.start().await?;
     let report = expect_first(
-        &fixture.cluster,
+        &cluster,
         &[0],
         &[],
         "clock-drift",
@@ -210,8 +198,7 @@ async fn clock_drift() -> Result<()> {
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn wrong_peer_url() -> Result<()> {
-    let (fixture, unused) = (Fixture::start(graven(3)).await?, Port::reserve()?);
-    let cluster = &fixture.cluster;
+    let (cluster, unused) = (Plan::of(3).real_timers().start().await?, Port::reserve()?);
     let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
     let request = MemberUpdateRequest { id: cluster[follower].id().await?, peer_urls: vec![wrong.clone()] };
     let update = async || {
@@ -219,34 +206,32 @@ async fn wrong_peer_url() -> Result<()> {
     };
     eventually("the member list changes", update).await?;
     let remedy = format!("member update {:x} --peer-urls {}", request.id, cluster[follower].peer_url());
-    expect_first(cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy])
+    expect_first(&cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy])
         .await
         .map(drop)
 }
 
 #[tokio::test]
 async fn stopped_follower() -> Result<()> {
-    let mut fixture = Fixture::start(graven(3)).await?;
-    let cluster = &mut fixture.cluster;
+    let mut cluster = Plan::of(3).start().await?;
     let follower = cluster.follower().await?;
     let texts = [&format!("m{follower}: the member is stopped"), "One more failure loses the quorum"];
     cluster[follower].pause()?;
-    expect_first(cluster, &cluster.up()[..1], &[], "member-down", &texts).await?;
+    expect_first(&cluster, &cluster.up()[..1], &[], "member-down", &texts).await?;
     cluster[follower].kill()?;
-    let report = expect_first(cluster, &[follower, cluster.up()[0]], &[], "member-down", &texts).await?;
+    let report = expect_first(&cluster, &[follower, cluster.up()[0]], &[], "member-down", &texts).await?;
     assert!(report["members"][follower]["facts"].is_null());
     cluster.start().await?;
-    expect_none(cluster, &[follower], &[]).await.map(drop)
+    expect_none(&cluster, &[follower], &[]).await.map(drop)
 }
 
 #[tokio::test]
 async fn no_quorum() -> Result<()> {
-    let mut fixture = Fixture::start(graven(3)).await?;
-    fixture.cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(&fixture.cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"])
-        .await?;
-    fixture.cluster[2].kill()?;
-    expect_first(&fixture.cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
+    let mut cluster = Plan::of(3).real_timers().start().await?;
+    cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
+    expect_first(&cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"]).await?;
+    cluster[2].kill()?;
+    expect_first(&cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
 }
 
 #[tokio::test]
@@ -256,10 +241,10 @@ async fn stale_backup() -> Result<()> {
     let backup = dir.path().join("backup");
     fs::create_dir(&backup)?;
     let url = format!("--backup-url={}", backup.display());
-    let fixture = Fixture::start(graven(3).flags(&[&url, "--backup-max-lag=1s"])).await?;
-    background_load(&fixture, 0);
+    let cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
+    background_load(&cluster, 0);
     eventually("the backup has a state", async || {
-        let report = expect_none(&fixture.cluster, &[0], &[]).await?;
+        let report = expect_none(&cluster, &[0], &[]).await?;
         report["members"][0]["facts"]["backup_age_ms"].as_u64().context("not yet")
     })
     .await?;
@@ -270,17 +255,16 @@ async fn stale_backup() -> Result<()> {
             break;
         }
     }
-    expect_first(&fixture.cluster, &[0], &[], "backup-stale", &["--backup-url"]).await.map(drop)
+    expect_first(&cluster, &[0], &[], "backup-stale", &["--backup-url"]).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn network_partition() -> Result<()> {
-    let fixture = Fixture::start(graven(3).proxied()).await?;
-    fixture.cluster.network().isolate(&[2]);
+    let cluster = Plan::of(3).real_timers().proxied().start().await?;
+    cluster.network().isolate(&[2]);
     for asked in [0, 2] {
-        expect_first(&fixture.cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"])
-            .await?;
+        expect_first(&cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"]).await?;
     }
     Ok(())
 }
@@ -288,8 +272,7 @@ async fn network_partition() -> Result<()> {
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn leader_that_keeps_changing() -> Result<()> {
-    let mut fixture = Fixture::start(graven(3)).await?;
-    let cluster = &mut fixture.cluster;
+    let mut cluster = Plan::of(3).real_timers().start().await?;
     for _ in 0..6 {
         let leader = cluster.leader().await?;
         cluster[leader].pause()?;
@@ -297,43 +280,58 @@ async fn leader_that_keeps_changing() -> Result<()> {
         cluster[leader].resume()?;
         cluster.converged().await?;
     }
-    expect_first(cluster, &[0], &[], "leader-changes", &["--election-timeout"]).await.map(drop)
+    expect_first(&cluster, &[0], &[], "leader-changes", &["--election-timeout"]).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn member_that_was_added_and_never_started() -> Result<()> {
-    let mut fixture = Fixture::start(graven(3)).await?;
-    let new = fixture.cluster.add(server_binary(), Role::Voter).await?;
-    let texts = [&fixture.cluster[new].peer_url(), "One more failure", "member remove"];
-    expect_first(&fixture.cluster, &[0], &[], "member-not-started", &texts).await.map(drop)
+    let mut cluster = Plan::of(3).start().await?;
+    let new = cluster.add(server_binary(), Role::Voter).await?;
+    let texts = [&cluster[new].peer_url(), "One more failure", "member remove"];
+    expect_first(&cluster, &[0], &[], "member-not-started", &texts).await.map(drop)
 }
 
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn client_that_leaks_connections() -> Result<()> {
-    let fixture = Fixture::start(graven(3)).await?;
-    let pid = fixture.cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let cluster = Plan::of(3).start().await?;
+    let pid = cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     prlimit(
         Some(pid.context("not running")?),
         Resource::Nofile,
         Rlimit { current: Some(500), maximum: Some(500) },
     )?;
     let connect = |_| {
-        let mut stream = TcpStream::connect(fixture.cluster[1].endpoint())?;
+        let mut stream = TcpStream::connect(cluster[1].endpoint())?;
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").map(|()| stream)
     };
     let _leaked: Vec<_> = (0..400).map(connect).collect::<std::io::Result<_>>()?;
-    expect_first(&fixture.cluster, &[0], &[], "too-many-connections", &["m1: ", "of 500"]).await.map(drop)
+    expect_first(&cluster, &[0], &[], "too-many-connections", &["m1: ", "of 500"]).await.map(drop)
 }
 
 /// A member with an empty disk was started without the list of its peers.
 #[tokio::test]
 async fn endpoints_of_two_clusters() -> Result<()> {
-    let mut fixture = Fixture::prepare(graven(3))?;
-    let own = format!("--initial-cluster={}", fixture.cluster.initial_cluster([0]));
-    fixture.cluster[0].set_flag(&own);
-    fixture.cluster.start().await?;
-    let text = format!("The endpoint {} belongs to another cluster", fixture.cluster[0].endpoint());
-    expect_first(&fixture.cluster, &[0, 1, 2], &[], "two-clusters", &[&text]).await.map(drop)
+    let mut cluster = Plan::of(3).prepare()?;
+    let own = format!("--initial-cluster={}", cluster.initial_cluster([0]));
+    cluster[0].set_flag(&own);
+    cluster.start().await?;
+    let text = format!("The endpoint {} belongs to another cluster", cluster[0].endpoint());
+    expect_first(&cluster, &[0, 1, 2], &[], "two-clusters", &[&text]).await.map(drop)
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn runaway_writer() -> Result<()> {
+        let cluster = Plan::of(3).flags(&["--quota-backend-bytes=40000000"]).start().await?;
+        background_load(&cluster, 0);
+        repeat(&cluster[1].client(), 20, async |client, round| {
+            client.put(&format!("/events/{round}"), &"x".repeat(20_000)).await
+        });
+        expect_first(&cluster, &[0], &[], "runaway-writer", &["127.0.0.1", "\"/events/"]).await.map(drop)
+    }
 }

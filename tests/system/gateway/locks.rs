@@ -12,11 +12,9 @@ use tests::{Clients, connect};
 use tokio::time::timeout;
 use tonic::{Code, Request};
 
-use crate::member::LONG_TIMEOUTS;
-
 /// Starts a server with leases 1 to 3.
 async fn start() -> (Server, Clients, LockClient<tonic::transport::Channel>) {
-    let server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let server = Server::start(&[]).unwrap();
     let channel = connect(&server.endpoint()).await.unwrap();
     let mut clients = Clients::over(channel.clone());
     for id in 1..=3 {

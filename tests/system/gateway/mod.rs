@@ -13,7 +13,6 @@ use serde_json::Value;
 use test_support::http::Response;
 use test_support::{Server, http, wait_until};
 
-use crate::member::LONG_TIMEOUTS;
 use cases::CASES;
 
 /// Fields whose values depend on the member. Only their presence is compared.
@@ -79,7 +78,7 @@ fn normalize_ttl(response: &mut Response, elapsed: Duration) {
 
 #[test]
 fn every_path_responds_like_etcd() {
-    let server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let server = Server::start(&[]).unwrap();
     // A member serves clients shortly before its cluster has a version.
     wait_until("the cluster has a version", || {
         call(&server, "POST", "/v3/maintenance/status", "{}").body.contains(r#""storageVersion":"3.7.0""#)
@@ -112,7 +111,7 @@ fn every_path_responds_like_etcd() {
 
 #[test]
 fn an_unclean_path_is_redirected() {
-    let server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let server = Server::start(&[]).unwrap();
     for (method, path, location) in [
         ("POST", "//v3/kv/range", "/v3/kv/range"),
         ("POST", "/v3//kv/./range", "/v3/kv/range"),

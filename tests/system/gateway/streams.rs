@@ -6,7 +6,6 @@ use serde_json::Value;
 use test_support::{Server, http, is_graven};
 
 use super::call;
-use crate::member::LONG_TIMEOUTS;
 
 /// The next JSON line of a chunked response, skipping the chunk sizes.
 fn next(reader: &mut impl BufRead) -> Value {
@@ -22,7 +21,7 @@ fn next(reader: &mut impl BufRead) -> Value {
 /// APISIX watches its configuration like this: a prefix, from a revision on, read line by line.
 #[test]
 fn a_watch_streams_past_and_new_events() {
-    let server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let server = Server::start(&[]).unwrap();
     let put = |value: &str| {
         let body = format!(r#"{{"key":"L2FwaXNpeC9yb3V0ZXMvMQ==","value":"{value}"}}"#);
         assert_eq!(call(&server, "POST", "/v3/kv/put", &body).status, 200);
@@ -105,7 +104,7 @@ impl WebSocket {
 
 #[test]
 fn a_websocket_streams_in_both_directions() {
-    let server = Server::start(&[LONG_TIMEOUTS]).unwrap();
+    let server = Server::start(&[]).unwrap();
     let mut socket =
         WebSocket::open(&server.endpoint(), "/v3/watch", &[("Sec-WebSocket-Protocol", "Bearer, some.token")]);
     socket.send(1, r#"{"create_request":{"key":"Zm9v","watch_id":3}}"#);

@@ -18,7 +18,7 @@ use api::etcdserverpb::{
     WatchResponse, watch_request,
 };
 use api::mvccpb::Event;
-use test_support::{Server, TIMEOUT, is_graven};
+use test_support::{Server, TIMEOUT, is_graven, server_binary};
 use tests::{Clients, FREQUENT_CHECKPOINTS, MaintenanceLoop, SeededRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -29,48 +29,6 @@ use check::{Round, State, modified};
 fn number(name: &str, default: usize) -> usize {
     std::env::var(name)
         .map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}: not a number: {text}")))
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_writes_survive_kill_9() {
-    let rounds = number("GRAVEN_KILL_ROUNDS", 3);
-    let seed = SeededRng::seed("GRAVEN_KILL_SEED");
-    println!("seed {seed}, {rounds} rounds");
-    let mut rng = SeededRng::new(seed);
-    let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };
-    let mut server = Server::start(flags).unwrap();
-    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
-    let mut base = state(&mut clients).await.unwrap();
-    let (mut acknowledged, mut maintenance_counts, mut loaded) = (0, [0, 0], Duration::ZERO);
-    let mut compacted = 0;
-    for round in 1..=rounds {
-        let outcome = one_round(&mut server, &mut rng, &mut base, &mut compacted, round).await;
-        match outcome {
-            Ok((acks, maintenance_loop, time)) => {
-                acknowledged += acks;
-                maintenance_counts = [
-                    maintenance_counts[0] + maintenance_loop[0],
-                    maintenance_counts[1] + maintenance_loop[1],
-                ];
-                loaded += time;
-            }
-            Err(error) => {
-                panic!("seed {seed}, round {round}: {error:#}\nend of the log:\n{}", tail(&server.log()))
-            }
-        }
-    }
-    let rate = acknowledged as f64 / loaded.as_secs_f64();
-    let [compactions, defragmentations] = maintenance_counts;
-    println!(
-        "{rounds} kills, {acknowledged} acknowledged writes, {rate:.0} per second, {compactions} compactions, \
-         {defragmentations} times defragmented"
-    );
-    assert!(
-        rate >= number("GRAVEN_KILL_RATE", 0) as f64,
-        "the load was too light: {rate:.0} writes per second"
-    );
-    assert!(defragmentations > 0 && (rounds < 2 || compactions > 0), "nothing was compacted or defragmented");
-    server.terminate().unwrap();
 }
 
 /// Returns the number of acknowledged writes, the numbers of compactions and defragmentations, and the duration of the
@@ -187,4 +145,54 @@ async fn events_until(endpoint: &str, start: i64, end: i64) -> anyhow::Result<Ve
         events.extend(response.events);
     }
     Ok(events)
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn acknowledged_writes_survive_kill_9() {
+        let rounds = number("GRAVEN_KILL_ROUNDS", 3);
+        let seed = SeededRng::seed("GRAVEN_KILL_SEED");
+        println!("seed {seed}, {rounds} rounds");
+        let mut rng = SeededRng::new(seed);
+        let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };
+        let mut server = Server::builder(server_binary()).on_disk().start(flags).unwrap();
+        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+        let mut base = state(&mut clients).await.unwrap();
+        let (mut acknowledged, mut maintenance_counts, mut loaded) = (0, [0, 0], Duration::ZERO);
+        let mut compacted = 0;
+        for round in 1..=rounds {
+            let outcome = one_round(&mut server, &mut rng, &mut base, &mut compacted, round).await;
+            match outcome {
+                Ok((acks, maintenance_loop, time)) => {
+                    acknowledged += acks;
+                    maintenance_counts = [
+                        maintenance_counts[0] + maintenance_loop[0],
+                        maintenance_counts[1] + maintenance_loop[1],
+                    ];
+                    loaded += time;
+                }
+                Err(error) => {
+                    panic!("seed {seed}, round {round}: {error:#}\nend of the log:\n{}", tail(&server.log()))
+                }
+            }
+        }
+        let rate = acknowledged as f64 / loaded.as_secs_f64();
+        let [compactions, defragmentations] = maintenance_counts;
+        println!(
+            "{rounds} kills, {acknowledged} acknowledged writes, {rate:.0} per second, {compactions} compactions, \
+             {defragmentations} times defragmented"
+        );
+        assert!(
+            rate >= number("GRAVEN_KILL_RATE", 0) as f64,
+            "the load was too light: {rate:.0} writes per second"
+        );
+        assert!(
+            defragmentations > 0 && (rounds < 2 || compactions > 0),
+            "nothing was compacted or defragmented"
+        );
+        server.terminate().unwrap();
+    }
 }

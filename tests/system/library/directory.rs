@@ -8,11 +8,10 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
 use cluster_tests::{Member, Plan, Role, eventually};
 use graven::{Batch, Condition, Error, KeyRange, Store};
-use test_support::{Process, Server, binary, child_argument, child_command, server_binary};
+use test_support::{Process, Server, binary, child_argument, child_command, memory_dir, server_binary};
 use tests::{dir_contents, enable_auth, visible_state};
 
 use super::contents::Contents;
-use crate::member::LONG_TIMEOUTS;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -127,7 +126,7 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
         println!("\ncontents: {:?}", Contents::of_store(&store)?);
         return std::future::pending().await;
     }
-    let mut server = Server::start(&[LONG_TIMEOUTS, "--bcrypt-cost=4"])?;
+    let mut server = Server::start(&["--bcrypt-cost=4"])?;
     enable_auth(&server.endpoint()).await?;
     let anonymous = cluster_tests::Client::at(server.endpoint().parse()?);
     anonymous.login("root", "root").await?.put("server", "by root").await?;
@@ -199,14 +198,14 @@ async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Resu
 
 #[tokio::test]
 async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = memory_dir();
     let (store, file) = (Store::open(dir.path().join("source"))?, dir.path().join("snapshot"));
     fill(&store, "library")?;
     let written = Contents::of_store(&store)?;
     store.snapshot(&file)?;
     store.put("later", "is not in the snapshot")?;
 
-    let server = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |restored| {
+    let server = Server::start_prepared(server_binary(), &[], |restored| {
         let mut command = Command::new(binary("gravenutl"));
         let output =
             command.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(restored).output()?;

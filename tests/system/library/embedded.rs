@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use test_support::{Port, assert_process_unchanged, memory_dir};
 use tests::{dir_contents, enable_auth};
 
-use crate::member::LONG_TIMEOUTS;
+use crate::member::LONG_ELECTION;
 
 pub(super) fn address(server: &Server) -> SocketAddr {
     server.endpoint().trim_start_matches("http://").parse().unwrap()
@@ -73,7 +73,7 @@ fn stop_ends_the_threads_that_requests_have_started() {
     let test = "library::embedded::stop_ends_the_threads_that_requests_have_started";
     in_own_process(test, &[], || {
         block_on(async {
-            let server = Server::start_with([LONG_TIMEOUTS, "--bcrypt-cost=4"]).unwrap();
+            let server = Server::start_with([LONG_ELECTION, "--bcrypt-cost=4"]).unwrap();
             let (client, value) = (Client::at(address(&server)), "v".repeat(1 << 20));
             client.put("a", &value).await.unwrap();
             let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
@@ -106,7 +106,7 @@ fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
         let (dir, port) = (memory_dir(), Port::reserve().unwrap());
         let listen = format!("--listen-client-urls=http://{}", port.address());
         for round in 0..100 {
-            let server = Server::start_with([&data_dir(dir.path()), &listen, LONG_TIMEOUTS]).unwrap();
+            let server = Server::start_with([&data_dir(dir.path()), &listen, LONG_ELECTION]).unwrap();
             block_on(async {
                 let revision = Client::at(port.address()).put("key", "value").await.unwrap();
                 assert_eq!(revision, round + 2, "every earlier put is there");
@@ -123,8 +123,8 @@ fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
 fn a_failed_write_stops_the_member_and_not_the_process() {
     let test = "library::embedded::a_failed_write_stops_the_member_and_not_the_process";
     in_own_process(test, &[], || {
-        let dir = tempfile::tempdir().unwrap();
-        let flags = [&data_dir(dir.path()), LONG_TIMEOUTS];
+        let dir = memory_dir();
+        let flags = [&data_dir(dir.path()), LONG_ELECTION];
         block_on(async {
             let server = Server::start_with(flags).unwrap();
             let client = Client::at(address(&server));
@@ -155,8 +155,8 @@ fn a_failed_write_stops_the_member_and_not_the_process() {
 fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
     let test = "library::embedded::corruption_that_a_read_finds_stops_the_member_and_not_the_process";
     in_own_process(test, &[], || {
-        let (dir, value) = (tempfile::tempdir().unwrap(), "the value ".repeat(2000));
-        let flags = [&data_dir(dir.path()), "--scrub-interval=0", LONG_TIMEOUTS];
+        let (dir, value) = (memory_dir(), "the value ".repeat(2000));
+        let flags = [&data_dir(dir.path()), "--scrub-interval=0", LONG_ELECTION];
         let server = Server::start_with(flags).unwrap();
         block_on(async {
             let client = Client::at(address(&server));
@@ -194,7 +194,7 @@ fn a_start_that_fails_returns_the_reason() {
             assert!(matches!(&error, ServerError::Flags(reason) if reason.contains(text)), "{error}");
         }
         let (running, taken) = (Server::start().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-        let foreign = tempfile::tempdir().unwrap();
+        let foreign = memory_dir();
         fs::create_dir_all(foreign.path().join("member/snap")).unwrap();
         fs::write(foreign.path().join("member/snap/db"), "etcd's").unwrap();
         let before = dir_contents(foreign.path());

@@ -5,10 +5,10 @@ use std::fs;
 use api::etcdserverpb::MemberRemoveRequest;
 use cluster_tests::{Client, eventually};
 use graven::{Server, ServerError};
-use test_support::{Port, TIMEOUT, http, wait_until};
+use test_support::{Port, TIMEOUT, http, memory_dir, wait_until};
 
 use super::embedded::{address, block_on, corrupt, data_dir, in_own_process};
-use crate::member::LONG_TIMEOUTS;
+use crate::member::LONG_ELECTION;
 
 fn put(server: &Server, key: &str, value: &str) {
     block_on(async {
@@ -29,7 +29,7 @@ fn assert_value(server: &Server, key: &str, value: &str) {
 fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
     let test = "library::embedded_members::three_members_form_a_cluster_and_repair_one_at_its_next_start";
     in_own_process(test, &[], || {
-        let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| Port::reserve().unwrap()));
+        let (dir, ports) = (memory_dir(), [(); 3].map(|()| Port::reserve().unwrap()));
         let url = |n: usize| format!("http://{}", ports[n].address());
         let spawn = |n: usize| {
             let flags = [
@@ -70,12 +70,12 @@ fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
 fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
     let test = "library::embedded_members::an_added_member_takes_a_snapshot_and_stops_when_it_is_removed";
     in_own_process(test, &[], || {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let short_log =
             ["--snapshot-catchup-entries=1", "--snapshot-count=1", "--strict-reconfig-check=false"];
         // Membership changes are not retried, so a stall must not cause an election.
         let start = || {
-            Server::start_with([&[&*data_dir(dir.path()), LONG_TIMEOUTS], &short_log[..]].concat()).unwrap()
+            Server::start_with([&[&*data_dir(dir.path()), LONG_ELECTION], &short_log[..]].concat()).unwrap()
         };
         let first = start();
         (0..10).for_each(|n| put(&first, "key", &n.to_string()));
@@ -92,7 +92,7 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
         let error = first.add_member([data_dir(dir.path())]);
         assert!(matches!(error, Err(ServerError::Flags(_))), "{error:?}");
 
-        let second = first.add_member([LONG_TIMEOUTS]).unwrap();
+        let second = first.add_member([LONG_ELECTION]).unwrap();
         assert_value(&second, "key", "9");
         let metrics = http::get(address(&second), "/metrics").unwrap().body;
         assert!(

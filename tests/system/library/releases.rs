@@ -12,7 +12,6 @@ use test_support::{Server, server_binary};
 
 use super::contents::key_values;
 use super::directory::assert_rejected_as_member;
-use crate::member::LONG_TIMEOUTS;
 
 /// Unpacks `RELEASE/NAME` to `dir`, and returns the lines of its expectations as words.
 fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
@@ -53,7 +52,7 @@ fn check(store: &Store, expected: &[Vec<String>]) -> Result<()> {
 async fn opens_the_data_of_a_sole_member() -> Result<()> {
     for name in ["young", "stopped", "killed", "killed-small-segments"] {
         let (mut expected, mut read) = (Vec::new(), Vec::new());
-        let server = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |dir| {
+        let server = Server::start_prepared(server_binary(), &[], |dir| {
             expected = unpack(&format!("5a968d9/{name}"), dir)?;
             let store = Store::open(dir)?;
             check(&store, &expected)?;
@@ -83,12 +82,11 @@ async fn opens_the_data_of_a_sole_member() -> Result<()> {
 fn opens_the_data_of_a_cluster_member_once_it_is_alone() -> Result<()> {
     for name in ["leader", "joined"] {
         let mut expected = Vec::new();
-        let server =
-            Server::start_prepared(server_binary(), &[LONG_TIMEOUTS, "--force-new-cluster"], |dir| {
-                expected = unpack(&format!("cc8e807/{name}"), dir)?;
-                ensure!(assert_rejected_as_member(dir).len() > 1);
-                Ok(())
-            })?;
+        let server = Server::start_prepared(server_binary(), &["--force-new-cluster"], |dir| {
+            expected = unpack(&format!("cc8e807/{name}"), dir)?;
+            ensure!(assert_rejected_as_member(dir).len() > 1);
+            Ok(())
+        })?;
         server.kill()?;
         check(&Store::open(server.data_dir())?, &expected)?;
     }

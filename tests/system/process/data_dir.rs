@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{binary, server_binary};
+use test_support::{binary, memory_dir, server_binary};
 
 use crate::member::{Member, graven};
 
@@ -30,7 +30,7 @@ fn next_step(data: &Path, steps: usize) -> String {
 
 #[test]
 fn the_member_directory_of_this_and_of_earlier_releases_can_be_moved() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let [first, second, third, fourth] = ["1", "2", "3", "4"].map(|name| dir.path().join(name));
     let move_member = |from: &Path, to: &Path| {
         fs::create_dir_all(to.join("lost+found")).unwrap();
@@ -63,7 +63,7 @@ fn the_member_directory_of_this_and_of_earlier_releases_can_be_moved() {
 
 #[test]
 fn a_member_does_not_start_empty_beside_etcds_default_directory() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     fs::create_dir_all(dir.path().join("m1.etcd/member/snap")).unwrap();
     fs::write(dir.path().join("m1.etcd/member/snap/db"), "bolt").unwrap();
     let mut command = Command::new(server_binary());
@@ -76,7 +76,7 @@ fn a_member_does_not_start_empty_beside_etcds_default_directory() {
 
 #[test]
 fn a_restored_database_does_not_take_the_log_from_before() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (data, wal_dir) = (path("data"), format!("--wal-dir={}", path("log")));
     let start = || {
@@ -105,7 +105,7 @@ fn a_restored_database_does_not_take_the_log_from_before() {
 
 #[test]
 fn a_member_does_not_start_empty_inside_etcds_member_directory() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     std::fs::create_dir(dir.path().join("snap")).unwrap();
     std::fs::write(dir.path().join("snap/db"), "etcd's").unwrap();
     let mut command = std::process::Command::new(test_support::server_binary());

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
-use test_support::{Signal, TIMEOUT, http, server_binary};
+use test_support::{Signal, TIMEOUT, http, memory_dir, server_binary};
 use tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;
@@ -49,7 +49,7 @@ fn is_served(address: SocketAddr, ca: &TestCa, identity: Option<&Identity>) -> b
 
 #[test]
 fn the_kubeadm_pod_starts_and_passes_its_probes() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (data, pki, ca) = (dir.path().join("etcd"), dir.path().join("pki"), TestCa::new());
     fs::create_dir(&pki).unwrap();
     fs::write(pki.join("ca.crt"), ca.pem()).unwrap();

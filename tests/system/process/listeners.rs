@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use test_support::{TIMEOUT, http};
+use test_support::{TIMEOUT, http, memory_dir};
 
 use crate::member::{Member, address_in, graven};
 
@@ -28,7 +28,7 @@ fn speaks_grpc(address: SocketAddr) -> bool {
 
 #[test]
 fn metrics_and_health_have_their_own_listeners() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
     let mut member = Member::start(command);
@@ -51,7 +51,7 @@ fn metrics_and_health_have_their_own_listeners() {
 
 #[test]
 fn http_and_grpc_can_use_separate_listeners() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     command.args(["--listen-client-http-urls", "http://127.0.0.1:0"]);
     let mut member = Member::start(command);

@@ -15,7 +15,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use rustix::process::{Pid, kill_process};
-use test_support::{Signal, TIMEOUT, poll};
+use test_support::{Signal, TIMEOUT, memory_dir, poll};
 
 use crate::member::{Member, graven, wrapped};
 
@@ -23,7 +23,7 @@ const TERMINATED: i32 = 128 + 15;
 
 #[test]
 fn notifies_systemd_of_readiness_liveness_and_shutdown() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let path = dir.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
     systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -47,7 +47,7 @@ fn notifies_systemd_of_readiness_liveness_and_shutdown() {
 /// Startup hangs here because the member reads a FIFO that has no writer.
 #[test]
 fn a_signal_stops_a_member_during_startup() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let data = dir.path();
     fs::create_dir(data.join("member")).unwrap();
     fs::write(data.join("member/GRAVEN"), "graven data directory\nformat 1\n").unwrap();
@@ -72,7 +72,7 @@ const UNFINISHED_CALL: &[&[u8]] = &[
 
 #[test]
 fn a_second_signal_does_not_wait_for_clients() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     // This makes the shutdown grace period 105 s.
     command.args(["--election-timeout", "50000"]);
@@ -96,7 +96,7 @@ fn a_second_signal_does_not_wait_for_clients() {
 /// In a container the member is PID 1, which the default action of a signal does not terminate.
 #[test]
 fn pid_1_exits_with_success_on_sigterm() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let possible = wrapped(&unshare, &Command::new("true")).status();
     if !possible.is_ok_and(|status| status.success()) {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Signal, server_binary};
+use test_support::{Signal, memory_dir, server_binary};
 
 use crate::member::{Member, graven};
 
@@ -16,7 +16,7 @@ fn with_file(path: &Path) -> Member {
 
 #[test]
 fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (file, log) = (dir.path().join("graven.yml"), dir.path().join("logs/graven.log"));
     let settings = format!(
         "name: m1\ndata-dir: {}\nlisten-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0\n\
@@ -49,7 +49,7 @@ fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
 /// The permission to lock memory depends on the user who runs the test, so both outcomes are accepted.
 #[test]
 fn memory_mlock_locks_the_database_or_fails_the_start() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     command.arg("--memory-mlock");
     let mut member = Member::start(command);
@@ -65,7 +65,7 @@ fn memory_mlock_locks_the_database_or_fails_the_start() {
 /// There is no Go runtime to profile, but a command line written for etcd must work.
 #[test]
 fn a_member_starts_with_enable_pprof() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     command.arg("--enable-pprof");
     Member::start(command).line("ready to serve client requests");

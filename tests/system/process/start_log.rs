@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use test_support::memory_dir;
 
 use crate::member::{Member, graven};
 
@@ -25,7 +26,7 @@ fn find<'a>(entries: &'a [Value], message: &str) -> Option<&'a Value> {
 #[test]
 fn a_start_logs_its_settings_and_a_changed_peer_url() {
     const MOVED: &str = "the cluster lists other peer URLs";
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let first = entries(
         dir.path(),
         &[
@@ -72,7 +73,7 @@ fn a_start_logs_its_settings_and_a_changed_peer_url() {
 /// Some start scripts delete the data directory when they read `fatal`.
 #[test]
 fn a_failed_start_is_fatal_only_without_data_or_without_a_certificate() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let level = |flags: &[&str]| {
         find(&entries(dir.path(), flags), "failed to start").map(|entry| entry["level"].clone())
     };

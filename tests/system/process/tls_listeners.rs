@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, StreamOwned};
-use test_support::http;
+use test_support::{http, memory_dir};
 
 use crate::member::{Member, graven};
 
@@ -35,7 +35,7 @@ fn start(dir: &Path) -> Member {
 
 #[test]
 fn auto_tls_keeps_its_certificate_and_serves_beside_plain_listeners() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let made = dir.path().join("data/fixtures/client");
     let mut first = Vec::new();
     for _ in 0..2 {

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
-use test_support::{Signal, TIMEOUT};
+use test_support::{Signal, TIMEOUT, memory_dir};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -243,7 +243,7 @@ fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -
 
 #[test]
 fn s22_no_password_token_or_value_reaches_the_collector() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (collector, requests) = collect();
     let mut member = start_traced(dir.path(), collector);
     let (address, parent) = (member.address(), format!("00-{TRACE}-{CALLER}-01"));
@@ -269,7 +269,7 @@ fn s22_no_password_token_or_value_reaches_the_collector() {
 
 #[test]
 fn traces_calls_through_the_gateway() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (collector, requests) = collect();
     let mut member = start_traced(dir.path(), collector);
     let address = member.address();
@@ -289,7 +289,7 @@ fn traces_calls_through_the_gateway() {
 
 #[test]
 fn traces_a_put_as_a_child_of_the_callers_span() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (address, requests) = collect();
     let mut member = start_traced(dir.path(), address);
     with_client(&mut member, async |mut kv| {
@@ -322,24 +322,10 @@ fn traces_a_put_as_a_child_of_the_callers_span() {
     );
 }
 
-/// The flush may time out on a busy machine, so the test makes several attempts.
-#[test]
-fn a_shutdown_exports_the_last_spans() {
-    let is_exported = (0..5).any(|_| {
-        let dir = tempfile::tempdir().unwrap();
-        let (collector, requests) = collect();
-        let mut member = start_traced(dir.path(), collector);
-        let (address, parent) = (member.address(), format!("00-{TRACE}-{CALLER}-01"));
-        post(address, "kv/put", &[("traceparent", &parent)], r#"{"key":"aw=="}"#);
-        stop_and_collect_spans(member, &requests, |_| true).len() == 2
-    });
-    assert!(is_exported);
-}
-
 /// The member has more spans than its queue holds, and the collector closes every connection.
 #[test]
 fn a_failing_collector_loses_spans_but_fails_no_call() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || listener.incoming().for_each(drop));
@@ -353,4 +339,20 @@ fn a_failing_collector_loses_spans_but_fails_no_call() {
     member.line("failed to export traces");
     member.signal(Signal::TERM).unwrap();
     assert_eq!(member.exit_code(), 128 + 15);
+}
+
+mod timed {
+    use super::*;
+
+    /// The flush has a timeout of two seconds.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_shutdown_exports_the_last_spans() {
+        let dir = memory_dir();
+        let (collector, requests) = collect();
+        let mut member = start_traced(dir.path(), collector);
+        let parent = format!("00-{TRACE}-{CALLER}-01");
+        post(member.address(), "kv/put", &[("traceparent", &parent)], r#"{"key":"aw=="}"#);
+        assert_eq!(stop_and_collect_spans(member, &requests, |_| true).len(), 2);
+    }
 }

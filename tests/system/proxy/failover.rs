@@ -4,17 +4,16 @@ use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{LeaseGrantRequest, WatchRequest};
 use cluster_tests::{Client, Plan, eventually};
-use test_support::Port;
+use test_support::{Port, until};
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
-use super::{Watcher, metric, prefix, reaches, start};
-use crate::cluster::retry::until;
+use super::{Setup, Watcher, metric, prefix, reaches, start};
 
 const WATCHERS: &[&str] = &["etcd_debugging_mvcc_watcher_total"];
 
 #[tokio::test]
 async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
+    let mut cluster = Plan::of(3).real_timers().start().await?;
     // The proxy learns of the other two from the member list.
     let proxy = start("grpc-proxy", &cluster[0].client_url(), &["--endpoints-auto-sync-interval=200ms"]);
     reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 3).await;
@@ -70,7 +69,7 @@ async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
 
 #[tokio::test]
 async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
-    let (server, down) = (test_support::Server::start(&[super::LONG_TIMEOUTS])?, Port::reserve()?);
+    let (server, down) = (test_support::Server::start(&[])?, Port::reserve()?);
     let proxy = start("grpc-proxy", &format!("{},{}", down.address(), server.endpoint()), &[]);
     reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 1).await;
     let client = Client::at(proxy.address());
@@ -80,13 +79,19 @@ async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn pings_find_a_member_that_hangs() -> Result<()> {
-    let pings = ["--dial-keepalive-time=10s", "--dial-keepalive-timeout=100ms", "--permit-without-stream"];
-    let setup = super::Setup::start(&pings).await;
-    setup.server.signal(test_support::Signal::STOP)?;
-    until("the connection is closed", async || Ok(setup.proxy.log().contains("keepalive ping failed")))
-        .await?;
-    setup.server.signal(test_support::Signal::CONT)?;
-    eventually("a put", async || Ok(setup.client.put("key", "").await?)).await.map(drop)
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn pings_find_a_member_that_hangs() -> Result<()> {
+        let pings =
+            ["--dial-keepalive-time=10s", "--dial-keepalive-timeout=100ms", "--permit-without-stream"];
+        let setup = Setup::start(&pings).await;
+        setup.server.signal(test_support::Signal::STOP)?;
+        until("the connection is closed", async || Ok(setup.proxy.log().contains("keepalive ping failed")))
+            .await?;
+        setup.server.signal(test_support::Signal::CONT)?;
+        eventually("a put", async || Ok(setup.client.put("key", "").await?)).await.map(drop)
+    }
 }

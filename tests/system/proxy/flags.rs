@@ -3,13 +3,13 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use test_support::{Port, Process, server_binary};
+use test_support::{Port, Process, memory_dir, server_binary};
 
 #[test]
 fn a_bad_flag_is_named_and_nothing_starts() {
     let (free, dead, taken) =
         (Port::reserve().unwrap(), Port::reserve().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (free, taken, dir) = (free.address(), taken.local_addr().unwrap(), tempfile::tempdir().unwrap());
+    let (free, taken, dir) = (free.address(), taken.local_addr().unwrap(), memory_dir());
     let of_both = [
         ("--nope", "unknown flag: --nope"),
         ("extra", "unexpected argument \"extra\""),

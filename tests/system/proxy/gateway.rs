@@ -6,11 +6,11 @@ use anyhow::Result;
 use cluster_tests::Client;
 use test_support::{Proxy, Server, wait_until};
 
-use super::{LONG_TIMEOUTS, start};
+use super::start;
 
 /// Two clusters of one member, whose key `name` tells them apart.
 async fn servers() -> Result<[Server; 2]> {
-    let servers = [Server::start(&[LONG_TIMEOUTS])?, Server::start(&[LONG_TIMEOUTS])?];
+    let servers = [Server::start(&[])?, Server::start(&[])?];
     for (server, name) in servers.iter().zip(["a", "b"]) {
         Client::at(server.endpoint().parse()?).put("name", name).await?;
     }

@@ -16,12 +16,10 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use cluster_tests::{Client, eventually};
-use test_support::{Proxy, Server, TIMEOUT, http, server_binary};
+use test_support::{MetricsPage, Proxy, Server, TIMEOUT, http, server_binary};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
-
-use crate::member::LONG_TIMEOUTS;
 
 fn start(kind: &str, endpoints: &str, flags: &[&str]) -> Proxy {
     Proxy::start(server_binary(), kind, &[&["--endpoints", endpoints], flags].concat()).unwrap()
@@ -39,7 +37,7 @@ struct Setup {
 
 impl Setup {
     async fn start(flags: &[&str]) -> Setup {
-        let server = Server::start(&[LONG_TIMEOUTS, "--bcrypt-cost=4"]).unwrap();
+        let server = Server::start(&["--bcrypt-cost=4"]).unwrap();
         let proxy = start("grpc-proxy", &server.endpoint(), flags);
         reaches(proxy.address(), "/proxy/metrics", &["graven_proxy_connected_endpoints"], 1).await;
         let (client, direct) = (Client::at(proxy.address()), Client::at(server.endpoint().parse().unwrap()));
@@ -64,10 +62,7 @@ const RECEIVED: &str = "grpc_server_msg_received_total";
 
 /// The sum of the series whose lines contain all of `parts`.
 fn metric(address: impl ToSocketAddrs, path: &str, parts: &[&str]) -> u64 {
-    let page = http::get(address, path).unwrap().body;
-    let lines =
-        page.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
-    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64).sum()
+    MetricsPage::new(http::get(address, path).unwrap().body).sum(parts) as u64
 }
 
 async fn reaches(address: impl ToSocketAddrs, path: &str, parts: &[&str], expected: u64) {

@@ -6,11 +6,10 @@ use anyhow::Result;
 use api::etcdserverpb::{LeaseGrantRequest, RangeRequest, SnapshotRequest};
 use api::v3lockpb::LockRequest;
 use cluster_tests::{Client, eventually};
-use test_support::{Port, http};
+use test_support::{Port, http, until};
 use tonic::Code;
 
 use super::{Setup, Watcher, prefix, start};
-use crate::cluster::retry::until;
 
 async fn snapshot(client: &Client) -> Result<Vec<u8>> {
     let (mut parts, mut file) =

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use test_support::{Proxy, Server, binary, server_binary, wait_until};
+use test_support::{Proxy, Server, binary, memory_dir, server_binary, wait_until};
 use tls::testing::TestCa;
 
-use super::{LONG_TIMEOUTS, start};
+use super::start;
 
 /// Whether `gravenctl put` succeeds through the proxy.
 fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
@@ -18,7 +18,7 @@ fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
 
 #[test]
 fn both_sides_verify_certificates() {
-    let (dir, members, clients) = (tempfile::tempdir().unwrap(), TestCa::new(), TestCa::new());
+    let (dir, members, clients) = (memory_dir(), TestCa::new(), TestCa::new());
     fs::write(dir.path().join("members.crt"), members.pem()).unwrap();
     fs::write(dir.path().join("clients.crt"), clients.pem()).unwrap();
     members.identity_at("member", &["127.0.0.1", "cluster.example"]).write(dir.path(), "member");
@@ -35,7 +35,7 @@ fn both_sides_verify_certificates() {
         can_put(proxy, timeout, &words(flags).iter().map(String::as_str).collect::<Vec<_>>())
     };
     let member = line("--cert-file=@member.crt --key-file=@member.key --trusted-ca-file=@members.crt");
-    let server = Server::start(&member.split(' ').chain([LONG_TIMEOUTS]).collect::<Vec<_>>()).unwrap();
+    let server = Server::start(&member.split(' ').collect::<Vec<_>>()).unwrap();
     let endpoint = server.endpoint();
     let port = endpoint.rsplit(':').next().unwrap().parse().unwrap();
     let dns = discovery::testing::name_server(&[

@@ -7,7 +7,7 @@ use api::etcdserverpb::{
     WatchProgressRequest,
 };
 use cluster_tests::Client;
-use test_support::{Server, server_binary};
+use test_support::Server;
 
 use super::{Setup, Watcher, prefix};
 
@@ -54,10 +54,7 @@ async fn the_member_serves_one_watcher_for_many_clients() -> Result<()> {
 
 #[tokio::test]
 async fn only_watchers_that_ask_get_periodic_progress() -> Result<()> {
-    let server = Server::start_binary(
-        server_binary(),
-        &[super::LONG_TIMEOUTS, "--watch-progress-notify-interval=100ms"],
-    )?;
+    let server = Server::start(&["--watch-progress-notify-interval=100ms"])?;
     let proxy = super::start("grpc-proxy", &server.endpoint(), &[]);
     let client = Client::at(proxy.address());
     let mut silent = Watcher::open(&client, prefix("k")).await?;

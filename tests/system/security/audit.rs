@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use test_support::http;
+use test_support::{http, memory_dir};
 
 use crate::member::{Member, graven};
 
@@ -21,7 +21,7 @@ fn s23_the_log_names_callers_and_causes() {
     const ROOT: &str = r#"{"name":"root","password":"long enough"}"#;
     const ALICE: &str = r#"{"name":"alice","password":"short"}"#;
     const FROM: &str = r#""remote-addr":"127.0.0.1""#;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(&dir.path().join("data"));
     command.args(["--bcrypt-cost", "4"]);
     let mut member = Member::start(command);

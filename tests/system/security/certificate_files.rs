@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rcgen::date_time_ymd;
 use rustls::DEFAULT_VERSIONS;
-use test_support::http;
+use test_support::{MetricsPage, http, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::https;
@@ -26,10 +26,12 @@ fn start(dir: &Path, flags: &[&str]) -> (Member, SocketAddr, SocketAddr) {
 
 /// The exported times of expiry of the certificates from one file.
 fn expiries(metrics: SocketAddr, file: &str) -> Vec<i64> {
-    let text = http::get(metrics, "/metrics").unwrap().body;
-    let series = text.lines().filter(|line| line.starts_with("graven_certificate_expiry_seconds{"));
-    let series = series.filter(|line| line.contains(&format!("file=\"{file}\"")));
-    series.map(|line| line.rsplit_once(' ').unwrap().1.parse().unwrap()).collect()
+    let page = MetricsPage::get(metrics).unwrap();
+    let label = format!("file=\"{file}\"");
+    let series = page
+        .samples()
+        .filter(|(name, _)| name.starts_with("graven_certificate_expiry_seconds{") && name.contains(&label));
+    series.map(|(_, seconds)| seconds as i64).collect()
 }
 
 fn has_warning(member: &Member, texts: &[&str]) -> bool {
@@ -39,7 +41,7 @@ fn has_warning(member: &Member, texts: &[&str]) -> bool {
 
 #[test]
 fn a_failed_renewal_of_the_ca_file_locks_no_client_out() {
-    let (dir, first, second) = (tempfile::tempdir().unwrap(), TestCa::new(), TestCa::new());
+    let (dir, first, second) = (memory_dir(), TestCa::new(), TestCa::new());
     let (path, both) = (dir.path().join("ca.crt"), first.pem() + &second.pem());
     first.identity("server").write(dir.path(), "server");
     fs::write(&path, &both).unwrap();
@@ -65,7 +67,7 @@ fn a_failed_renewal_of_the_ca_file_locks_no_client_out() {
 
 #[test]
 fn useless_and_expired_files_are_named_at_start_and_in_a_metric() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     let until = |year| ca.identity_with("server", |params| params.not_after = date_time_ymd(year, 1, 1));
     until(2020).write(dir.path(), "server");
     fs::write(dir.path().join("ca.crt"), ca.der()).unwrap();
@@ -90,7 +92,7 @@ fn useless_and_expired_files_are_named_at_start_and_in_a_metric() {
 
 #[test]
 fn an_expired_self_signed_certificate_is_replaced() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let [certificate, key] =
         ["cert.pem", "key.pem"].map(|name| dir.path().join("data/fixtures/client").join(name));
     let after_a_start = || {

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::Signal;
+use test_support::{Signal, memory_dir};
 
 use super::client::{Client, RANGE};
 use crate::member::{Member, graven, wrapped};
@@ -27,7 +27,7 @@ fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn s24_only_the_owner_can_read_stored_files() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
     let mut plain = graven(&data);
     plain.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
@@ -61,7 +61,7 @@ const EPERM: u32 = 1;
 /// As in most containers: not root, and no io_uring.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();

@@ -5,6 +5,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use test_support::memory_dir;
+
 use super::client::Client;
 use crate::member::{Member, graven};
 
@@ -147,7 +149,7 @@ fn send_flood(address: SocketAddr, flood: &Flood, reads: bool) -> FloodResult {
 
 #[tokio::test]
 async fn s15_frame_floods_affect_only_their_connection() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
@@ -178,7 +180,7 @@ async fn s15_frame_floods_affect_only_their_connection() {
 /// A proxy that filters by path must see the same path that the member dispatches on.
 #[test]
 fn s06_a_path_without_its_slash_reaches_no_method() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let mut socket = TcpStream::connect(member.address()).unwrap();
     let wire = [

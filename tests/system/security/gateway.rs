@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::AuthUserListRequest;
 use rustls::DEFAULT_VERSIONS;
-use test_support::http;
+use test_support::{http, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, https, tls_connect};
@@ -13,7 +13,7 @@ use crate::member::{Member, graven};
 
 #[tokio::test]
 async fn s13_the_token_identifies_the_client_or_else_its_certificate() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     // CVE-2018-16886: etcd's gateway authenticated its clients with the member's own certificate.
     ca.identity("root").write(dir.path(), "server");
     std::fs::write(dir.path().join("ca.crt"), ca.pem()).unwrap();

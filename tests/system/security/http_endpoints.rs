@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use test_support::http;
+use test_support::{http, memory_dir};
 
 use super::client::{Client, RANGE, framed};
 use crate::member::{Member, address_in, graven};
@@ -19,7 +19,7 @@ fn start(dir: &std::path::Path, flags: &[&str]) -> (Member, [SocketAddr; 3]) {
 
 #[test]
 fn s25_debug_endpoints_are_not_served_by_default() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (_member, addresses) = start(dir.path(), &[]);
     for address in addresses {
         for path in ["/debug/pprof", "/debug/pprof/", "/debug/pprof/heap", "/debug/requests", "/failpoints"] {
@@ -31,7 +31,7 @@ fn s25_debug_endpoints_are_not_served_by_default() {
 /// A foreign web page in a browser on the same machine can send requests to the member.
 #[tokio::test]
 async fn s26_cross_origin_requests_cannot_read_or_write() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let flags = ["--cors", "http://console.example:80", "--host-whitelist", "x"];
     let (_member, addresses) = start(dir.path(), &flags);
     let client = Client::connect(addresses[0]).await;
@@ -61,7 +61,7 @@ async fn s26_cross_origin_requests_cannot_read_or_write() {
 /// Only the exact path is served, so that a proxy that filters by path cannot be bypassed.
 #[tokio::test]
 async fn s06_paths_that_resemble_a_method_reach_none() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (_member, [address, ..]) = start(dir.path(), &[]);
     let client = Client::connect(address).await;
     let range = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });

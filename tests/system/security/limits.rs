@@ -10,7 +10,7 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use prost::Message;
-use test_support::{http, wait_until};
+use test_support::{http, memory_dir, wait_until};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
 use crate::member::{Member, graven, wrapped};
@@ -42,7 +42,7 @@ async fn largest(mut low: usize, mut high: usize, mut passes: impl AsyncFnMut(us
 
 #[tokio::test]
 async fn s16_request_limits_are_exact() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
 
@@ -80,7 +80,7 @@ async fn s16_request_limits_are_exact() {
 /// HTTP/2 counts each header as its name, its value and 32 bytes.
 #[tokio::test]
 async fn s16_grpc_headers_have_a_limit() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
     let range = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
@@ -99,7 +99,7 @@ fn status(address: SocketAddr, request: &[u8]) -> Option<u16> {
 
 #[test]
 fn s16_http_headers_and_bodies_have_a_limit() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let head = |bytes: usize| {
@@ -135,7 +135,7 @@ fn s16_http_headers_and_bodies_have_a_limit() {
 /// Clients cannot use up the file descriptors that the WAL and the database need.
 #[tokio::test]
 async fn s16_connections_leave_descriptors_for_storage() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     super::raise_open_file_limit();
     let command = wrapped(&["sh", "-c", "ulimit -n 200 && exec \"$@\"", "sh"], &graven(dir.path()));
     let mut member = Member::start(command);
@@ -169,7 +169,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 async fn s16_expensive_txns_use_bounded_memory() {
     const CLIENTS: usize = 100;
     const ROUNDS: usize = 2;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
@@ -221,7 +221,7 @@ async fn s16_unread_responses_use_bounded_memory() {
     const CLIENTS: usize = 60;
     const VALUES: usize = 8;
     const BUDGET: usize = 384 << 20;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = graven(dir.path());
     command.arg(format!("--response-memory-bytes={BUDGET}"));
     let mut member = Member::start(command);
@@ -258,7 +258,7 @@ async fn s16_unread_responses_use_bounded_memory() {
 #[tokio::test]
 async fn s16_many_watchers_on_one_stream_use_little_memory() {
     const WATCHERS: i64 = 20_000;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
     let before = member.resident_bytes();
@@ -281,7 +281,7 @@ async fn s16_many_watchers_on_one_stream_use_little_memory() {
 
 #[test]
 fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut command = std::process::Command::new(test_support::server_binary());
     command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
     let process = test_support::Process::spawn(&mut command).unwrap();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rcgen::{SanType, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
-use test_support::TIMEOUT;
+use test_support::{TIMEOUT, memory_dir};
 use tls::testing::{Identity, TestCa, client_config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -88,7 +88,7 @@ async fn is_served(address: SocketAddr, ca: &TestCa, caller: Option<&Identity>, 
 /// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation list applies to every listener.
 #[tokio::test]
 async fn s12_every_listener_verifies_client_certificates() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     let mut member = with_client_auth(dir.path(), &ca);
     let mut listener = |serves, path| (address_in(&member.line(serves)), path);
     let listeners = [
@@ -107,7 +107,7 @@ async fn s12_every_listener_verifies_client_certificates() {
 
 #[tokio::test]
 async fn s23_logs_the_address_and_reason_of_a_rejected_client() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     let mut member = with_client_auth(dir.path(), &ca);
     let address = member.address();
     for (name, identity, rejection) in
@@ -187,7 +187,7 @@ fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
         (&[only_cbc], &[(TLS12, 0xc009, false), (TLS12, ECDHE_ECDSA_AES128_GCM, false)]),
     ];
     for (flags, hellos) in cases {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
         command.args(["--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"]).args(flags);
         let mut member = Member::start(command);

@@ -14,6 +14,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
+use test_support::memory_dir;
 use tls::testing::{Identity, TestCa, client_config};
 
 use super::client::{Client, RANGE, framed, tls_connect};
@@ -128,7 +129,7 @@ async fn is_served(load: &Load, trusted: &TestCa, identity: &Identity) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotates_all_tls_files_under_load_without_a_failed_call() {
     const OLD: u64 = 7;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let files = Files(dir.path().to_owned());
     let (old, new) = (TestCa::new(), TestCa::new());
     let [old_server, new_server] = [&old, &new].map(|ca| ca.identity("server"));
@@ -202,7 +203,7 @@ async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Opti
 /// present one.
 #[tokio::test]
 async fn resumes_sessions_only_without_client_certificates() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     let files = Files(dir.path().to_owned());
     ca.identity("server").write(dir.path(), "server");
     fs::write(files.path("ca.crt"), ca.pem()).unwrap();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
-use test_support::Signal;
+use test_support::{Signal, memory_dir};
 use tls::testing::{TestCa, client_config};
 
 use super::client::{Client, framed, tls_connect};
@@ -34,7 +34,7 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
     const PASSWORD: &str = "planted-password";
     const TOKEN: &str = "planted-token";
     const VALUE: &str = "planted-value";
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     let identity = ca.identity("server");
     identity.write(dir.path(), "server");
     let mut command = graven(&dir.path().join("data"));
@@ -97,7 +97,7 @@ fn s22_errors_about_settings_hide_passwords() {
         ("--initial-advertise-peer-urls", "http://user:planted-password@127.0.0.1:1/path"),
         ("--initial-cluster", "default=http://user:planted-password@127.0.0.1:1"),
     ] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
         command.args([flag, url]);
         let member = Member::start(command);

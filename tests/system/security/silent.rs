@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
+use test_support::memory_dir;
 
 use super::client::Client;
 use crate::member::{Member, address_in, graven};
@@ -54,7 +55,7 @@ const PREFIXES: [Prefix; 7] = [
 fn client_process(plain: SocketAddr, secure: SocketAddr) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["s14_silent_connections", "--nocapture"])
+        .args(["s14_silent_connections", "--ignored", "--nocapture"])
         .env(CLIENT_PROCESS_ENV, format!("{plain} {secure}"));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
@@ -77,74 +78,81 @@ fn run_client_process(addresses: &str) {
     std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
 }
 
-/// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a TLS handshake also has a deadline.
-#[tokio::test]
-async fn s14_silent_connections_use_little_memory_and_are_closed() {
-    if let Ok(addresses) = std::env::var(CLIENT_PROCESS_ENV) {
-        return run_client_process(&addresses);
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let mut command = graven(&dir.path().join("data"));
-    command.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
-    let mut member = Member::start(command);
-    let plain = address_in(&member.line("serving client traffic insecurely"));
-    let secure = address_in(&member.line("serving client traffic securely"));
-    let good = Client::connect(plain).await;
-    good.put("k", "before").await.unwrap();
-    let (files, held) = (member.open_files(), member.resident_bytes());
+mod timed {
+    use super::*;
 
-    let (mut client_processes, mut max, mut more) = (Vec::new(), 0, 0);
-    for _ in 0..SILENT_CONNECTIONS / CONNECTIONS_PER_PROCESS {
-        client_processes.push(client_process(plain, secure));
-        good.put("k", "meanwhile").await.unwrap();
-        max = member.open_files().saturating_sub(files).max(max);
-        more = member.resident_bytes().saturating_sub(held).max(more);
-    }
-    println!("{max} of {SILENT_CONNECTIONS} connections at once, in {} MiB", more >> 20);
-    assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
+    /// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a TLS handshake also has a deadline.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn s14_silent_connections_use_little_memory_and_are_closed() {
+        if let Ok(addresses) = std::env::var(CLIENT_PROCESS_ENV) {
+            return run_client_process(&addresses);
+        }
+        let dir = memory_dir();
+        let mut command = graven(&dir.path().join("data"));
+        command.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
+        let mut member = Member::start(command);
+        let plain = address_in(&member.line("serving client traffic insecurely"));
+        let secure = address_in(&member.line("serving client traffic securely"));
+        let good = Client::connect(plain).await;
+        good.put("k", "before").await.unwrap();
+        let (files, held) = (member.open_files(), member.resident_bytes());
 
-    // The member closes all of them, and keeps serving meanwhile.
-    while member.open_files() > files + 5 {
-        good.put("k", "meanwhile").await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    for mut process in client_processes {
-        assert!(process.wait().unwrap().success());
-    }
-    good.put("k", "after").await.unwrap();
-}
+        let (mut client_processes, mut max, mut more) = (Vec::new(), 0, 0);
+        for _ in 0..SILENT_CONNECTIONS / CONNECTIONS_PER_PROCESS {
+            client_processes.push(client_process(plain, secure));
+            good.put("k", "meanwhile").await.unwrap();
+            max = member.open_files().saturating_sub(files).max(max);
+            more = member.resident_bytes().saturating_sub(held).max(more);
+        }
+        println!("{max} of {SILENT_CONNECTIONS} connections at once, in {} MiB", more >> 20);
+        assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
 
-/// Neither an occasional byte nor requests with unread responses keep a connection open.
-#[tokio::test]
-async fn s14_closes_connections_with_slow_headers_or_unread_responses() {
-    super::raise_open_file_limit();
-    let dir = tempfile::tempdir().unwrap();
-    let mut member = Member::start(graven(dir.path()));
-    let address = member.address();
-    let good = Client::connect(address).await;
-    good.put("k", "before").await.unwrap();
-    let (files, held) = (member.open_files(), member.resident_bytes());
+        // The member closes all of them, and keeps serving meanwhile.
+        while member.open_files() > files + 5 {
+            good.put("k", "meanwhile").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        for mut process in client_processes {
+            assert!(process.wait().unwrap().success());
+        }
+        good.put("k", "after").await.unwrap();
+    }
 
-    let mut slow: Vec<TcpStream> = (0..500).map(|number| connect(number, address)).collect();
-    let head = b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: ";
-    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
-    let unread: Vec<TcpStream> = (0..NON_READING_CLIENTS).map(|number| connect(number, address)).collect();
-    for mut client in &unread {
-        client.write_all(&request).unwrap();
-    }
-    let mut bytes = head.iter().chain(std::iter::repeat(&b'x'));
-    while member.open_files() > files + 5 {
-        let byte = [*bytes.next().unwrap()];
-        // A write fails once the member has closed the connection.
-        slow.retain_mut(|client| client.write_all(&byte).is_ok());
-        good.put("k", "meanwhile").await.unwrap();
-        assert!(member.resident_bytes().saturating_sub(held) < 200 << 20);
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    // The responses sent before the close can still be read.
-    for mut client in unread {
-        let mut first = [0; 12];
-        client.read_exact(&mut first).unwrap();
-        assert_eq!(&first, b"HTTP/1.1 200");
+    /// Neither an occasional byte nor requests with unread responses keep a connection open.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn s14_closes_connections_with_slow_headers_or_unread_responses() {
+        crate::security::raise_open_file_limit();
+        let dir = memory_dir();
+        let mut member = Member::start(graven(dir.path()));
+        let address = member.address();
+        let good = Client::connect(address).await;
+        good.put("k", "before").await.unwrap();
+        let (files, held) = (member.open_files(), member.resident_bytes());
+
+        let mut slow: Vec<TcpStream> = (0..500).map(|number| connect(number, address)).collect();
+        let head = b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: ";
+        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
+        let unread: Vec<TcpStream> =
+            (0..NON_READING_CLIENTS).map(|number| connect(number, address)).collect();
+        for mut client in &unread {
+            client.write_all(&request).unwrap();
+        }
+        let mut bytes = head.iter().chain(std::iter::repeat(&b'x'));
+        while member.open_files() > files + 5 {
+            let byte = [*bytes.next().unwrap()];
+            // A write fails once the member has closed the connection.
+            slow.retain_mut(|client| client.write_all(&byte).is_ok());
+            good.put("k", "meanwhile").await.unwrap();
+            assert!(member.resident_bytes().saturating_sub(held) < 200 << 20);
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        // The responses sent before the close can still be read.
+        for mut client in unread {
+            let mut first = [0; 12];
+            client.read_exact(&mut first).unwrap();
+            assert_eq!(&first, b"HTTP/1.1 200");
+        }
     }
 }

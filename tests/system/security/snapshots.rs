@@ -1,9 +1,7 @@
 //! Clients that request snapshots and do not read them.
 
-use std::time::Instant;
-
 use api::etcdserverpb::SnapshotRequest;
-use test_support::{TIMEOUT, http};
+use test_support::{MetricsPage, memory_dir, until};
 use tokio::net::TcpStream;
 
 use super::client::{Client, Messages, Rejected, framed};
@@ -22,7 +20,7 @@ async fn start_snapshot(address: std::net::SocketAddr) -> Result<Messages, Rejec
 
 #[tokio::test]
 async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
@@ -37,15 +35,13 @@ async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
     let rejected = Rejected("8 etcdserver: no further snapshot: 64 are being sent".into());
     assert_eq!(start_snapshot(address).await.err(), Some(rejected));
     other.put("other", "1").await.unwrap();
-    let written = Instant::now();
-    while http::get(address, "/metrics").unwrap().body.contains("\ngraven_held_by_views_bytes 0\n") {
-        assert!(written.elapsed() < TIMEOUT, "no metric reports the bytes that the snapshots retain");
+    until("a metric reports the bytes that the snapshots retain", async || {
         other.put("other", "2").await.unwrap();
-    }
+        Ok(MetricsPage::get(address)?.value("graven_held_by_views_bytes") > Some(0.0))
+    })
+    .await
+    .unwrap();
     drop(held);
     member.line("database snapshot was not sent");
-    let left = Instant::now();
-    while start_snapshot(address).await.is_err() {
-        assert!(left.elapsed() < TIMEOUT);
-    }
+    until("a slot is free", async || Ok(start_snapshot(address).await.is_ok())).await.unwrap();
 }

@@ -20,7 +20,6 @@ use tests::Clients;
 use tokio::runtime::Runtime;
 
 use crate::ctl::TIMEOUTS;
-use crate::member::LONG_TIMEOUTS;
 
 /// The exit code after keys were left out.
 const INCOMPLETE: i32 = 7;
@@ -43,7 +42,7 @@ struct Running {
 
 impl Fixture {
     fn start(flags: &[&str]) -> Fixture {
-        Fixture::of(Server::start(&[&[LONG_TIMEOUTS], flags].concat()).unwrap())
+        Fixture::of(Server::start(flags).unwrap())
     }
 
     fn of(server: Server) -> Fixture {

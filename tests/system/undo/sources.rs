@@ -1,11 +1,13 @@
 //! Undo from a snapshot file or a continuous backup, and from one of another cluster.
 
+use test_support::memory_dir;
+
 use super::*;
 use crate::backup::{BackupStore, wait_for_metric};
 
 #[test]
 fn a_snapshot_replaces_compacted_history_unless_it_is_corrupt_or_foreign() {
-    let (cluster, dir) = (Fixture::start(&[]), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (Fixture::start(&[]), memory_dir());
     let file = dir.path().join("snapshot").display().to_string();
     cluster.fill("/a/", 0..3, "first");
     let first = cluster.keys(0);
@@ -58,7 +60,7 @@ fn a_backup_gives_the_state_at_a_time_and_is_rejected_by_another_cluster() {
 
 #[test]
 fn another_history_with_the_same_ids_is_rejected() {
-    let (mut cluster, dir) = (Fixture::start(&[]), tempfile::tempdir().unwrap());
+    let (mut cluster, dir) = (Fixture::start(&[]), memory_dir());
     let undo = format!("undo /a/ --yes --snapshot {}/snapshot", dir.path().display());
     cluster.fill("/a/", 0..1, "old");
     cluster.fill("/b/", 0..1, "old");

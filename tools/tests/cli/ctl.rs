@@ -195,43 +195,6 @@ fn environment() {
 }
 
 #[test]
-fn times_out_if_no_endpoint_is_reachable() {
-    let (_port, address) = reserve_port();
-    let cases = [
-        ("get a", 1, "Error: context deadline exceeded".to_owned()),
-        ("put a b", 1, "Error: context deadline exceeded".to_owned()),
-        ("lease grant 5", 1, "Error: failed to grant lease (context deadline exceeded)".to_owned()),
-        (
-            "endpoint status",
-            1,
-            format!("Failed to get the status of endpoint {address} (context deadline exceeded)"),
-        ),
-        (
-            "endpoint health",
-            1,
-            format!(
-                "{address} is unhealthy: failed to commit proposal: context deadline exceeded\nError: unhealthy cluster"
-            ),
-        ),
-    ];
-    // In parallel, because each waits for a timeout that leaves time for a connection attempt on a busy machine.
-    std::thread::scope(|scope| {
-        for (line, code, expected) in cases {
-            let line = format!("{line} --endpoints {address} --command-timeout 3s");
-            scope.spawn(move || {
-                let output = run(&line, &[], "");
-                assert_eq!(texts(&output), (String::new(), expected, code), "{line}");
-                let log = String::from_utf8_lossy(&output.stderr).into_owned();
-                assert!(
-                    log.contains("\"msg\":\"request timed out\"") && log.contains("Connection refused"),
-                    "{log}"
-                );
-            });
-        }
-    });
-}
-
-#[test]
 fn snapshot_save_honors_a_long_dial_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().display();
@@ -338,4 +301,46 @@ fn stderr_text(stderr: &mut impl std::io::Read) -> String {
     let length = stderr.read(&mut bytes).unwrap();
     assert_ne!(length, 0, "the process has exited");
     String::from_utf8_lossy(&bytes[..length]).into_owned()
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn times_out_if_no_endpoint_is_reachable() {
+        let (_port, address) = reserve_port();
+        let cases = [
+            ("get a", 1, "Error: context deadline exceeded".to_owned()),
+            ("put a b", 1, "Error: context deadline exceeded".to_owned()),
+            ("lease grant 5", 1, "Error: failed to grant lease (context deadline exceeded)".to_owned()),
+            (
+                "endpoint status",
+                1,
+                format!("Failed to get the status of endpoint {address} (context deadline exceeded)"),
+            ),
+            (
+                "endpoint health",
+                1,
+                format!(
+                    "{address} is unhealthy: failed to commit proposal: context deadline exceeded\nError: unhealthy cluster"
+                ),
+            ),
+        ];
+        // In parallel, because each waits for a timeout that leaves time for a connection attempt on a busy machine.
+        std::thread::scope(|scope| {
+            for (line, code, expected) in cases {
+                let line = format!("{line} --endpoints {address} --command-timeout 3s");
+                scope.spawn(move || {
+                    let output = run(&line, &[], "");
+                    assert_eq!(texts(&output), (String::new(), expected, code), "{line}");
+                    let log = String::from_utf8_lossy(&output.stderr).into_owned();
+                    assert!(
+                        log.contains("\"msg\":\"request timed out\"") && log.contains("Connection refused"),
+                        "{log}"
+                    );
+                });
+            }
+        });
+    }
 }

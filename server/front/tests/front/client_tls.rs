@@ -15,6 +15,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use test_support::http::Connection;
+use test_support::memory_dir;
 use tls::testing::{Identity, TestCa, client_config};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -71,7 +72,7 @@ fn get_name(address: SocketAddr, mut config: rustls::ClientConfig) -> io::Result
 
 #[tokio::test]
 async fn one_port_serves_grpc_and_http_with_and_without_tls() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     let server = start(settings(dir.path(), None));
     let secure = connect(server.address, &ca, None, "h2").await.unwrap();
@@ -91,7 +92,7 @@ async fn one_port_serves_grpc_and_http_with_and_without_tls() {
 /// A listener that serves only HTTP/1.1 must not offer HTTP/2.
 #[tokio::test]
 async fn alpn_offers_only_the_served_protocols() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     let tls = Arc::new(Tls::open(settings(dir.path(), None)).unwrap());
     let server = Server::with_security(Security::Tls(tls), |_| {}, Protocols::HTTP);
@@ -102,7 +103,7 @@ async fn alpn_offers_only_the_served_protocols() {
 
 #[test]
 fn authenticates_clients_by_certificate() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     let pinned = TestCa::new_with(|params| params.is_ca = IsCa::ExplicitNoCa);
     fs::write(dir.path().join("ca"), ca.pem() + &pinned.pem()).unwrap();
@@ -153,7 +154,7 @@ fn authenticates_clients_by_certificate() {
 
 #[test]
 fn a_client_must_have_the_key_of_its_certificate() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     fs::write(dir.path().join("ca"), ca.pem()).unwrap();
     let client_auth = ClientAuth { authorities: Some(dir.path().join("ca")), ..ClientAuth::default() };
@@ -174,7 +175,7 @@ fn a_client_must_have_the_key_of_its_certificate() {
 #[test]
 fn responds_to_a_server_name_with_a_port() {
     const HANDSHAKE_RECORD: u8 = 22;
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     let server = start(settings(dir.path(), None));
     let (config, name) = (Arc::new(client_config(&[&ca], None, DEFAULT_VERSIONS)), "localhost-2379");
@@ -192,7 +193,7 @@ fn responds_to_a_server_name_with_a_port() {
 
 #[tokio::test]
 async fn reloads_changed_files_for_the_next_connection() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     let server = start(settings(dir.path(), None));
     let presented_certificate = async || {
@@ -213,7 +214,7 @@ async fn reloads_changed_files_for_the_next_connection() {
 
 #[test]
 fn reloads_the_crl_even_if_the_certificate_file_is_invalid() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
+    let (dir, ca) = (memory_dir(), TestCa::new());
     ca.identity("server").write(dir.path(), "server");
     fs::write(dir.path().join("ca"), ca.pem()).unwrap();
     fs::write(dir.path().join("crl"), ca.crl(&[1])).unwrap();

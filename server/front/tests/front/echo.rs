@@ -17,7 +17,7 @@ use front::loops::{
     CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, Protocols, Security,
 };
 use prost::Message;
-use test_support::Port;
+use test_support::{MetricsPage, Port, until};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::client::within;
@@ -77,7 +77,9 @@ impl Server {
             started: Mutex::default(),
             gate: Mutex::default(),
         });
-        let mut options = Options::default();
+        // A busy machine must not disconnect a client.
+        let long = 2 * test_support::TIMEOUT;
+        let mut options = Options { head_timeout: long, keepalive_timeout: long, ..Options::default() };
         adjust(&mut options);
         let serves = if serves.tag == 0 { serves.tagged(7) } else { serves };
         let listeners = vec![Listener { socket: socket.into(), serves, security }];
@@ -99,16 +101,11 @@ impl Server {
     pub(crate) fn metric(&self, name: &str) -> u64 {
         let mut text = String::new();
         self.counters.render(&mut text);
-        let line = text.lines().find(|line| line.starts_with(name) && line[name.len()..].starts_with(' '));
-        line.map_or(0, |line| line.rsplit_once(' ').expect("a value").1.parse().expect("a number"))
+        MetricsPage::new(text).value(name).map_or(0, |value| value as u64)
     }
 
     pub(crate) async fn wait_for_metric(&self, name: &str, value: u64) {
-        let end = Instant::now() + test_support::TIMEOUT;
-        while self.metric(name) != value {
-            assert!(Instant::now() < end, "{name} is {} and not {value}", self.metric(name));
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        until(&format!("{name} is {value}"), async || Ok(self.metric(name) == value)).await.unwrap();
     }
 }
 

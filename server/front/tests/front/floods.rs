@@ -67,25 +67,6 @@ async fn disconnects_a_client_that_ignores_pings() {
 }
 
 #[tokio::test]
-async fn keeps_a_client_that_acknowledges_pings() {
-    // The timeout must outlast a stall of the client or the server on a busy machine.
-    let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(10));
-    let server = Server::with(
-        |options| (options.keepalive_interval, options.keepalive_timeout) = (interval, timeout),
-        Protocols::GRPC,
-    );
-    let mut client = Client::open(server.address).await;
-    let (mut inbound, mut body) = client.stream("/etcdserverpb.Watch/Watch", b"x").await;
-    assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
-    // Long enough for an ignored acknowledgment to close the connection.
-    let started = std::time::Instant::now();
-    while started.elapsed() < timeout + 25 * interval {
-        body.send_data(frame(b"timer"), false).expect("open");
-        assert_eq!(inbound.next().await.expect("open").expect("a message"), "woken");
-    }
-}
-
-#[tokio::test]
 async fn rapid_resets_do_not_harm_others() {
     let server = Server::start();
     let mut attacker = Client::open(server.address).await;
@@ -197,4 +178,28 @@ async fn enforces_max_concurrent_streams() {
         assert_eq!(reply(response).await.expect("a response").messages, ["y"]);
     }
     assert_eq!(within(fourth).await.expect("no panic").messages, ["fourth"]);
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn keeps_a_client_that_acknowledges_pings() {
+        let interval = Duration::from_millis(20);
+        let timeout = Duration::from_secs(3);
+        let server = Server::with(
+            |options| (options.keepalive_interval, options.keepalive_timeout) = (interval, timeout),
+            Protocols::GRPC,
+        );
+        let mut client = Client::open(server.address).await;
+        let (mut inbound, mut body) = client.stream("/etcdserverpb.Watch/Watch", b"x").await;
+        assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
+        // Long enough for an ignored acknowledgment to close the connection.
+        let started = std::time::Instant::now();
+        while started.elapsed() < timeout + 25 * interval {
+            body.send_data(frame(b"timer"), false).expect("open");
+            assert_eq!(inbound.next().await.expect("open").expect("a message"), "woken");
+        }
+    }
 }

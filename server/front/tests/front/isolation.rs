@@ -1,9 +1,10 @@
 //! Calls that share a connection or a server must not affect each other.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use front::loops::Protocols;
+use test_support::until;
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{FLOOD_MESSAGE, Server};
@@ -54,13 +55,7 @@ async fn a_rejection_affects_only_its_call() {
 #[tokio::test]
 async fn keeps_a_client_that_sends_without_reading() {
     const MESSAGES: u32 = 80_000;
-    let adjust = |options: &mut front::loops::Options| {
-        options.stream_buffer = 64 << 10;
-        // On a busy machine the client may send for a long time before it does anything else.
-        (options.head_timeout, options.keepalive_timeout) =
-            (Duration::from_secs(60), Duration::from_secs(60));
-    };
-    let server = Server::with(adjust, Protocols::EVERYTHING);
+    let server = Server::with(|options| options.stream_buffer = 64 << 10, Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(65_535).initial_connection_window_size(16 << 20);
     builder.max_send_buffer_size(1 << 20);
@@ -80,39 +75,42 @@ async fn keeps_a_client_that_sends_without_reading() {
     assert_eq!(inbound.status().await.expect("trailers").0, 0);
 }
 
-/// One client does not read a large response. Others still get small responses and streams, and get large responses
-/// again after that client is disconnected.
-#[tokio::test]
-async fn limits_unsent_bytes_across_connections() {
-    const BOUND: u64 = 1 << 20;
-    const COMPACT: &str = "/etcdserverpb.KV/Compact";
-    let adjust = |options: &mut front::loops::Options| {
-        // The slow reader must stay connected until the other client is rejected, even on a busy machine.
-        (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(15));
-    };
-    let server = Server::with(adjust, Protocols::EVERYTHING);
-    let mut other = Client::open(server.address).await;
-    let mut slow_reader = Client::with(server.address, &h2::client::Builder::new()).await;
-    let (unread, _body) = slow_reader.call(COMPACT, &(2 * BOUND as u32).to_be_bytes(), true).await;
-    let end = Instant::now() + test_support::TIMEOUT;
-    while server.metric("graven_unsent_bytes") < BOUND {
-        assert!(Instant::now() < end, "the unsent bytes are not counted");
-        tokio::task::yield_now().await;
-    }
+mod timed {
+    use super::*;
 
-    let rejected = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
-    let text = "etcdserver: no memory for the answer, clients have yet to read others";
-    assert_eq!((rejected.code, &*rejected.text), (8, text));
-    assert_eq!(other.unary(RANGE, b"small").await.messages, ["small"]);
-    // The stream sends one message at a time.
-    let (mut inbound, _body) = other.stream(WATCH, b"#100").await;
-    for _ in 0..100 {
-        assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
-    }
+    /// One client does not read a large response. Others still get small responses and streams, and get large responses
+    /// again after that client is disconnected.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn limits_unsent_bytes_across_connections() {
+        const BOUND: u64 = 1 << 20;
+        const COMPACT: &str = "/etcdserverpb.KV/Compact";
+        let adjust = |options: &mut front::loops::Options| {
+            options.unsent_bytes = BOUND as usize;
+            // The slow reader must stay connected until the other client is rejected.
+            options.head_timeout = Duration::from_secs(4);
+        };
+        let server = Server::with(adjust, Protocols::EVERYTHING);
+        let mut other = Client::open(server.address).await;
+        let mut slow_reader = Client::with(server.address, &h2::client::Builder::new()).await;
+        let (unread, _body) = slow_reader.call(COMPACT, &(2 * BOUND as u32).to_be_bytes(), true).await;
+        let is_counted = async || Ok(server.metric("graven_unsent_bytes") >= BOUND);
+        until("the unsent bytes are counted", is_counted).await.unwrap();
 
-    assert!(within(slow_reader.connection).await.is_ok(), "the connection ends");
-    server.wait_for_metric("graven_unsent_bytes", 0).await;
-    let large = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
-    assert_eq!(large.messages[0].len(), 100 << 10);
-    drop(unread);
+        let rejected = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
+        let text = "etcdserver: no memory for the answer, clients have yet to read others";
+        assert_eq!((rejected.code, &*rejected.text), (8, text));
+        assert_eq!(other.unary(RANGE, b"small").await.messages, ["small"]);
+        // The stream sends one message at a time.
+        let (mut inbound, _body) = other.stream(WATCH, b"#100").await;
+        for _ in 0..100 {
+            assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
+        }
+
+        assert!(within(slow_reader.connection).await.is_ok(), "the connection ends");
+        server.wait_for_metric("graven_unsent_bytes", 0).await;
+        let large = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
+        assert_eq!(large.messages[0].len(), 100 << 10);
+        drop(unread);
+    }
 }

@@ -38,7 +38,7 @@ fn server_over_unsent_limit() -> Server {
     let adjust = |options: &mut Options| {
         options.unsent_bytes = 1;
         // This also limits the time between connecting and sending the request.
-        options.head_timeout = Duration::from_secs(10);
+        options.head_timeout = Duration::from_secs(3);
     };
     Server::with(adjust, Protocols::EVERYTHING)
 }
@@ -55,26 +55,33 @@ async fn assert_disconnected_after(request: &[u8]) {
     assert_disconnected(server).await;
 }
 
-#[tokio::test]
-async fn over_http_1() {
-    let head = format!("POST /lines HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", FLOOD.len());
-    assert_disconnected_after((head + FLOOD).as_bytes()).await;
-}
+mod timed {
+    use super::*;
 
-#[tokio::test]
-async fn over_a_websocket() {
-    let head = "GET /lines HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                Sec-WebSocket-Key: a2V5\r\nSec-WebSocket-Version: 13\r\n\r\n";
-    // A text frame with an all-zero mask.
-    let frame = [0x81, 0x80 | FLOOD.len() as u8, 0, 0, 0, 0];
-    assert_disconnected_after(&[head.as_bytes(), &frame, FLOOD.as_bytes()].concat()).await;
-}
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn over_http_1() {
+        let head = format!("POST /lines HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", FLOOD.len());
+        assert_disconnected_after((head + FLOOD).as_bytes()).await;
+    }
 
-#[tokio::test]
-async fn over_http_2() {
-    let server = server_over_unsent_limit();
-    let mut client = Client::open(server.address).await;
-    let (_unread, mut sending) = client.begin(Request::post("http://h/lines").body(()).unwrap()).await;
-    sending.send_data(FLOOD.into(), true).unwrap();
-    assert_disconnected(server).await;
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn over_a_websocket() {
+        let head = "GET /lines HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                    Sec-WebSocket-Key: a2V5\r\nSec-WebSocket-Version: 13\r\n\r\n";
+        // A text frame with an all-zero mask.
+        let frame = [0x81, 0x80 | FLOOD.len() as u8, 0, 0, 0, 0];
+        assert_disconnected_after(&[head.as_bytes(), &frame, FLOOD.as_bytes()].concat()).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn over_http_2() {
+        let server = server_over_unsent_limit();
+        let mut client = Client::open(server.address).await;
+        let (_unread, mut sending) = client.begin(Request::post("http://h/lines").body(()).unwrap()).await;
+        sending.send_data(FLOOD.into(), true).unwrap();
+        assert_disconnected(server).await;
+    }
 }

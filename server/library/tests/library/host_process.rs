@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use graven::Error;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::assert_process_unchanged;
+use test_support::{assert_process_unchanged, memory_dir};
 
 use crate::disk_faults::assert_poisoned;
 use crate::workload;
@@ -15,7 +15,7 @@ use crate::workload;
 #[test]
 fn a_failed_write_is_returned() {
     assert_process_unchanged("host_process::a_failed_write_is_returned", &[], || {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let store = workload::options().open(&dir).unwrap();
         assert_eq!(workload::run(&store, 24, &|_| ()), []);
         store.snapshot(dir.path().join("snapshot")).unwrap();
@@ -36,7 +36,7 @@ fn a_failed_write_is_returned() {
 #[test]
 fn corruption_is_returned() {
     assert_process_unchanged("host_process::corruption_is_returned", &[], || {
-        let (dir, text) = (tempfile::tempdir().unwrap(), "the value ");
+        let (dir, text) = (memory_dir(), "the value ");
         let store = graven::Store::open(&dir).unwrap();
         store.put("key", text.repeat(2000)).unwrap();
         // Opening reads the newest records.
@@ -56,7 +56,7 @@ fn corruption_is_returned() {
 
 #[test]
 fn a_child_process_that_is_starting_does_not_keep_the_lock() {
-    let (dir, is_done) = (test_support::memory_dir(), AtomicBool::new(false));
+    let (dir, is_done) = (memory_dir(), AtomicBool::new(false));
     let reopened = std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {

@@ -22,35 +22,43 @@ fn records_of(process: &Process) -> Vec<Record> {
     log.split_inclusive('\n').filter(|line| line.ends_with('\n')).filter_map(Record::parse).collect()
 }
 
-#[test]
-fn nothing_acknowledged_is_lost() {
-    if let Some(dir) = child_argument() {
-        return write_until_killed(&dir);
-    }
-    for seed in 0..workload::scale() {
-        println!("seed {seed}");
-        let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap());
-        let mut records = Vec::new();
-        for round in 0..12 {
-            let child = Process::spawn(&mut child_command("kills::nothing_acknowledged_is_lost", dir.path()))
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn nothing_acknowledged_is_lost() {
+        if let Some(dir) = child_argument() {
+            return write_until_killed(&dir);
+        }
+        for seed in 0..workload::scale() {
+            println!("seed {seed}");
+            let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+            let mut records = Vec::new();
+            for round in 0..12 {
+                let child = Process::spawn(&mut child_command(
+                    "kills::timed::nothing_acknowledged_is_lost",
+                    dir.path(),
+                ))
                 .unwrap();
-            if round % 4 == 0 {
-                // Hits the creation of the directory, or the replay of the log.
-                wait_until("the child starts", || child.log().contains("test kills::"));
-                std::thread::sleep(std::time::Duration::from_micros(rng.random_range(0..10_000)));
-            } else {
-                let wanted = rng.random_range(10..400);
-                wait_until("the child writes", || {
-                    child.exit_status().is_some() || records_of(&child).len() >= wanted
-                });
-            }
-            assert_eq!(child.exit_status(), None, "{}", child.log());
-            child.kill().unwrap();
-            records.extend(records_of(&child));
-            // A check closes the store cleanly. In the other rounds, the next child finds what the kill has left.
-            if round % 3 == 2 {
-                let found = workload::check(&workload::options().open(&dir).unwrap(), &records).unwrap();
-                records.extend(found);
+                if round % 4 == 0 {
+                    // Hits the creation of the directory, or the replay of the log.
+                    wait_until("the child starts", || child.log().contains("test kills::"));
+                    std::thread::sleep(std::time::Duration::from_micros(rng.random_range(0..10_000)));
+                } else {
+                    let wanted = rng.random_range(10..400);
+                    wait_until("the child writes", || {
+                        child.exit_status().is_some() || records_of(&child).len() >= wanted
+                    });
+                }
+                assert_eq!(child.exit_status(), None, "{}", child.log());
+                child.kill().unwrap();
+                records.extend(records_of(&child));
+                // A check closes the store cleanly. In the other rounds, the next child finds what the kill has left.
+                if round % 3 == 2 {
+                    let found = workload::check(&workload::options().open(&dir).unwrap(), &records).unwrap();
+                    records.extend(found);
+                }
             }
         }
     }

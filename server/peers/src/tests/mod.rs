@@ -11,19 +11,17 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use front::http::{HttpRequest, HttpResponse};
 use front::loops::{BoundSocket, Listener, Protocols, Security};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 use replication::{Entry, EntryKind, Message, MessageKind};
-use test_support::http;
+use test_support::{TIMEOUT, http, wait_until};
 
 use crate::*;
 
-/// Only a failing test waits this long.
-const TIMEOUT: Duration = Duration::from_secs(120);
 const CLUSTER: u64 = 0xc1;
 
 type Stored = (SnapshotHeader, Option<Vec<u8>>);
@@ -108,7 +106,9 @@ impl Member {
         let (own, theirs) = (self.peers.member_id(), other.peers.member_id());
         self.add_peer(theirs, &other.url);
         other.add_peer(own, &self.url);
-        wait_until(|| self.peers.active_since(theirs).and(other.peers.active_since(own)).is_some());
+        wait_until("both are connected", || {
+            self.peers.active_since(theirs).and(other.peers.active_since(own)).is_some()
+        });
     }
 
     fn next_message(&self) -> Message {
@@ -198,15 +198,6 @@ fn read_headers(socket: TcpStream) -> (String, BufReader<TcpStream>) {
 fn caller(listener: &TcpListener, line: &str) -> TcpStream {
     let mut callers = listener.incoming().map(|socket| read_headers(socket.unwrap()));
     callers.find(|(head, _)| head.starts_with(line)).unwrap().1.into_inner()
-}
-
-#[track_caller]
-fn wait_until(mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "timed out");
-        std::thread::park_timeout(Duration::from_millis(2));
-    }
 }
 
 fn message(kind: MessageKind, from: u64, to: u64) -> Message {

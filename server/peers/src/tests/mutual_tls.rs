@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls};
+use test_support::memory_dir;
 use tls::testing::TestCa;
 
 use super::*;
@@ -14,7 +15,7 @@ pub(super) struct Files(tempfile::TempDir);
 
 impl Files {
     pub(super) fn new() -> Files {
-        let (files, ours, others) = (Files(tempfile::tempdir().unwrap()), TestCa::new(), TestCa::new());
+        let (files, ours, others) = (Files(memory_dir()), TestCa::new(), TestCa::new());
         fs::write(files.path("ours"), ours.pem()).unwrap();
         fs::write(files.path("others"), others.pem()).unwrap();
         fs::write(files.path("list"), ours.crl(&[REVOKED])).unwrap();

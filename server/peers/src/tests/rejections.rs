@@ -91,7 +91,9 @@ fn only_a_member_without_a_leader_accepts_an_unknown_one() {
     assert_eq!(one.next_message().kind, Heartbeat);
     one.peers.send(vec![message(HeartbeatResponse, 1, 9)]);
     assert_eq!(nine.next_message().kind, HeartbeatResponse);
-    wait_until(|| one.call(posted(&message(Heartbeat, 2, 1))).0 == 204 && post(Heartbeat) == 404);
+    wait_until("a member with a leader rejects the unknown one", || {
+        one.call(posted(&message(Heartbeat, 2, 1))).0 == 204 && post(Heartbeat) == 404
+    });
 }
 
 #[test]

@@ -53,11 +53,15 @@ fn an_interrupted_snapshot_is_not_accepted_as_complete() {
         let sent = one.peers.send_snapshot(&head(), |out| {
             out.write_all(&[7; 100_000])?;
             out.flush()?;
-            wait_until(|| received.in_flight.with_label_values(&["1"]).get() == 1);
+            wait_until("the snapshot is in flight", || {
+                received.in_flight.with_label_values(&["1"]).get() == 1
+            });
             Err(io::Error::other("a corrupt page"))
         });
         assert_eq!(sent.unwrap_err().to_string(), "a corrupt page");
-        wait_until(|| received.failures.with_label_values(&["1"]).get() == 1);
+        wait_until("the receiver counts a failure", || {
+            received.failures.with_label_values(&["1"]).get() == 1
+        });
         assert!(two.snapshots.try_iter().all(|(_, database)| database.is_none()));
     }
 }

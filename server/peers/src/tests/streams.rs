@@ -17,7 +17,9 @@ fn with_each_security(test: impl Fn(&Member, &Member)) {
     for [one, two] in [[1, 2].map(Member::start), [1, 2].map(|id| files.member(options(id)))] {
         println!("{}", one.url);
         one.connect_to(&two);
-        wait_until(|| one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1));
+        wait_until("all streams are open", || {
+            one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1)
+        });
         one.peers.send(vec![append(0, 0, 0)]);
         assert_eq!(two.next_message(), append(0, 0, 0));
         test(&one, &two);
@@ -116,7 +118,7 @@ fn the_backlog_fits_its_limit_and_is_released_when_the_peer_reconnects() {
     drop(paused);
 
     let mut stream = one.raw_request("GET /raft/stream/msgapp/2", "").1;
-    wait_until(|| held() == 0);
+    wait_until("the memory is returned", || held() == 0);
     one.peers.send(vec![append(2, 1, 1)]);
     let mut decoder = Decoder::new(StreamKind::Appends, 1 << 20);
     let first = std::iter::repeat_with(|| {

@@ -2,6 +2,8 @@
 
 use std::os::unix::net::UnixListener;
 
+use test_support::memory_dir;
+
 use super::*;
 
 #[test]
@@ -18,7 +20,9 @@ fn messages_go_both_ways_in_order() {
     appends.iter().for_each(|sent| assert!(two.next_message() == *sent, "after {}", sent.index));
     assert!(one.metrics.sent_bytes.with_label_values(&["2"]).get() > 12_000_000);
     assert!(two.metrics.received_bytes.with_label_values(&["1"]).get() > 12_000_000);
-    wait_until(|| one.metrics.round_trip.with_label_values(&["2"]).get_sample_count() > 0);
+    wait_until("a round trip is measured", || {
+        one.metrics.round_trip.with_label_values(&["2"]).get_sample_count() > 0
+    });
 }
 
 #[test]
@@ -33,7 +37,7 @@ fn without_a_stream_messages_are_posted() {
 
 #[test]
 fn reconnects_to_a_peer_at_its_other_url() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let url = |name| format!("unix://{}", dir.path().join(name).display());
     let one = Member::start(1);
     one.peers.set_members(vec![(2, vec![url("a"), url("b")])], &[]);
@@ -41,10 +45,10 @@ fn reconnects_to_a_peer_at_its_other_url() {
         let socket = UnixListener::bind(dir.path().join(name)).unwrap();
         let two = Member::on((socket.into(), url(name)), Security::Plain, dial_options(), options(2));
         two.add_peer_without_url(1);
-        wait_until(|| one.peers.active_since(2).is_some());
+        wait_until("the peer is active", || one.peers.active_since(2).is_some());
         assert_eq!(one.metrics.active.with_label_values(&["1", "2"]).get(), 1);
         drop(two);
-        wait_until(|| one.peers.active_since(2).is_none());
+        wait_until("the peer is inactive", || one.peers.active_since(2).is_none());
         assert_eq!(one.metrics.disconnected.with_label_values(&["1", "2"]).get(), losses);
         one.peers.send(vec![append(1, 1, 1)]);
         assert_eq!(one.unreachable.recv_timeout(TIMEOUT), Ok(2));
@@ -81,17 +85,6 @@ fn other_requests_reach_the_handler_within_the_body_limit() {
 }
 
 #[test]
-fn connections_are_limited_and_a_silent_one_is_closed() {
-    let one = Member::with(Options { max_connections: 1, ..options(1) });
-    let silent = TcpStream::connect(one.url.trim_start_matches("http://")).unwrap();
-    let get = || one.peers.client().request_blocking(&one.url, Request::get("/version"), TIMEOUT);
-    assert!(matches!(get(), Err(Error::Broken(_))));
-    assert_eq!(one.rejections("0"), 1);
-    assert_eq!(read_headers(silent).0, "");
-    wait_until(|| get().is_ok());
-}
-
-#[test]
 fn requests_use_the_url_that_last_worked() {
     let (one, two) = (Member::start(1), Member::start(2));
     let (_unresponsive, dead) = listen("http");
@@ -102,7 +95,7 @@ fn requests_use_the_url_that_last_worked() {
         let task = async move { tokio::time::timeout(TIMEOUT, peers.request(2, &request, limit)).await };
         one.peers.client().wait_for(task).unwrap().expect("the dead URL is skipped")
     };
-    wait_until(|| get(Duration::from_millis(200)).is_ok());
+    wait_until("the second URL is tried", || get(Duration::from_millis(200)).is_ok());
     assert_eq!(get(2 * TIMEOUT).unwrap().status, 200);
 }
 
@@ -125,4 +118,20 @@ fn connections_come_from_the_local_address() {
     let one = Member::on((socket.into(), url), Security::Plain, bound, options(1));
     one.add_peer(2, &other_url);
     assert_eq!(other.accept().unwrap().1.ip(), local);
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn connections_are_limited_and_a_silent_one_is_closed() {
+        let one = Member::with(Options { max_connections: 1, ..options(1) });
+        let silent = TcpStream::connect(one.url.trim_start_matches("http://")).unwrap();
+        let get = || one.peers.client().request_blocking(&one.url, Request::get("/version"), TIMEOUT);
+        assert!(matches!(get(), Err(Error::Broken(_))));
+        assert_eq!(one.rejections("0"), 1);
+        assert_eq!(read_headers(silent).0, "");
+        wait_until("a connection is accepted", || get().is_ok());
+    }
 }

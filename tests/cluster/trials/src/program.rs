@@ -112,6 +112,7 @@ impl Members {
         ensure!(self.programs.len() != 2, "two members cannot spare one: name one program, or three or more");
         let programs = self.programs.iter().cycle().take(self.programs.len().max(3));
         let plan = Plan::mix(&programs.map(|program| program.path.as_path()).collect::<Vec<_>>());
+        let plan = plan.real_timers().on_disk();
         Ok(if self.peer_tls { plan.peer_tls() } else { plan })
     }
 

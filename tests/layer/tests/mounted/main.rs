@@ -185,33 +185,6 @@ fn shared_maps_follow_writes() {
 }
 
 #[test]
-fn operations_on_one_file_run_concurrently() {
-    let mount = mount(&[("latency", "1s"), ("backing-sync", "no")]);
-    let file = Arc::new(File::create_new(mount.path("f")).unwrap());
-    // Sets the length first, because the kernel serializes writes that extend a file.
-    file.write_all_at(&[0; 16 * 4096], 0).unwrap();
-    let barrier = Arc::new(Barrier::new(9));
-    let threads: Vec<_> = (0..8)
-        .map(|i| {
-            let (file, barrier) = (file.clone(), barrier.clone());
-            std::thread::spawn(move || {
-                barrier.wait();
-                let slice = [IoSlice::new(&[1; 4096])];
-                rustix::io::pwritev2(&*file, &slice, i * 4096, ReadWriteFlags::DSYNC).unwrap();
-            })
-        })
-        .collect();
-    let start = Instant::now();
-    barrier.wait();
-    threads.into_iter().for_each(|thread| thread.join().unwrap());
-    let took = start.elapsed();
-    assert!(took >= Duration::from_secs(1), "{took:?}");
-    // Serial execution would take 8 s.
-    assert!(took < Duration::from_secs(7), "{took:?}");
-    assert_eq!(mount.layer.counted().durable_writes, 8);
-}
-
-#[test]
 fn the_control_file_changes_and_reports_settings() {
     let mount = mount(&[]);
     let control = mount.path(CONTROL);
@@ -357,5 +330,37 @@ fn the_binary_mounts_and_unmounts() {
         let text = String::from_utf8(out.stderr).unwrap();
         assert_eq!((out.status.code(), text.lines().count()), (Some(2), 1), "{text}");
         assert!(text.contains(message), "{text}");
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn operations_on_one_file_run_concurrently() {
+        let mount = mount(&[("latency", "1s"), ("backing-sync", "no")]);
+        let file = Arc::new(File::create_new(mount.path("f")).unwrap());
+        // Sets the length first, because the kernel serializes writes that extend a file.
+        file.write_all_at(&[0; 16 * 4096], 0).unwrap();
+        let barrier = Arc::new(Barrier::new(9));
+        let threads: Vec<_> = (0..8)
+            .map(|i| {
+                let (file, barrier) = (file.clone(), barrier.clone());
+                std::thread::spawn(move || {
+                    barrier.wait();
+                    let slice = [IoSlice::new(&[1; 4096])];
+                    rustix::io::pwritev2(&*file, &slice, i * 4096, ReadWriteFlags::DSYNC).unwrap();
+                })
+            })
+            .collect();
+        let start = Instant::now();
+        barrier.wait();
+        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        let took = start.elapsed();
+        assert!(took >= Duration::from_secs(1), "{took:?}");
+        // Serial execution would take 8 s.
+        assert!(took < Duration::from_secs(7), "{took:?}");
+        assert_eq!(mount.layer.counted().durable_writes, 8);
     }
 }

@@ -83,56 +83,63 @@ fn measure_with_priority(measure: fn() -> anyhow::Result<()>) {
     thread.join().unwrap();
 }
 
-#[test]
-fn finds_the_knee_of_a_slow_disk() {
-    measure_with_priority(|| {
-        let faulty = FaultyDisk::new(&[("latency", "20ms")]);
-        let found = faulty.qualify("log", 10, &[], |_| {});
-        ensure!(found.code == Some(0), "{}", found.output);
-        let commit = &found.document["commit"];
-        let achieved = |point: &Value| point["achieved"].as_f64().unwrap();
-        let peak = commit["closed"].as_array().unwrap().iter().map(achieved).fold(0.0, f64::max);
-        // A 20 ms sync commits any batch that arrives meanwhile, so the knee is near the closed-loop rate.
-        let knee = commit["knee"]["per_second"].as_f64();
-        ensure!(knee.is_some_and(|knee| knee > peak / 4.0), "{knee:?} of {peak}: {}", found.output);
-        ensure!(found.output.contains("\nKnee: "), "{}", found.output);
-        Ok(())
-    });
-}
+mod timed {
+    use super::*;
 
-#[test]
-fn detects_periodic_stalls() {
-    measure_with_priority(|| {
-        let faulty = FaultyDisk::new(&[("latency", "1ms"), ("stall", "400ms/2500ms")]);
-        let found = faulty.qualify("time,verdict", 14, &["--p99", "10s"], |_| {});
-        let stalls = found.finding("periodic-stalls")?;
-        let figure = |name: &str| stalls[name].as_f64().unwrap();
-        ensure!((2.3..2.7).contains(&figure("period_s")), "{stalls}");
-        ensure!((300.0..700.0).contains(&figure("length_ms")), "{stalls}");
-        ensure!(found.output.contains("periodic stalls: every 2."), "{}", found.output);
-        // No sync exceeds a limit of ten seconds.
-        ensure!(found.code == Some(0), "{}", found.output);
-        Ok(())
-    });
-}
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn finds_the_knee_of_a_slow_disk() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("latency", "20ms")]);
+            let found = faulty.qualify("log", 10, &[], |_| {});
+            ensure!(found.code == Some(0), "{}", found.output);
+            let commit = &found.document["commit"];
+            let achieved = |point: &Value| point["achieved"].as_f64().unwrap();
+            let peak = commit["closed"].as_array().unwrap().iter().map(achieved).fold(0.0, f64::max);
+            // A 20 ms sync commits any batch that arrives meanwhile, so the knee is near the closed-loop rate.
+            let knee = commit["knee"]["per_second"].as_f64();
+            ensure!(knee.is_some_and(|knee| knee > peak / 4.0), "{knee:?} of {peak}: {}", found.output);
+            ensure!(found.output.contains("\nKnee: "), "{}", found.output);
+            Ok(())
+        });
+    }
 
-#[test]
-fn exhausted_burst_credit_makes_the_disk_unfit() {
-    measure_with_priority(|| {
-        let credit = [("sync-rate", "40/s"), ("sync-peak", "400/s"), ("burst", "3s")];
-        let faulty = FaultyDisk::new(&credit);
-        // Changing a setting refills the burst credit.
-        let refill = |layer: &Layer| layer.set("burst", "3s").unwrap();
-        let found = faulty.qualify("time,verdict", 20, &["--p99", "10ms"], refill);
-        let fall = found.finding("fall")?;
-        let figure = |name: &str| fall[name].as_f64().unwrap();
-        ensure!((3.0..14.0).contains(&figure("at")), "{fall}");
-        ensure!(
-            figure("before_us") < 5_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
-            "{fall}"
-        );
-        ensure!(found.output.contains("lasting fall after"), "{}", found.output);
-        ensure!(found.code == Some(1), "{}", found.output);
-        Ok(())
-    });
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn detects_periodic_stalls() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("latency", "1ms"), ("stall", "400ms/2500ms")]);
+            let found = faulty.qualify("time,verdict", 14, &["--p99", "10s"], |_| {});
+            let stalls = found.finding("periodic-stalls")?;
+            let figure = |name: &str| stalls[name].as_f64().unwrap();
+            ensure!((2.3..2.7).contains(&figure("period_s")), "{stalls}");
+            ensure!((300.0..700.0).contains(&figure("length_ms")), "{stalls}");
+            ensure!(found.output.contains("periodic stalls: every 2."), "{}", found.output);
+            // No sync exceeds a limit of ten seconds.
+            ensure!(found.code == Some(0), "{}", found.output);
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn exhausted_burst_credit_makes_the_disk_unfit() {
+        measure_with_priority(|| {
+            let credit = [("sync-rate", "40/s"), ("sync-peak", "400/s"), ("burst", "3s")];
+            let faulty = FaultyDisk::new(&credit);
+            // Changing a setting refills the burst credit.
+            let refill = |layer: &Layer| layer.set("burst", "3s").unwrap();
+            let found = faulty.qualify("time,verdict", 20, &["--p99", "10ms"], refill);
+            let fall = found.finding("fall")?;
+            let figure = |name: &str| fall[name].as_f64().unwrap();
+            ensure!((3.0..14.0).contains(&figure("at")), "{fall}");
+            ensure!(
+                figure("before_us") < 5_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
+                "{fall}"
+            );
+            ensure!(found.output.contains("lasting fall after"), "{}", found.output);
+            ensure!(found.code == Some(1), "{}", found.output);
+            Ok(())
+        });
+    }
 }

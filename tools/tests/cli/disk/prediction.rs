@@ -26,11 +26,6 @@ fn members(dir: &Path) -> Vec<u32> {
     pids.filter(running).collect()
 }
 
-#[test]
-fn measures_a_server_and_stops_it() {
-    repeat_until_plausible(measure_server);
-}
-
 fn measure_server() -> anyhow::Result<()> {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("disk.json");
@@ -127,4 +122,14 @@ fn the_server_exits_when_the_run_is_killed() {
         disk(&["qualify", "--quick", "--allow-tmpfs", "--phases", "environment"]).arg(dir.path()).output();
     assert!(output.unwrap().status.success());
     assert!(entries(dir.path()).is_empty());
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn measures_a_server_and_stops_it() {
+        repeat_until_plausible(measure_server);
+    }
 }

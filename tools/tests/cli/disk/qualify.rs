@@ -15,11 +15,6 @@ fn run(arguments: &[&str]) -> Output {
     disk(arguments).output().unwrap()
 }
 
-#[test]
-fn runs_from_the_log_phase_to_the_verdict() {
-    repeat_until_plausible(run_to_the_verdict);
-}
-
 fn run_to_the_verdict() -> anyhow::Result<()> {
     let dir = TempDir::new().unwrap();
     let measured = dir.path().join("disk");
@@ -161,4 +156,14 @@ fn recommends_no_timeouts_without_measurements() {
     assert!(text.contains("not measured") && !text.contains("--heartbeat-interval"), "{text}");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("on an ordinary disk, on a slow one twice that or more"), "{errors}");
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn runs_from_the_log_phase_to_the_verdict() {
+        repeat_until_plausible(run_to_the_verdict);
+    }
 }

@@ -36,7 +36,8 @@ impl Programs {
     /// A cluster of etcd members, not yet started.
     fn prepare(&self, members: usize, adjust: impl FnOnce(Plan) -> Plan) -> anyhow::Result<Cluster> {
         ensure!(!self.etcd.is_graven() && self.graven.is_graven(), "name etcd first, and then Graven");
-        let mut cluster = adjust(Plan::mix(&vec![self.etcd.path.as_path(); members])).prepare()?;
+        let plan = Plan::mix(&vec![self.etcd.path.as_path(); members]).real_timers().on_disk();
+        let mut cluster = adjust(plan).prepare()?;
         cluster.iter_mut().for_each(set_variable);
         Ok(cluster)
     }
