@@ -1,7 +1,14 @@
 //! Former names of public items. Each module is re-exported at its old path.
 #![allow(deprecated, reason = "aliases")]
 
+mod components;
+mod member_struct;
+#[cfg(test)]
+mod member_tests;
+mod parts;
+
 pub(crate) mod root {
+    pub use super::components::{Components, Hooks};
     #[deprecated(note = "use `error_chain`")] pub fn reasons(error: &dyn std::error::Error) -> String { crate::error_chain(error) }
     #[deprecated(note = "use `unsupported_arch`")] pub fn refused_processor(allowed: Option<&str>) -> Option<&'static str> { crate::unsupported_arch(allowed) }
     #[deprecated(note = "use `HttpOptions`")] pub type Browsers = crate::HttpOptions;
@@ -11,14 +18,18 @@ pub(crate) mod root {
     #[deprecated(note = "use `ConfigNote`")] pub type Remark = crate::ConfigNote;
     #[deprecated(note = "use `SlowThresholds`")] pub type Slow = crate::SlowThresholds;
 }
-pub(crate) mod alarm {
+/// The active alarms.
+pub mod alarm {
+    pub use state::alarm::{ActiveAlarms, Alarms};
     #[deprecated(note = "use `ActiveAlarms`")] pub type Raised = crate::alarm::ActiveAlarms;
 }
 pub(crate) mod apply {
     use bytes::Bytes;
     use engine::{Store, View};
     use replication::*;
-    use crate::apply::{Applier, Parts, Received, Waiter};
+    use crate::apply::{Applier, Waiter};
+    pub use state::apply::Received;
+    pub use super::parts::{EventSink, Parts};
 
     /// Implements the former trait, which a type cannot implement together with the new ones.
     #[deprecated(note = "use `Applier`")] pub struct Machine(Applier);
@@ -53,18 +64,32 @@ pub(crate) mod apply {
     #[deprecated(note = "use `TaskNotifier`")] pub type Notices = crate::apply::TaskNotifier;
 }
 pub(crate) mod auth {
+    pub use state::auth::{Access, AuthPolicy};
     #[deprecated(note = "use `Authorizer`")] pub type Rights = crate::auth::Authorizer;
     #[deprecated(note = "use `AuthPolicy`")] pub type Rules = crate::auth::AuthPolicy;
     #[deprecated(note = "use `Credentials`")] pub type Sender<'a> = crate::auth::Credentials<'a>;
 }
-pub(crate) mod compaction {
+/// Auto-compaction.
+pub mod compaction {
+    pub use state::compaction::AutoCompactionResult;
     #[deprecated(note = "use `AutoCompactionResult`")] pub type Ended = crate::compaction::AutoCompactionResult;
 }
 pub(crate) mod kv {
+    pub use state::kv::{CompactionHashes, Header, Operation, Proposal, ProposalDecodeError, Quota, RequestIds, StoreSizes, Txn};
     #[deprecated(note = "use `CompactionHashes`")] pub type Hashes = crate::kv::CompactionHashes;
     #[deprecated(note = "use `ProposalDecodeError`")] pub type Unreadable = crate::kv::ProposalDecodeError;
 }
+/// Leases.
+pub mod lease {
+    pub use state::lease::{Clock, ExpiredLease, Lessor};
+}
+pub(crate) mod maintenance {
+    pub use state::maintenance::{CheckpointPolicy, Event, Events, LONG_VIEW_THRESHOLD, MemoryPressure, ScrubParts};
+    pub use super::parts::MaintainerParts;
+}
 pub(crate) mod member {
+    pub use super::member_struct::{Member, Peering};
+    pub use super::parts::HubSink;
     #[deprecated(note = "use `BackgroundTasks`")] pub type Errands = crate::tasks::BackgroundTasks;
     #[deprecated(note = "use `SnapshotSlots`")] pub type Snapshots = crate::member::SnapshotSlots;
     #[deprecated(note = "use `StartupCheckError`")] pub type Unfit = crate::tasks::StartupCheckError;
@@ -87,6 +112,8 @@ impl crate::Server { #[deprecated(note = "use `liveness_probe`")] pub fn pulse(&
 impl crate::member::Member { #[deprecated(note = "use `transfer_leadership_before_stop`")] pub fn hand_over(self: &std::sync::Arc<Self>) { self.transfer_leadership_before_stop() } }
 impl crate::watch::Hub { #[deprecated(note = "use `has_watchers`")] pub fn is_wanted(&self) -> bool { self.has_watchers() } }
 impl crate::watch::Hub { #[deprecated(note = "use `drain_posts`")] pub fn on_post(&self, id: front::loops::LoopId, _item: std::sync::Arc<dyn std::any::Any + Send + Sync>) { self.drain_posts(id) } }
-pub(crate) mod cluster {
+/// The cluster's membership.
+pub mod cluster {
+    pub use state::cluster::{Members, Membership, cluster_id, encode_member, member_id};
     #[deprecated(note = "use `encode_member`")] pub fn context_of(member: &api::graven::MemberRecord) -> bytes::Bytes { crate::cluster::encode_member(member) }
 }

@@ -7,19 +7,17 @@
 //!   member        what handlers and tasks share: proposals and linearizable reads
 //!   apply         the deterministic state machine: applies committed entries to the store
 //!   maintenance   storage work between batches: checkpoints, compaction, defragmentation
-//!   kv  watch  lease  cluster  alarm  compaction  auth     etcd's semantics and state
+//!   auth          tokens and passwords
+//!   kv  watch     long reads, and watchers
 //! ```
 //!
-//! Each layer uses only the layers below it. Connections, gRPC and HTTP are in the crate `front`.
+//! Each layer uses only the layers below it. Connections, gRPC and HTTP are in the crate `front`, and etcd's semantics
+//! of keys, leases, users and members in the crate `state`.
 
-pub mod alarm;
 pub mod apply;
 pub mod auth;
-pub mod cluster;
-pub mod compaction;
 mod gateway;
 pub mod kv;
-pub mod lease;
 pub mod maintenance;
 pub mod member;
 pub mod metrics;
@@ -28,7 +26,6 @@ pub mod tasks;
 pub mod watch;
 
 mod config;
-mod data_dir;
 #[doc(hidden)]
 #[rustfmt::skip]
 mod deprecated;
@@ -43,9 +40,9 @@ mod systemd;
 mod transport;
 mod version;
 mod wal_method;
-mod wire;
 
 use listen::os_error;
+use member::running::Member;
 use state::memory;
 
 pub use arch::unsupported_arch;
@@ -56,13 +53,13 @@ pub use config::{
     InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed,
     Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, StartOptions, Storage, Tls, help,
 };
-pub use data_dir::{DataDir, DataDirError};
-pub use deprecated::{root::*, upkeep};
+pub use deprecated::{alarm, cluster, compaction, lease, root::*, upkeep};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
 pub use run::{
-    Components, EmbeddedError, EmbeddedServer, Hooks, Removal, Removed, Server, allow_repair,
-    is_failed_start_fatal, log_settings,
+    EmbeddedError, EmbeddedServer, Removal, Removed, Server, allow_repair, is_failed_start_fatal,
+    log_settings,
 };
+pub use state::data_dir::{DataDir, DataDirError};
 pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};

@@ -11,10 +11,10 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use front::loops::{LoopId, PostQueue};
+use front::loops::LoopId;
 use tracing::{info, warn};
 
-use crate::watch::Post;
+use crate::member::Continuations;
 
 /// A stuck systemd must not block the member.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,23 +113,24 @@ fn notify(socket: &UnixDatagram, state: &str) -> bool {
 
 /// Checks that the event loops still process their inboxes.
 pub struct LivenessProbe {
-    posts: PostQueue<Post>,
-    loops: usize,
+    continuations: Continuations,
     /// Each loop drops its reference when it processes the post.
     probe: Arc<()>,
 }
 
 impl LivenessProbe {
-    pub(crate) fn new(posts: PostQueue<Post>, loops: usize) -> LivenessProbe {
-        LivenessProbe { posts, loops, probe: Arc::new(()) }
+    pub(crate) fn new(continuations: Continuations) -> LivenessProbe {
+        LivenessProbe { continuations, probe: Arc::new(()) }
     }
 
     /// Whether all loops have processed the last probe. If so, posts another.
     fn check(&mut self) -> bool {
         let is_alive = Arc::strong_count(&self.probe) == 1;
         if is_alive {
-            (0..self.loops)
-                .for_each(|at| self.posts.post(LoopId(at as u16), Post::Probe(self.probe.clone())));
+            for at in 0..self.continuations.loops() {
+                let probe = Arc::clone(&self.probe);
+                self.continuations.post(LoopId(at as u16), move |_| drop(probe));
+            }
         }
         is_alive
     }
@@ -196,7 +197,7 @@ mod tests {
     #[test]
     fn a_hung_loop_fails_the_liveness_check() {
         let loops = front::loops::Loops::prepare(1);
-        let mut liveness_probe = LivenessProbe::new(PostQueue::new(&loops.inbox()), 1);
+        let mut liveness_probe = LivenessProbe::new(Continuations::new(&loops.inbox()));
         assert!(liveness_probe.check());
         assert!(!liveness_probe.check(), "no loop has processed the probe");
     }

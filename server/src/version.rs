@@ -1,8 +1,10 @@
-//! The program's version. `--version` prints etcd's four lines, which scripts parse, and one of Graven's.
+//! The versions of this program and of its peers. `--version` prints etcd's four lines, which scripts parse, and one
+//! of Graven's.
 
 use std::path::Path;
 
 pub use state::cluster::ETCD_VERSION;
+use state::cluster::{EtcdRelease, GRAVEN_HEADER};
 
 /// Whether the program was started through a link named `etcd`.
 pub(crate) fn is_invoked_as_etcd() -> bool {
@@ -21,5 +23,15 @@ pub fn version_text() -> String {
         if is_invoked_as_etcd() { "" } else { concat!("Graven Version: ", env!("CARGO_PKG_VERSION"), "\n") };
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none\nGo OS/Arch: {os}/{arch}\n{own}"
+    )
+}
+
+/// Reads a response to `GET /version`. `None` for Graven, whichever version it reports.
+pub(crate) fn etcd_release_of(response: &peers::Response) -> Option<EtcdRelease> {
+    if response.header(GRAVEN_HEADER).is_some() {
+        return None;
+    }
+    EtcdRelease::parse(
+        serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["etcdserver"].as_str()?,
     )
 }

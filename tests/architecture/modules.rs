@@ -14,7 +14,7 @@ const SERVER_LAYERS: &[&[&str]] = &[
     &["apply"],
     &["maintenance"],
     &["auth"],
-    &["alarm", "cluster", "compaction", "kv", "lease", "watch"],
+    &["kv", "watch"],
     &["metrics"],
 ];
 

@@ -4,12 +4,12 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use front::grpc;
 use prost::Message;
+use state::kv::Operation;
+use state::maintenance::CheckpointPolicy;
 
 use crate::apply::test_fixture::Fixture;
 use crate::apply::tests::put;
-use crate::apply::{InternalProposal, Ticket};
-use crate::kv::Operation;
-use crate::maintenance::CheckpointPolicy;
+use crate::apply::{InternalProposal, InternalTicket, Ticket};
 use api::etcdserverpb::alarm_request::AlarmAction;
 
 const OWN: u64 = 0x3e;
@@ -80,7 +80,7 @@ fn reports_the_result_of_an_auto_compaction() {
     fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
     let compact = |fixture: &mut Fixture| {
         let request = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
-        fixture.apply(Operation::Compaction, &request, Some(Ticket::Errand(InternalProposal::Compact)));
+        fixture.apply(Operation::Compaction, &request, Some(InternalTicket(InternalProposal::Compact)));
         assert!(fixture.end_batch().is_empty());
         fixture.compactions.take().unwrap()
     };

@@ -3,14 +3,14 @@
 use api::authpb::Permission;
 use front::grpc::USER_EMPTY;
 use prost::Message;
+use state::auth::{Access, AuthPolicy};
+use state::kv::{Header, Operation};
 
 use super::Ticket;
 use super::host::ServerHost;
 use crate::apply::test_fixture::Fixture;
 use crate::apply::tests::put;
-use crate::auth::{self, Access, AuthPolicy};
-use crate::kv::Header;
-use crate::kv::Operation;
+use crate::auth;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use front::grpc::{self, Status};
@@ -50,7 +50,7 @@ fn fixture() -> Fixture {
         fixture.done::<AuthUserGrantRoleResponse>(Operation::AuthUserGrantRole, &role_of(user, role));
     }
     fixture.done::<AuthEnableResponse>(Operation::AuthEnable, &AuthEnableRequest {});
-    assert_eq!(fixture.rights.policy().revision, 7);
+    assert_eq!(fixture.authorizer.policy().revision, 7);
     fixture
 }
 
@@ -59,18 +59,14 @@ fn a_snapshot_invalidates_only_tokens_of_changed_users() {
     let (own, mut ahead) = (fixture(), fixture());
     by(&mut ahead, "root", 7, Operation::AuthUserDelete, &AuthUserDeleteRequest { name: "alice".into() })
         .unwrap();
-    let mut auth = AuthApplier::new(
-        own.machine.store(),
-        Arc::new(ServerHost { authorizer: Arc::clone(&own.rights), metrics: Arc::clone(&own.metrics) }),
-    )
-    .unwrap();
-    let tokens =
-        [(1, "root"), (2, "alice")].map(|(index, user)| own.rights.assign("abcdefghijklmnop", index, user));
+    let mut auth = AuthApplier::new(own.machine.store(), Arc::new(ServerHost(own.handles.clone()))).unwrap();
+    let tokens = [(1, "root"), (2, "alice")]
+        .map(|(index, user)| own.authorizer.assign("abcdefghijklmnop", index, user));
     auth.replace(AuthPolicy::load(ahead.view().contents()).unwrap());
     let is_valid = tokens.map(|token| {
         let metadata = grpc::Metadata::with_token(token.parse().unwrap());
         let credentials = auth::Credentials::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
-        own.rights.admit(credentials, Access::Identity, &own.machine.store().reader()).is_ok()
+        own.authorizer.admit(credentials, Access::Identity, &own.machine.store().reader()).is_ok()
     });
     assert_eq!(is_valid, [true, false]);
 }
@@ -135,18 +131,18 @@ fn the_policy_survives_a_restart() {
     let rejected = by(&mut fixture, "root", 7, Operation::AuthUserAdd, &too_long);
     assert_eq!(rejected, Err(grpc::REQUEST_TOO_LARGE));
     fixture.maintain_until(|fixture| {
-        fixture.pass(crate::maintenance::CheckpointPolicy::default().interval);
+        fixture.pass(state::maintenance::CheckpointPolicy::default().interval);
         fixture.machine.store().is_checkpointed()
     });
     let mut fixture = fixture.reopen();
-    let policy = fixture.rights.policy();
+    let policy = fixture.authorizer.policy();
     assert_eq!((policy.enabled, policy.revision), (true, 8));
     assert_eq!(policy.user_names(), ["alice", &long, "root"]);
     by(&mut fixture, "alice", 8, Operation::Put, &put("a", "")).unwrap();
     assert_eq!(by(&mut fixture, "alice", 8, Operation::Put, &put("b", "")), Err(grpc::PERMISSION_DENIED));
     let delete = AuthUserDeleteRequest { name: long };
     by(&mut fixture, "root", 8, Operation::AuthUserDelete, &delete).unwrap();
-    assert_eq!(fixture.rights.policy().user_names(), ["alice", "root"]);
+    assert_eq!(fixture.authorizer.policy().user_names(), ["alice", "root"]);
 }
 
 /// Two members that apply the same entries assign the same token and store the same bytes.

@@ -8,11 +8,11 @@ use api::etcdserverpb::*;
 use fake_disk::FailingFile;
 use prost::Message;
 use replication::Maintain;
+use state::kv::Operation;
+use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
 use super::tests::{put, read};
-use crate::kv::Operation;
-use crate::maintenance::CheckpointPolicy;
 
 /// A compaction changes pages without a log entry and is checkpointed too. After that there is nothing to write.
 #[test]

@@ -11,13 +11,14 @@ use engine::SystemBucket;
 use front::grpc::{self, Status};
 use prost::Message;
 use replication::{Apply, Inspect, MembershipChange, MembershipKind};
+use state::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};
+use state::kv::{Operation, Proposal};
+use state::lease::Grant;
+use state::testing::{delimited, nest};
 
 use super::Ticket;
 use super::test_fixture::Fixture;
 use super::tests::{put, read};
-use crate::cluster::{EtcdRelease, LearnerLimits, encode_member, learner_context};
-use crate::kv::{Operation, Proposal, delimited, nest};
-use crate::lease::Grant;
 
 fn apply_raw(fixture: &mut Fixture, operation: Operation, body: &[u8]) -> Result<Bytes, Status> {
     let call = fixture.call();
@@ -65,7 +66,7 @@ fn fields_that_etcd_ignores_do_not_fail_an_entry() {
         for key in ["a", "b", "c"] {
             assert_eq!(value(&fixture, key), Some(text.clone().into()), "{key} with {ignored:?}");
         }
-        assert_eq!(fixture.rights.policy().permissions(&text).unwrap()[0].key, "key");
+        assert_eq!(fixture.authorizer.policy().permissions(&text).unwrap()[0].key, "key");
         apply_raw(
             &mut fixture,
             Operation::LeaseRevoke,
@@ -89,9 +90,9 @@ fn the_auth_revision_follows_etcd_for_odd_names_and_hashes() {
             ..Default::default()
         };
         fixture.done::<AuthUserChangePasswordResponse>(Operation::AuthUserChangePassword, &request);
-        assert_eq!(fixture.rights.policy().user("ann").unwrap().record.password, "A");
+        assert_eq!(fixture.authorizer.policy().user("ann").unwrap().record.password, "A");
     }
-    assert_eq!(fixture.rights.policy().revision, 6);
+    assert_eq!(fixture.authorizer.policy().revision, 6);
 }
 
 fn stored_ttl(fixture: &Fixture, id: i64) -> i64 {

@@ -4,55 +4,53 @@ use std::sync::Arc;
 
 use api::etcdserverpb::AlarmMember;
 use front::grpc::Status;
+use state::alarm::AlarmName;
 use state::apply::Host;
+use state::auth::AuthPolicy;
 
-use crate::alarm::AlarmName;
-use crate::auth::{AuthPolicy, Authorizer};
-use crate::metrics::Metrics;
+use super::Handles;
 
-pub(super) struct ServerHost {
-    pub(super) authorizer: Arc<Authorizer>,
-    pub(super) metrics: Arc<Metrics>,
-}
+pub(super) struct ServerHost(pub(super) Handles);
 
 impl Host for ServerHost {
     fn publish_policy(&self, policy: Arc<AuthPolicy>) -> bool {
-        self.authorizer.publish(policy)
+        self.0.authorizer.publish(policy)
     }
 
     fn assign_token(&self, prefix: &str, index: u64, user: &str) -> String {
-        self.authorizer.assign(prefix, index, user)
+        self.0.authorizer.assign(prefix, index, user)
     }
 
     fn invalidate_tokens(&self, user: Option<&str>) {
         match user {
-            Some(user) => self.authorizer.invalidate_tokens_of(user),
-            None => self.authorizer.invalidate_all_tokens(),
+            Some(user) => self.0.authorizer.invalidate_tokens_of(user),
+            None => self.0.authorizer.invalidate_all_tokens(),
         }
     }
 
     fn response_limit(&self) -> usize {
-        self.metrics.budget().limit()
+        self.0.budget.limit()
     }
 
     fn response_too_large(&self) -> Status {
-        self.metrics.budget().too_large()
+        self.0.budget.too_large()
     }
 
     fn alarm_changed(&self, alarm: &AlarmMember, is_active: bool) {
         let labels = [&format!("{:x}", alarm.member_id), &AlarmName(alarm.alarm).to_string()];
-        self.metrics
+        self.0
+            .metrics
             .debugging_server_alarms
             .with_label_values(&labels.map(String::as_str))
             .set(is_active.into());
     }
 
     fn lease_granted(&self, ttl: i64) {
-        self.metrics.debugging_lease_granted_total.inc();
-        self.metrics.debugging_lease_ttl_total.observe(ttl as f64);
+        self.0.metrics.debugging_lease_granted_total.inc();
+        self.0.metrics.debugging_lease_ttl_total.observe(ttl as f64);
     }
 
     fn lease_revoked(&self) {
-        self.metrics.debugging_lease_revoked_total.inc();
+        self.0.metrics.debugging_lease_revoked_total.inc();
     }
 }

@@ -14,7 +14,7 @@ use super::{TaskNotifier, Waiter};
 pub(super) struct Inspector {
     pub(super) proposals: ProposalInspector,
     pub(super) log_writes: Arc<LogWrites>,
-    pub(super) notices: Arc<TaskNotifier>,
+    pub(super) notifier: Arc<TaskNotifier>,
 }
 
 impl Inspect for Inspector {
@@ -37,7 +37,7 @@ impl Detached<Waiter> for Inspector {
     }
 
     fn leadership_changed(&self, leadership: Leadership) {
-        self.notices.set_leadership(leadership);
+        self.notifier.set_leadership(leadership);
     }
 
     fn log_write_started(&self, index: u64) {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::lease::Clock;
+use state::lease::Clock;
 
 /// Entries of older writes get the time of the oldest one kept.
 const MAX_KEPT: usize = 64;

@@ -7,80 +7,30 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{Applied, Contents, Store, View};
 use front::grpc::{self, Frame, Status};
-use front::loops::{CompletionBatch, Completions};
+use front::loops::CompletionBatch;
 use replication::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
-use state::apply::{ApplyResult, Caller, ProposalInspector, StateMachine, corruption_status, rejection};
+use state::apply::{
+    ApplyResult, Caller, ProposalInspector, Received, StateMachine, corruption_status, rejection,
+};
+use state::cluster;
+use state::kv::Failure;
 
 use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
 use super::stopwatch::Stopwatch;
-use super::{EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter};
-use crate::alarm::Alarms;
-use crate::auth::Authorizer;
-use crate::cluster::{self, Members};
-use crate::compaction::AutoCompactionResult;
-use crate::kv::{CompactionHashes, Failure, Quota, StoreSizes};
-use crate::lease::{Clock, Lessor};
+use super::{ChangeSink, Handles, InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::maintenance::{DefragmentCalls, Maintainer};
-use crate::metrics::Metrics;
-
-/// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
-pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
-
-/// The components of an [`Applier`], apart from its store.
-pub struct Parts {
-    /// The cluster id, for response headers.
-    pub cluster_id: u64,
-    /// This member's id.
-    pub member_id: u64,
-    /// Delivers responses to the event loops.
-    pub completions: Completions,
-    /// Receives the changes of each batch.
-    pub events: Box<dyn EventSink>,
-    /// Tracks lease expiry.
-    pub lessor: Arc<Lessor>,
-    /// Publishes the membership.
-    pub members: Members,
-    /// Reports results to the member's own tasks.
-    pub notices: Arc<TaskNotifier>,
-    /// Publishes the alarms.
-    pub alarms: Alarms,
-    /// Publishes the auth policy.
-    pub rights: Arc<Authorizer>,
-    /// Hashes computed at compactions, for `HashKV`.
-    pub hashes: Arc<CompactionHashes>,
-    /// Receives the result of this member's auto-compactions.
-    pub compactions: Arc<AutoCompactionResult>,
-    /// Publishes the size of the store.
-    pub sizes: Arc<StoreSizes>,
-    /// Is notified of added data. Apply never rejects a request because of the quota.
-    pub quota: Arc<Quota>,
-    /// The member's metrics.
-    pub metrics: Arc<Metrics>,
-    /// For metrics only; no applied state depends on it.
-    pub clock: Clock,
-    /// Runs between batches; no applied state depends on it.
-    pub upkeep: Maintainer,
-    /// Called when storage is corrupt.
-    pub fail_stop: FailStop,
-}
 
 /// A member's replicated state machine.
 pub struct Applier {
     machine: StateMachine,
-    events: Box<dyn EventSink>,
-    lessor: Arc<Lessor>,
-    members: Members,
-    notices: Arc<TaskNotifier>,
+    changes: Box<dyn ChangeSink>,
     /// Results for tasks, held back until the batch is published.
     results: Vec<(u64, Result<(), Status>)>,
-    compactions: Arc<AutoCompactionResult>,
-    quota: Arc<Quota>,
-    metrics: Arc<Metrics>,
     inspector: Inspector,
     /// Raft has a copy of the inspector, and reports the leadership to it sooner.
     is_detached: Cell<bool>,
@@ -88,59 +38,57 @@ pub struct Applier {
     is_in_batch: bool,
     stopwatch: Stopwatch,
     defragment_calls: DefragmentCalls,
-    completions: Completions,
     responses: CompletionBatch,
     /// Callers that wait for the physical compaction to finish.
     compacting: Vec<Ticket>,
-    fail_stop: FailStop,
     failed: Cell<bool>,
+    /// The last field, for the sake of [`Handles::fail_stop`].
+    handles: Handles,
 }
 
 impl Applier {
     /// Takes ownership of a store. Loads leases and members, but no keys.
-    pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
-        let log_writes = Arc::new(LogWrites::new(Arc::clone(&parts.clock)));
+    pub(crate) fn open(
+        store: Store,
+        handles: &Handles,
+        maintainer: Maintainer,
+        changes: Box<dyn ChangeSink>,
+    ) -> Result<Applier, engine::Error> {
+        let log_writes = Arc::new(LogWrites::new(Arc::clone(&handles.clock)));
         let inspector = Inspector {
-            proposals: ProposalInspector(parts.members.clone()),
+            proposals: ProposalInspector(handles.members.clone()),
             log_writes: Arc::clone(&log_writes),
-            notices: Arc::clone(&parts.notices),
+            notifier: Arc::clone(&handles.notifier),
         };
-        let shared = state::apply::Parts {
-            cluster_id: parts.cluster_id,
-            member_id: parts.member_id,
-            lessor: Arc::clone(&parts.lessor),
-            members: parts.members.clone(),
-            alarms: parts.alarms,
-            hashes: Some(parts.hashes),
-            sizes: parts.sizes,
-            maintainer: parts.upkeep.work,
-            host: Arc::new(ServerHost { authorizer: parts.rights, metrics: Arc::clone(&parts.metrics) }),
+        let parts = state::apply::Parts {
+            cluster_id: handles.cluster_id,
+            member_id: handles.member_id,
+            lessor: Arc::clone(&handles.lessor),
+            members: handles.members.clone(),
+            alarms: handles.alarms.clone(),
+            hashes: Some(Arc::clone(&handles.hashes)),
+            sizes: Arc::clone(&handles.sizes),
+            maintainer: maintainer.work,
+            host: Arc::new(ServerHost(handles.clone())),
         };
         Ok(Applier {
-            machine: StateMachine::new(store, shared)?,
-            events: parts.events,
-            lessor: parts.lessor,
-            members: parts.members,
-            notices: parts.notices,
+            machine: StateMachine::new(store, parts)?,
+            changes,
             results: Vec::new(),
-            compactions: parts.compactions,
-            quota: parts.quota,
             stopwatch: Stopwatch::new(
-                parts.clock,
-                Arc::clone(&parts.metrics),
-                parts.completions.clone(),
+                Arc::clone(&handles.clock),
+                Arc::clone(&handles.metrics),
+                handles.completions.clone(),
                 log_writes,
             ),
             inspector,
             is_detached: Cell::new(false),
             is_in_batch: false,
-            metrics: parts.metrics,
-            defragment_calls: parts.upkeep.defragment_calls,
-            responses: parts.completions.batch(),
-            completions: parts.completions,
+            defragment_calls: maintainer.defragment_calls,
+            responses: handles.completions.batch(),
             compacting: Vec::new(),
-            fail_stop: parts.fail_stop,
             failed: Cell::new(false),
+            handles: handles.clone(),
         })
     }
 
@@ -153,30 +101,35 @@ impl Applier {
         self.machine.maintainer_mut().take_background_thread()
     }
 
+    #[cfg(test)]
+    pub(crate) fn maintainer_mut(&mut self) -> &mut state::maintenance::Maintainer {
+        self.machine.maintainer_mut()
+    }
+
     /// The store, for tests and for shutdown.
     pub fn store(&self) -> &Store {
         self.machine.store()
     }
 
     /// Writes a last checkpoint. Call it after the driver has stopped without an error.
-    pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), crate::maintenance::Error> {
+    pub(crate) fn checkpoint_before_stop(&mut self) -> Result<(), state::maintenance::Error> {
         if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
-                self.responses.push(id, self.metrics.budget().hand_over(id, response))
+                self.responses.push(id, self.handles.budget.hand_over(id, response))
             }
             Ticket::OverQuota(id) => self.responses.push(id, Err(grpc::NO_SPACE)),
-            Ticket::Errand(internal) => self.finish_internal(internal, response.map(drop)),
+            InternalTicket(internal) => self.finish_internal(internal, response.map(drop)),
         }
     }
 
     fn finish_internal(&mut self, internal: InternalProposal, outcome: Result<(), Status>) {
         match internal {
-            InternalProposal::ExpireLease => self.lessor.revocation_ended(outcome),
-            InternalProposal::Compact => self.compactions.set(outcome),
+            InternalProposal::ExpireLease => self.handles.lessor.revocation_ended(outcome),
+            InternalProposal::Compact => self.handles.compactions.set(outcome),
             InternalProposal::Awaited(id) => self.results.push((id, outcome)),
             InternalProposal::NoSpace => {}
         }
@@ -186,7 +139,7 @@ impl Applier {
     fn fail(&self, error: &(dyn std::error::Error + 'static)) {
         if !self.failed.replace(true) {
             tracing::error!(%error, "the state can't be trusted any more, stopping");
-            (self.fail_stop)(error);
+            (self.handles.fail_stop)(error);
         }
     }
 
@@ -211,13 +164,13 @@ impl Apply for Applier {
         if self.failed.get() {
             return;
         }
-        let has_peers = || self.members.get().members.len() > 1;
+        let has_peers = || self.handles.members.get().members.len() > 1;
         let started = self.stopwatch.begin(at.index, has_peers);
         if !std::mem::replace(&mut self.is_in_batch, true)
             && self.machine.leadership().is_leader
             && has_peers()
         {
-            self.lessor.batch_started(started);
+            self.handles.lessor.batch_started(started);
         }
         let ticket = waiter.map(|waiter| waiter.ticket);
         let (request, result) =
@@ -240,9 +193,9 @@ impl Apply for Applier {
             (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
                 self.response(ticket, Ok(Frame::with_prefix(response)));
             }
-            (Ok(_), Some(Ticket::Errand(internal))) => {
+            (Ok(_), Some(InternalTicket(internal))) => {
                 if internal == InternalProposal::ExpireLease {
-                    self.metrics.debugging_server_lease_expired_total.inc();
+                    self.handles.metrics.debugging_server_lease_expired_total.inc();
                 }
                 self.finish_internal(internal, Ok(()));
             }
@@ -266,7 +219,7 @@ impl Apply for Applier {
             Err(Failure::Rejected(status)) => Err(status),
             Err(Failure::Storage(error)) => return self.fail(&error),
         };
-        if let Some(Ticket::Errand(internal)) = waiter.map(|waiter| waiter.ticket) {
+        if let Some(InternalTicket(internal)) = waiter.map(|waiter| waiter.ticket) {
             self.finish_internal(internal, outcome);
         }
     }
@@ -284,11 +237,13 @@ impl Apply for Applier {
         match waiter.ticket {
             // Bypass the batch: a rejection may come without one, and the batch is not published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
-                self.completions.complete(id, Err(rejection(why)));
+                self.handles.completions.complete(id, Err(rejection(why)));
             }
-            Ticket::OverQuota(id) => self.completions.complete(id, Err(grpc::NO_SPACE)),
-            Ticket::Errand(InternalProposal::Awaited(id)) => self.notices.complete(id, Err(rejection(why))),
-            Ticket::Errand(internal) => self.finish_internal(internal, Err(rejection(why))),
+            Ticket::OverQuota(id) => self.handles.completions.complete(id, Err(grpc::NO_SPACE)),
+            InternalTicket(InternalProposal::Awaited(id)) => {
+                self.handles.notifier.complete(id, Err(rejection(why)))
+            }
+            InternalTicket(internal) => self.finish_internal(internal, Err(rejection(why))),
         }
     }
 
@@ -304,7 +259,7 @@ impl Apply for Applier {
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.machine.leadership_changed(leadership);
         if !self.is_detached.get() {
-            self.notices.set_leadership(leadership);
+            self.handles.notifier.set_leadership(leadership);
         }
     }
 
@@ -313,21 +268,21 @@ impl Apply for Applier {
             return;
         }
         if std::mem::take(&mut self.is_in_batch) {
-            self.lessor.batch_ended();
+            self.handles.lessor.batch_ended();
         }
-        let published = match self.machine.publish_batch(|changes| self.events.publish(changes)) {
+        let published = match self.machine.publish_batch(|changes| self.changes.publish(changes)) {
             Ok(published) => published,
             Err(error) => return self.fail(&error),
         };
         if published.permissions_revoked {
-            self.events.rights_changed();
+            self.changes.permissions_changed();
         }
         if published.executed.has_puts() {
-            self.quota.note_added();
+            self.handles.quota.note_added();
         }
-        self.metrics.report_executed(published.executed);
+        self.handles.metrics.report_executed(published.executed);
         self.responses.flush();
-        self.results.drain(..).for_each(|(id, result)| self.notices.complete(id, result));
+        self.results.drain(..).for_each(|(id, result)| self.handles.notifier.complete(id, result));
         self.stopwatch.responded();
     }
 }
@@ -368,8 +323,8 @@ impl Snapshots for Applier {
         if let Err(error) = self.machine.install_snapshot(snapshot) {
             return self.fail(&error);
         }
-        self.events.installed(self.store().revision());
-        self.events.rights_changed();
+        self.changes.installed(self.store().revision());
+        self.changes.permissions_changed();
     }
 }
 
@@ -379,8 +334,9 @@ impl Maintain for Applier {
             return Maintenance::default();
         }
         self.defragment_calls.poll(self.machine.maintainer_mut());
-        let maintenance =
-            self.machine.run_maintenance(|store| self.quota.wants_checkpoint(store.checkpoint_backlog()));
+        let maintenance = self
+            .machine
+            .run_maintenance(|store| self.handles.quota.wants_checkpoint(store.checkpoint_backlog()));
         let Ok(maintenance) = maintenance.inspect_err(|error| self.fail(error)) else {
             return Maintenance::default();
         };

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use replication::Maintain;
+use state::kv::Operation;
+use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
 use super::tests::put;
-use super::{InternalProposal, Ticket};
-use crate::kv::Operation;
-use crate::maintenance::CheckpointPolicy;
+use super::{InternalProposal, InternalTicket};
 use prost::Message;
 
 fn range(key: &str) -> RequestOp {
@@ -111,7 +111,7 @@ fn leases_are_counted() {
     assert_eq!((revoked.get(), expired.get()), (1, 0));
     let (revoked, expired) = (revoked.clone(), expired.clone());
     // Only the member that detected the expiry counts it.
-    let ticket = Ticket::Errand(InternalProposal::ExpireLease);
+    let ticket = InternalTicket(InternalProposal::ExpireLease);
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
     fixture.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 9 }.encode_to_vec(), None);

@@ -1,6 +1,8 @@
 //! Runs the state machine (`state::apply`) for a server: sends its responses to the event loops, its changes to the
 //! watchers, and its counts and times to the metrics.
 
+mod change_sink;
+mod handles;
 mod host;
 mod inspector;
 mod log_writes;
@@ -29,24 +31,10 @@ mod tests;
 mod transcript;
 
 pub use crate::deprecated::apply::*;
-use engine::Change;
-
-pub use machine::{Applier, FailStop, Parts};
+pub(crate) use change_sink::ChangeSink;
+pub use handles::FailStop;
+pub(crate) use handles::{Dependencies, Handles};
+pub use machine::Applier;
 pub use notifier::TaskNotifier;
-pub use state::apply::Received;
-pub(crate) use state::apply::{corruption_status, rejection};
+pub(crate) use ticket::InternalTicket;
 pub use ticket::{InternalProposal, Ticket, Waiter};
-
-/// Receives the applied changes. In a server this is the watch hub.
-pub trait EventSink: Send {
-    /// Receives all changes of a batch, in revision order and never empty. Readers already see them; callers have no
-    /// response yet. Changes left in the list are dropped.
-    fn publish(&self, changes: &mut Vec<Change>);
-
-    /// A snapshot has replaced the state, and readers already see it. The changes up to `revision` are in its history,
-    /// and in no batch.
-    fn installed(&self, revision: i64);
-
-    /// A permission may have been revoked, so watchers must be authorized again.
-    fn rights_changed(&self) {}
-}

@@ -5,11 +5,12 @@ use api::etcdserverpb::{PutResponse, RequestOp};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
+use state::kv::Operation;
+use state::testing::nest;
 
 use super::Ticket;
 use super::test_fixture::Fixture;
 use super::tests::{put, read};
-use crate::kv::{Operation, nest};
 
 // Fields of TxnResponse and ResponseOp.
 const HEADER: u32 = 1;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use front::LogRateLimiter;
 use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
+use state::kv::{Failure, Proposal, describe};
+use state::lease::Clock;
 
 use super::log_writes::LogWrites;
 use super::{Ticket, Waiter};
 use crate::kv::request_log::{self, Phases, RequestStats};
-use crate::kv::{Failure, Proposal, describe};
-use crate::lease::Clock;
 use crate::metrics::{Metrics, Request};
 use spans::Span;
 use state::apply::ApplyResult;

@@ -1,5 +1,6 @@
 //! Test harness: a state machine without a log or sockets.
 
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,23 +9,21 @@ use engine::{Change, OsFile, Store, View};
 use front::grpc::{CallId, Status};
 use front::loops::{Loops, PreparedLoops};
 use prost::Message;
-use replication::{Apply, Leadership, Maintain, Position, Progress};
+use replication::{Apply, Identity, Leadership, Maintain, Position, Progress};
+use state::cluster::ClusterOptions;
+use state::kv::{Header, Operation, Proposal, Quota, StoreSizes};
+use state::lease::Clock;
+use state::maintenance::{self, CheckpointPolicy};
 
-use super::{Applier, EventSink, Parts, Ticket, Waiter};
-use crate::alarm::Alarms;
+use super::{Applier, ChangeSink, Dependencies, Handles, Ticket, Waiter};
 use crate::auth::Authorizer;
-use crate::cluster::Members;
-use crate::compaction::AutoCompactionResult;
 use crate::config::Auth;
-use crate::kv::{CompactionHashes, Header, Operation, Proposal, Quota, StoreSizes};
-use crate::lease::Lessor;
-use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts, MemoryPressure};
 use crate::metrics::Metrics;
 
 #[derive(Clone, Default)]
 pub(crate) struct Events(Arc<Mutex<Vec<Change>>>);
 
-impl EventSink for Events {
+impl ChangeSink for Events {
     fn publish(&self, changes: &mut Vec<Change>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).append(changes);
     }
@@ -34,20 +33,21 @@ impl EventSink for Events {
 
 pub(crate) struct Fixture {
     pub(crate) machine: Applier,
-    pub(crate) lessor: Arc<Lessor>,
-    pub(crate) members: Members,
-    pub(crate) alarms: Alarms,
-    pub(crate) rights: Arc<Authorizer>,
-    pub(crate) compactions: Arc<AutoCompactionResult>,
-    pub(crate) quota: Arc<Quota>,
-    pub(crate) hashes: Arc<CompactionHashes>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) handles: Handles,
     loops: PreparedLoops,
     events: Events,
-    clock: Arc<Mutex<Instant>>,
+    now: Arc<Mutex<Instant>>,
     next_call: u32,
     pub(crate) at: Position,
     dir: tempfile::TempDir,
+}
+
+impl Deref for Fixture {
+    type Target = Handles;
+
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
 }
 
 pub(crate) type ProposalResult = Result<Bytes, Status>;
@@ -80,77 +80,39 @@ impl Fixture {
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
         checkpoints: CheckpointPolicy,
-        sink: impl FnOnce(&Store, Events) -> Box<dyn EventSink>,
+        sink: impl FnOnce(&Store, Events) -> Box<dyn ChangeSink>,
     ) -> Fixture {
         let store = Store::open(file, engine::Options::default()).unwrap();
-        let clock = Arc::new(Mutex::new(Instant::now()));
-        let time = clock.clone();
-        let clock_of: crate::lease::Clock = Arc::new(move || *time.lock().unwrap());
+        let now = Arc::new(Mutex::new(Instant::now()));
+        let time = now.clone();
+        let clock: Clock = Arc::new(move || *time.lock().unwrap());
         let loops = Loops::prepare(1);
-        let completions = loops.completions();
         let events = Events::default();
-        let lessor = Arc::new(Lessor::new(clock_of.clone(), Duration::from_secs(1)));
-        let members = Members::default();
-        let (alarms, compactions) = (Alarms::default(), Arc::<AutoCompactionResult>::default());
-        let rights = Arc::new(Authorizer::new(&Auth::default(), 1, clock_of.clone()).unwrap());
-        let hashes = Arc::new(CompactionHashes::default());
-        let metrics = Arc::new(Metrics::new(1, "3.7.1"));
-        let upkeep = Maintainer::start(MaintainerParts {
-            checkpoints,
-            auto_defragment: false,
-            scrub: None,
-            clock: clock_of.clone(),
-            metrics: metrics.clone(),
-            gauge: Arc::new(MemoryPressure::default()),
-            defragments: Arc::new(DefragmentRequests::new(completions.clone())),
-            long_view: Duration::from_secs(10),
-            events: Arc::new(|_| {}),
-        });
         let sizes = Arc::<StoreSizes>::default();
-        // The quota is always exceeded, which must not affect apply.
-        let quota = Arc::new(Quota::new(0, sizes.clone()));
-        let parts = Parts {
-            cluster_id: 0xc1,
-            member_id: 0x3e,
-            completions,
-            events: sink(&store, events.clone()),
-            lessor: lessor.clone(),
-            members: members.clone(),
-            notices: Arc::default(),
-            alarms: alarms.clone(),
-            rights: rights.clone(),
-            hashes: hashes.clone(),
-            compactions: compactions.clone(),
+        let dependencies = Dependencies {
+            identity: Identity { cluster_id: 0xc1, member_id: 0x3e },
+            authorizer: Arc::new(Authorizer::new(&Auth::default(), 1, clock.clone()).unwrap()),
+            // The quota is always exceeded, which must not affect apply.
+            quota: Quota::new(0, sizes.clone()),
             sizes,
-            quota: quota.clone(),
-            metrics: metrics.clone(),
-            clock: clock_of,
-            upkeep: upkeep.unwrap(),
+            metrics: Arc::new(Metrics::new(1, "3.7.1")),
+            clock,
             fail_stop: Arc::new(|error| panic!("storage failed: {error}")),
         };
-        let mut machine = Applier::new(store, parts).unwrap();
+        let membership = ClusterOptions::default();
+        let handles =
+            Handles::new(store.reader(), dependencies, loops.completions(), membership.election, membership);
+        let long_view = Duration::from_secs(10);
+        let options = maintenance::Options { checkpoints, auto_defragment: false, scrub: None, long_view };
+        let maintainer = handles.start_maintainer(options, Arc::new(|_| {})).unwrap();
+        let sink = sink(&store, events.clone());
+        let mut machine = Applier::open(store, &handles, maintainer, sink).unwrap();
         let at = machine.last_applied();
         machine.leadership_changed(Leadership { leader: 0x3e, term: at.term + 1, is_leader: true });
         let at = Position { index: at.index + 1, term: at.term + 1 };
         machine.apply_empty(at);
         machine.publish_batch(Progress::default());
-        Fixture {
-            machine,
-            lessor,
-            members,
-            alarms,
-            rights,
-            compactions,
-            quota,
-            hashes,
-            metrics,
-            loops,
-            events,
-            clock,
-            next_call: 0,
-            at,
-            dir,
-        }
+        Fixture { machine, handles, loops, events, now, next_call: 0, at, dir }
     }
 
     /// Drops the state machine and reopens its store.
@@ -192,7 +154,7 @@ impl Fixture {
 
     /// A waiter whose request arrived just now.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
-        Waiter { ticket, kind: operation.kind(), since: *self.clock.lock().unwrap() }
+        Waiter { ticket, kind: operation.kind(), since: *self.now.lock().unwrap() }
     }
 
     pub(crate) fn end_batch(&mut self) -> Vec<(CallId, ProposalResult)> {
@@ -233,7 +195,7 @@ impl Fixture {
     }
 
     pub(crate) fn pass(&self, time: Duration) {
-        *self.clock.lock().unwrap() += time;
+        *self.now.lock().unwrap() += time;
     }
 
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Fixture) -> bool) -> Vec<u64> {

@@ -17,13 +17,13 @@ use rand_chacha::ChaCha8Rng;
 use replication::{
     Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,
 };
+use state::cluster::encode_member;
+use state::kv::{Operation, Proposal, append_range};
+use state::lease::ExpiredLease;
+use state::maintenance::CheckpointPolicy;
 
 use super::test_fixture::Fixture;
-use super::{InternalProposal, Ticket};
-use crate::cluster::encode_member;
-use crate::kv::{Operation, Proposal, append_range};
-use crate::lease::ExpiredLease;
-use crate::maintenance::CheckpointPolicy;
+use super::{InternalProposal, InternalTicket, Ticket};
 
 pub(super) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
@@ -80,7 +80,7 @@ fn put_responses_and_events() {
 #[test]
 fn an_oversized_response_does_not_stop_the_txn() {
     let mut fixture = Fixture::new();
-    let large = "v".repeat(crate::kv::max_message_bytes() / 2 + 100);
+    let large = "v".repeat(state::kv::max_message_bytes() / 2 + 100);
     let _: PutResponse = fixture.done(Operation::Put, &put("large", &large));
     let inner = TxnRequest { success: vec![range_op("large"), put_op("c", "3")], ..TxnRequest::default() };
     let success = vec![
@@ -308,7 +308,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
-        Some(Ticket::Errand(InternalProposal::ExpireLease)),
+        Some(InternalTicket(InternalProposal::ExpireLease)),
     );
     fixture.end_batch();
     assert!(fixture.lessor.remaining(7).is_some());
@@ -326,7 +326,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     fixture.apply(
         Operation::LeaseExpire,
         &expired[0].encode_to_vec(),
-        Some(Ticket::Errand(InternalProposal::ExpireLease)),
+        Some(InternalTicket(InternalProposal::ExpireLease)),
     );
     fixture.end_batch();
     assert_eq!(fixture.lessor.remaining(7), None);
@@ -342,7 +342,7 @@ fn an_applied_revocation_is_not_in_flight() {
     for (applied, lease) in fixture.lessor.scan().into_iter().enumerate() {
         assert_eq!(fixture.lessor.revocations_in_flight(), 40 - applied);
         let request = LeaseRevokeRequest { id: lease.id }.encode_to_vec();
-        fixture.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(InternalProposal::ExpireLease)));
+        fixture.apply(Operation::LeaseRevoke, &request, Some(InternalTicket(InternalProposal::ExpireLease)));
         fixture.end_batch();
     }
     assert_eq!((fixture.lessor.count(), fixture.lessor.revocations_in_flight()), (0, 0));
@@ -417,7 +417,7 @@ fn leases_and_members_survive_a_restart() {
     fixture.apply(
         Operation::ClusterMemberAttrSet,
         &announce.encode_to_vec(),
-        Some(Ticket::Errand(InternalProposal::Awaited(1))),
+        Some(InternalTicket(InternalProposal::Awaited(1))),
     );
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
     fixture.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);
@@ -619,7 +619,7 @@ fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>
         5..8 => {
             let request = txn(random, 2, &put, &end);
             // A request that fails validation never reaches the log.
-            match crate::kv::check_message(&request, 128) {
+            match state::testing::check_message(&request, 128) {
                 Ok(()) => (Operation::Txn, request.encode_to_vec()),
                 Err(_) => (Operation::Txn, TxnRequest::default().encode_to_vec()),
             }

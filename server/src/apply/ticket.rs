@@ -25,12 +25,14 @@ pub enum Ticket {
     Errand(InternalProposal),
 }
 
+pub(crate) use Ticket::Errand as InternalTicket;
+
 impl Ticket {
     /// The call that waits for the response to this proposal.
     pub(crate) fn caller(self) -> Option<CallId> {
         match self {
             Ticket::Call(call) | Ticket::Login { call, .. } => Some(call),
-            Ticket::OverQuota(_) | Ticket::Errand(_) => None,
+            Ticket::OverQuota(_) | InternalTicket(_) => None,
         }
     }
 
@@ -39,14 +41,14 @@ impl Ticket {
         match self {
             Ticket::Call(_) => Caller::Request,
             Ticket::Login { password, .. } => Caller::Login { password },
-            Ticket::OverQuota(_) | Ticket::Errand(_) => Caller::None,
+            Ticket::OverQuota(_) | InternalTicket(_) => Caller::None,
         }
     }
 
     /// The id under which the proposal is canceled if its call or task leaves.
     pub(crate) fn caller_id(self) -> Option<u128> {
         match self {
-            Ticket::Errand(InternalProposal::Awaited(id)) => Some(1 << 127 | u128::from(id)),
+            InternalTicket(InternalProposal::Awaited(id)) => Some(1 << 127 | u128::from(id)),
             ticket => ticket.caller().map(CallId::to_bits),
         }
     }

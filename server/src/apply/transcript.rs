@@ -20,10 +20,11 @@ use engine::ChangeKind;
 use front::grpc::Status;
 use prost::Message;
 use replication::{Apply, Leadership};
+use state::kv::{Failure, Operation, append_range, check_delete, check_put, check_range};
+use state::testing::check_message;
 
 use super::test_fixture::{Fixture, ProposalResult};
-use super::{InternalProposal, Ticket};
-use crate::kv::{Failure, Operation, append_range, check_delete, check_message, check_put, check_range};
+use super::{InternalProposal, InternalTicket};
 
 struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,
@@ -319,7 +320,7 @@ impl Player {
             "expire" => {
                 let (request, term) = (LeaseRevokeRequest { id: words.number() }, words.number::<u64>());
                 let (ticket, operation) =
-                    (Ticket::Errand(InternalProposal::ExpireLease), Operation::LeaseRevoke);
+                    (InternalTicket(InternalProposal::ExpireLease), Operation::LeaseRevoke);
                 // As `Proposer::propose_in_term` does, reject the proposal if the term has changed.
                 match term == self.fixture.at.term {
                     true => self.fixture.apply(operation, &request.encode_to_vec(), Some(ticket)),

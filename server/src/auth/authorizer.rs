@@ -13,13 +13,13 @@ use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
 use ring::rand::SystemRandom;
+use state::kv::{Failure, Header};
+use state::lease::Clock;
 
 use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
 use super::tokens::{TokenHandle, Tokens};
 use crate::config::{Auth, AuthTokens};
-use crate::kv::{Failure, Header};
-use crate::lease::Clock;
 use state::auth::Access;
 use state::auth::{AuthPolicy, Principal, ROOT};
 
@@ -220,7 +220,7 @@ impl Authorizer {
         policy.authorize(principal, access, &|| view.contents())
     }
 
-    /// The keys that an admitted caller may read, as disjoint ranges in order. `None` if it has the rights of root.
+    /// The keys that an admitted caller may read, as disjoint ranges in order. `None` if it has the role root.
     pub(crate) fn readable(&self, caller: &Caller) -> Result<Option<Vec<KeyRange>>, Status> {
         self.policy.load().readable(caller.principal())
     }
@@ -318,7 +318,7 @@ fn random_letters() -> String {
 
 impl fmt::Debug for Authorizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rights").field("enabled", &self.policy.load().enabled).finish_non_exhaustive()
+        f.debug_struct("Authorizer").field("enabled", &self.policy.load().enabled).finish_non_exhaustive()
     }
 }
 

@@ -24,5 +24,3 @@ pub use authorizer::{Authorizer, Caller, Credentials};
 pub use jwt::KeyError;
 pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
 pub(crate) use passwords::{LoginRequest, check_password};
-pub use state::auth::{Access, AuthPolicy};
-pub(crate) use state::auth::{check_name, check_role_add};

@@ -12,10 +12,10 @@ use front::LogRateLimiter;
 use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
+use state::lease::Clock;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
 use super::thread_pool::ThreadPool;
-use crate::lease::Clock;
 use state::auth::NO_PASSWORD_USER;
 use state::auth::{AuthPolicy, User};
 

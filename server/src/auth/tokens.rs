@@ -13,9 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use front::loops::LoopId;
+use state::lease::Clock;
 use subtle::ConstantTimeEq;
-
-use crate::lease::Clock;
 
 /// With more tokens than this, the least recently used ones are evicted.
 const MAX_TOKENS: usize = 1 << 20;

@@ -6,17 +6,17 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
-use tokio::task::yield_now;
-
-use super::Failure;
-use super::allowance::check_message_size;
-use super::piece_sender::PieceSender;
-use super::range::{HEADER, KVS, RangeSummary, effective_revision};
-use super::record::Projection;
-use super::sorted::{
+use state::kv::Failure;
+use state::kv::allowance::check_message_size;
+use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
+use state::kv::record::Projection;
+use state::kv::sorted::{
     Collector, Row, Sorted, is_in_key_order, keys_to_visit, limit_of, passes_filters, range_of, rows_to_keep,
 };
-use crate::wire;
+use state::wire;
+use tokio::task::yield_now;
+
+use super::piece_sender::PieceSender;
 
 /// A slice ends after this many keys, or as many KiB of records.
 const SLICE_KEYS: usize = 1024;

@@ -1,20 +1,15 @@
-//! Keys and values: request validation, the encoding of proposals, and range reads.
+//! What a server adds to `state::kv`: reads of any size, sent in pieces, and the log of slow requests.
 //!
 //! Reads use the newest published view, on an event loop or a read thread, and never pass through the driver.
-//! Writes are validated here and wrapped in a proposal; `apply` responds to them.
 
+mod frame;
 mod long_range;
 mod piece_sender;
 mod read;
 pub(crate) mod request_log;
 
 pub use crate::deprecated::kv::*;
+pub(crate) use frame::build_frame;
 pub(crate) use long_range::{LongRange, SortedKeys};
 pub(crate) use piece_sender::{PieceMemory, PieceSender, SENDER_BYTES};
 pub(crate) use read::{KeyRead, Layout, LongResponse};
-pub(crate) use state::kv::*;
-pub use state::kv::{
-    CompactionHashes, Header, Operation, Proposal, ProposalDecodeError, Quota, RequestIds, StoreSizes, Txn,
-};
-#[cfg(test)]
-pub(crate) use state::testing::{check_message, delimited, nest};

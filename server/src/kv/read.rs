@@ -4,17 +4,16 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
+use state::kv::allowance::{Allowance, check_message_size};
+use state::kv::range::append_within;
+use state::kv::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
+use state::kv::{Failure, Op, Txn};
+use state::wire;
 
-use super::Failure;
-use super::allowance::{Allowance, check_message_size};
 use super::long_range::{LongRange, Output};
 use super::piece_sender::PieceSender;
-use super::range::append_within;
 use super::request_log::{Measure, Outline};
-use super::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
-use super::{Op, Txn};
 use crate::metrics::Operations;
-use crate::wire;
 
 pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
     /// Appends the response, unless it exceeds the allowance.

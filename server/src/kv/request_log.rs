@@ -14,13 +14,11 @@ use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
+use state::kv::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
+use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
 use usage::RequestKey;
 
-use super::Operation;
-use super::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
-use super::{Describe, describe};
-use super::{Op, Txn};
 use crate::logging::events;
 use crate::metrics::{Metrics, Request};
 

@@ -83,13 +83,13 @@ impl DefragmentCalls {
         DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
     }
 
-    pub(crate) fn poll(&mut self, keeper: &mut Maintainer) {
+    pub(crate) fn poll(&mut self, maintainer: &mut Maintainer) {
         let (calls, closed) = {
             let mut queued = self.queued.queued();
             (std::mem::take(&mut queued.calls), queued.closed)
         };
         if closed {
-            if let Some(took) = keeper.stop_defragmenting() {
+            if let Some(took) = maintainer.stop_defragmenting() {
                 tracing::info!(?took, "defragmentation stopped");
                 self.metrics.disk_defrag_inflight.set(0);
             }
@@ -98,7 +98,7 @@ impl DefragmentCalls {
         }
         for _ in &calls {
             tracing::info!("starting defragment");
-            keeper.defragment();
+            maintainer.defragment();
         }
         self.waiting.extend(calls);
         self.metrics.disk_defrag_inflight.set(i64::from(!self.waiting.is_empty()));

@@ -11,8 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use prometheus::IntCounter;
-
-use crate::lease::Clock;
+use state::lease::Clock;
 
 /// Which writes are watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,11 +6,8 @@ mod disk_watchdog;
 mod maintainer;
 mod observer;
 
+pub use crate::deprecated::maintenance::*;
 pub(crate) use defragment::DefragmentCalls;
 pub use defragment::DefragmentRequests;
 pub use disk_watchdog::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
-pub use maintainer::{Maintainer, Parts as MaintainerParts};
-pub use state::maintenance::{
-    CheckpointPolicy, Event, Events, LONG_VIEW_THRESHOLD, MemoryPressure, ScrubParts,
-};
-pub(crate) use state::maintenance::{Error, MemoryEffect, priority};
+pub use maintainer::Maintainer;

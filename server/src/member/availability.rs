@@ -6,14 +6,15 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
+use state::cluster::Membership;
 use tokio::time::sleep;
 
-use super::{LogDisk, Member};
-use crate::cluster::Membership;
+use super::LogDisk;
+use crate::Member;
 use crate::logging::events;
 
 /// The error for a write that was not proposed. etcd's Go client sends a write to another endpoint only after this
@@ -101,7 +102,7 @@ impl Availability {
 impl Member {
     /// Why this member rejects writes and linearizable reads, if it does. Takes no lock and reads no clock.
     pub(crate) fn unavailable(&self) -> Option<Unavailable> {
-        let availability = &self.peering.availability;
+        let availability = &self.availability;
         if availability.is_removed() {
             Some(Unavailable::Removed)
         } else if availability.is_stalled.load(Ordering::Relaxed) {
@@ -113,15 +114,14 @@ impl Member {
 
     /// The error with which a watch stream must end now, if any.
     pub(crate) fn watch_rejection(&self, requires_leader: bool) -> Option<Status> {
-        let ends =
-            self.peering.availability.ends_watches[usize::from(requires_leader)].load(Ordering::Acquire);
+        let ends = self.availability.ends_watches[usize::from(requires_leader)].load(Ordering::Acquire);
         let why = ends.then(|| self.unavailable())??;
         Some(if requires_leader { grpc::NO_LEADER } else { why.status() })
     }
 
     /// Fails the requests in progress and all later ones. Does not block.
     pub(crate) fn on_removed(&self) {
-        self.peering.availability.is_removed.store(true, Ordering::Relaxed);
+        self.availability.is_removed.store(true, Ordering::Relaxed);
         self.proposer.report_removal();
     }
 
@@ -133,7 +133,8 @@ impl Member {
 
     /// Detects a hung log disk, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
-        let (availability, election) = (&self.peering.availability, self.members.options().election);
+        let availability = &self.availability;
+        let election = self.members.options().election;
         let mut unavailable_since = None;
         loop {
             sleep(election / SAMPLES_PER_ELECTION).await;
@@ -143,10 +144,10 @@ impl Member {
             if has_changed {
                 events::health::serving_status_changed(unavailable.map(|why| why.to_string()));
             }
-            unavailable_since = unavailable.map(|_| unavailable_since.unwrap_or_else(Instant::now));
+            unavailable_since = unavailable.map(|_| unavailable_since.unwrap_or_else(|| self.now()));
             for (requires_leader, ends_watches) in [false, true].into_iter().zip(&availability.ends_watches) {
                 let ends = unavailable.zip(unavailable_since).is_some_and(|(why, since)| {
-                    since.elapsed() >= why.watch_grace(requires_leader, election)
+                    self.elapsed(since) >= why.watch_grace(requires_leader, election)
                 });
                 has_changed |= ends_watches.swap(ends, Ordering::AcqRel) != ends;
             }
@@ -165,6 +166,7 @@ fn is_stalled(membership: &Membership, log_disk: &LogDisk) -> bool {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Instant;
 
     use super::*;
 

@@ -1,29 +1,47 @@
 //! Resumes a call on its event loop after work on another thread.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use front::grpc::{CallId, Status};
+use front::loops::{LoopId, LoopInbox, PostQueue};
 
-use super::Member;
-use crate::watch::Post;
+use crate::Member;
 
-/// A post that runs `rest`, unless the member is gone by then.
-pub(super) fn resume(member: Weak<Member>, rest: impl FnOnce(&Arc<Member>) + Send + 'static) -> Post {
-    Post::Resume(Box::new(move || {
-        if let Some(member) = member.upgrade() {
-            rest(&member);
-        }
-    }))
+type Continuation = Box<dyn FnOnce(&Arc<Member>) + Send>;
+
+/// The work that waits to run on each event loop. Clones share the queues.
+#[derive(Clone)]
+pub(crate) struct Continuations {
+    queue: PostQueue<Continuation>,
+    loops: usize,
+}
+
+impl Continuations {
+    pub(crate) fn new(inbox: &LoopInbox) -> Continuations {
+        Continuations { queue: PostQueue::new(inbox), loops: inbox.loops() }
+    }
+
+    /// The number of event loops.
+    pub(crate) fn loops(&self) -> usize {
+        self.loops
+    }
+
+    /// Runs `rest` on a loop. It gets the member as its argument, because the member owns the queue.
+    pub(crate) fn post(&self, to: LoopId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
+        self.queue.post(to, Box::new(rest));
+    }
 }
 
 impl Member {
+    /// Handles everything that other threads have posted to a loop. Call it on that loop's thread.
+    pub(crate) fn drain_posts(self: &Arc<Self>, id: LoopId) {
+        self.hub.drain_posts(id);
+        self.continuations.queue.drain(id, |rest| rest(self));
+    }
+
     /// Runs `rest` on the call's event loop.
-    pub(crate) fn resume_on_loop(
-        self: &Arc<Self>,
-        call: CallId,
-        rest: impl FnOnce(&Arc<Member>) + Send + 'static,
-    ) {
-        self.hub.loop_queue.post(call.loop_id(), resume(Arc::downgrade(self), rest));
+    pub(crate) fn resume_on_loop(&self, call: CallId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
+        self.continuations.post(call.loop_id(), rest);
     }
 
     /// Runs `slow` on a password thread, then runs the closure that it returns on the call's event loop. Returns false
@@ -37,7 +55,7 @@ impl Member {
         W: FnOnce(&Arc<Member>) + Send + 'static,
     {
         let member = Arc::clone(self);
-        self.rights.passwords.run(move || match slow(&member) {
+        self.authorizer.passwords.run(move || match slow(&member) {
             Ok(rest) => member.resume_on_loop(call, rest),
             Err(status) => member.completions.complete(call, Err(status)),
         })

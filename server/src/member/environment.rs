@@ -1,34 +1,56 @@
-//! What the member's tasks need from outside the process: time, peers and threads. A server gets them from tokio and
+//! What a member needs from outside the process: time, peers and threads. A server gets them from the system, tokio and
 //! the peer transport. The simulation supplies its own, and so runs the same tasks.
+//!
+//! No other file of `member`, `tasks` or `services` reads the system's clocks.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use peers::{Peers, Request, Response};
 
-use super::Member;
+use crate::Member;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 pub(crate) trait Environment: Send + Sync {
     fn now(&self) -> Instant;
 
+    /// The time since 1970.
+    fn unix_time(&self) -> Duration;
+
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
 
     /// `None` if the request fails or takes longer than `limit`.
     fn request(&self, peer: u64, request: Request, limit: Duration) -> BoxFuture<Option<Response>>;
+
+    /// The connections to the peers, if they are real ones.
+    fn peers(&self) -> Option<&Peers> {
+        None
+    }
 
     /// Runs work that is too slow for the thread of the tasks.
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>);
 }
 
 /// The environment of a server. Its futures must run on a tokio runtime.
-pub(super) struct ServerEnvironment(pub(super) Arc<OnceLock<Peers>>);
+#[derive(Clone, Default)]
+pub(crate) struct ServerEnvironment(Arc<OnceLock<Peers>>);
+
+impl ServerEnvironment {
+    /// Sets the transport, also for all clones. Peers are unreachable until then.
+    pub(crate) fn connect(&self, peers: Peers) {
+        assert!(self.0.set(peers).is_ok(), "a member has one transport");
+    }
+}
 
 impl Environment for ServerEnvironment {
     fn now(&self) -> Instant {
         Instant::now()
+    }
+
+    fn unix_time(&self) -> Duration {
+        UNIX_EPOCH.elapsed().unwrap_or_default()
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<()> {
@@ -47,18 +69,27 @@ impl Environment for ServerEnvironment {
         })
     }
 
+    fn peers(&self) -> Option<&Peers> {
+        self.0.get()
+    }
+
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         tokio::task::spawn_blocking(work);
     }
 }
 
 impl Member {
-    pub(crate) fn environment(&self) -> &dyn Environment {
-        &*self.peering.environment
+    /// The time for timeouts and latencies. Leases use the lessor's clock.
+    pub(crate) fn now(&self) -> Instant {
+        self.environment.now()
+    }
+
+    pub(crate) fn elapsed(&self, since: Instant) -> Duration {
+        self.now().saturating_duration_since(since)
     }
 
     pub(crate) async fn sleep(&self, duration: Duration) {
-        self.environment().sleep(duration).await;
+        self.environment.sleep(duration).await;
     }
 
     /// `None` if `work` takes longer than `limit`.

@@ -10,7 +10,7 @@ use admin_api::gravenpb::RecentFacts;
 use diagnosis::Counters;
 use tokio::sync::Semaphore;
 
-use super::Member;
+use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AutoCompaction, Config};
 
@@ -115,18 +115,18 @@ impl Member {
     /// Reads the counters every second, until the member stops.
     pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
         let peer_urls = config.cluster.peer_urls.iter();
-        self.peering.health.settings.get_or_init(|| HealthSettings {
+        self.health.settings.get_or_init(|| HealthSettings {
             directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
-            started: Some(Instant::now()),
+            started: Some(self.now()),
             advertised_peer_urls: peer_urls.filter(|url| *url != DEFAULT_PEER_URL).cloned().collect(),
             has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
             backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
         });
         let member = Arc::clone(self);
-        self.peering.spawn(async move {
+        self.tasks.spawn(async move {
             loop {
                 let counters = member.health_counters();
-                member.peering.health.readings().record(Instant::now(), counters);
+                member.health.readings().record(member.now(), counters);
                 member.sleep(INTERVAL).await;
             }
         });
@@ -135,7 +135,7 @@ impl Member {
     /// `None` before the first reading.
     pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
         let counters = self.health_counters();
-        self.peering.health.readings().recent(Instant::now(), &counters)
+        self.health.readings().recent(self.now(), &counters)
     }
 
     fn health_counters(&self) -> Counters {
@@ -147,7 +147,7 @@ impl Member {
             revision: self.reader.view().revision().unsigned_abs(),
             leader_changes: self.status.leader_changes(),
             rejected_for_memory: self.metrics.refused_for_memory_total.get(),
-            rejected_logins: self.rights.passwords.rejected(),
+            rejected_logins: self.authorizer.passwords.rejected(),
             slow_watchers: self.hub.counters().lagging.load(Ordering::Relaxed).max(0).unsigned_abs(),
         }
     }

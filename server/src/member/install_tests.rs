@@ -14,13 +14,12 @@ use prost::Message;
 use replication::{
     Apply, Leadership, Maintain, MembershipChange, MembershipKind, Position, Progress, Snapshot, Snapshots,
 };
+use state::apply::Received;
+use state::cluster::encode_member;
+use state::kv::Operation;
+use state::maintenance::CheckpointPolicy;
 
-use super::HubSink;
-use crate::apply::Received;
 use crate::apply::test_fixture::Fixture;
-use crate::cluster::encode_member;
-use crate::kv::Operation;
-use crate::maintenance::CheckpointPolicy;
 use crate::watch::{Hub, WatchOptions, WatchStream};
 
 fn put(key: &str, value: &str) -> PutRequest {
@@ -83,7 +82,7 @@ fn watched() -> (Fixture, Client) {
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes: 1 << 20 };
         let made = Arc::new(Hub::new(store.reader(), loops.inbox(), header, options));
         hub = Some(Arc::clone(&made));
-        Box::new(HubSink(made))
+        Box::new(made)
     });
     (fixture, Client::new(hub.unwrap()))
 }

@@ -14,16 +14,16 @@ use std::time::Instant;
 use bytes::BytesMut;
 use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
 use replication::ReadGate;
+use state::kv::{Allowance, Failure};
 
-use super::Member;
 use super::read_index::ReadCaller;
 use super::read_threads::Start;
+use crate::Member;
 use crate::auth::Caller;
 use crate::kv::request_log::Outline;
-use crate::kv::{Allowance, Failure, KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
+use crate::kv::{KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES, build_frame};
 use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 use crate::metrics::{Operations, ReadTimes, Request};
-use crate::wire::build;
 
 /// A get of one large value stays on the loop up to this size, unless the budget is overdrawn too far.
 const LOOP_VALUE_BYTES: usize = 2 << 20;
@@ -62,7 +62,7 @@ impl Member {
             && let ReadGate::Wait(waiter) = self.reads.read_index()
         {
             let caller = read.call;
-            return Outcome::Pending(self.park(waiter, caller, Box::new(|member| member.read_parked(read))));
+            return Outcome::Pending(self.park(waiter, caller, |member| member.read_parked(read)));
         }
         let started = call.laps.begin();
         let response = self
@@ -81,7 +81,7 @@ impl Member {
         let started = timer.begin();
         let response = match self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new()) {
             Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
-                let reservation = self.metrics.budget().overdraw(frame.len());
+                let reservation = self.budget.overdraw(frame.len());
                 reservation.map(|reservation| Ok(frame.with_reservation(reservation)))
             }
             response => response,
@@ -106,13 +106,13 @@ impl Member {
         let mut counted = Operations::default();
         let append =
             |out: &mut _| read.request.append(view.contents(), &header, &mut allowance, &mut counted, out);
-        let response = build(buffer, append);
+        let response = build_frame(buffer, append);
         if allowance.is_exceeded() {
             return None;
         }
         self.metrics.report_operations(counted);
         let response = response.map_err(|failure| self.status_of(failure));
-        Some(response.and_then(|frame| self.rights.confirm(&read.caller).map(|()| frame)))
+        Some(response.and_then(|frame| self.authorizer.confirm(&read.caller).map(|()| frame)))
     }
 
     #[cold]
@@ -124,7 +124,7 @@ impl Member {
         if !read.request.is_single_key() {
             return None;
         }
-        let reservation = self.metrics.budget().overdraw(LOOP_VALUE_BYTES)?;
+        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES)?;
         let response = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
         Some(response.map(|frame| frame.with_reservation(reservation)))
     }
@@ -149,17 +149,17 @@ impl Member {
     }
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
-        let started = Instant::now();
+        let started = self.now();
         let without_waiting = self
             .read_in_one_pass(&read, Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new())
             .or_else(|| self.read_large_value(&read, &mut BytesMut::new()));
         if let Some(response) = without_waiting {
             return self.respond(&read, response, None, started);
         }
-        let budget = self.metrics.budget();
+        let budget = &self.budget;
         let bytes = ONE_PASS_BYTES.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
-        let started = Instant::now();
+        let started = self.now();
         let response = match reservation {
             Ok(reservation) => self
                 .read_in_one_pass(&read, Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new())
@@ -180,10 +180,11 @@ impl Member {
         read: &Arc<Read<Q>>,
         started: Instant,
     ) -> Result<(), Failure> {
-        let (budget, mut rows) = (self.metrics.budget(), None);
+        let budget = &self.budget;
+        let mut rows = None;
         loop {
             let view = self.reader.view();
-            self.rights.confirm(&read.caller)?;
+            self.authorizer.confirm(&read.caller)?;
             let mut counted = Operations::default();
             let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);
             if rows.is_none() {
@@ -219,7 +220,7 @@ impl Member {
         started: Instant,
     ) {
         let read = Arc::clone(read);
-        let times = ReadTimes { received_at: read.call.received_at, started, ended: Instant::now() };
+        let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
         self.finish_long_read(read.call.id, move |member| {
             member.record_read(read.call, &read.request, &response, outline.as_ref(), times);
             member.completions.complete(read.call.id, response);

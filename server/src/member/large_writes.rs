@@ -8,11 +8,12 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use front::grpc::{Call, CallTimer, Outcome, Reservation};
 use replication::SpaceEffect;
+use state::kv::{Failure, Operation, WriteReads, effective_revision};
 
-use super::Member;
 use super::read_threads::Start;
+use crate::Member;
 use crate::auth::Caller;
-use crate::kv::{Failure, Layout, LongResponse, Operation, WriteReads, effective_revision};
+use crate::kv::{Layout, LongResponse};
 
 /// Apply collects the keys, and then copies them into the message.
 const COPIES: usize = 2;
@@ -44,7 +45,7 @@ impl Member {
                 Err(failure) => return member.complete_long_read(id, Err(member.status_of(failure))),
             };
             member.finish_long_read(id, move |member| {
-                let budget = member.metrics.budget();
+                let budget = &member.budget;
                 budget.hold(id, reservation);
                 if let Outcome::Ready(rejected) = propose(member) {
                     budget.release(id);
@@ -56,7 +57,7 @@ impl Member {
     }
 
     async fn reserve_for_write(&self, request: impl WriteReads) -> Result<Reservation, Failure> {
-        let budget = self.metrics.budget();
+        let budget = &self.budget;
         let mut rows = None;
         let bytes = loop {
             let view = self.reader.view();

@@ -1,13 +1,13 @@
 //! Leader transfer, and detection of leader loss.
 
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use front::grpc::{self, Code, Status};
 use tokio::time::{sleep, timeout};
 
-use super::Member;
-use super::peering::RETRY_INTERVAL;
+use super::task_queue::RETRY_INTERVAL;
+use crate::Member;
 use crate::logging::events;
 
 /// Keeps leadership from circulating when all disks are slow.
@@ -33,7 +33,7 @@ impl Member {
 
     /// Transfers leadership before a shutdown, which saves the cluster an election timeout. Blocks for at most two
     /// election timeouts.
-    pub fn transfer_leadership_before_stop(self: &Arc<Self>) {
+    pub(crate) fn transfer_leadership_before_stop(self: &Arc<Self>) {
         let Some(to) = self.status.successor() else {
             return events::cluster::transfer_skipped(&self.status, self.members.get().voters().count());
         };
@@ -41,33 +41,33 @@ impl Member {
         let task = async move {
             member.transfer(to, limit, |leader| leader != 0 && leader != member.member_id).await
         };
-        if let Some(Err(status)) = self.peering.wait_for(task) {
+        if let Some(Err(status)) = self.tasks.wait_for(task) {
             events::cluster::transfer_failed(&status.message);
         }
     }
 
     async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
-        let started = Instant::now();
+        let started = self.now();
         events::cluster::transfer_starting(to);
         self.proposer.transfer_leader(to);
         while !is_done(self.status.leader()) {
-            if started.elapsed() > limit {
+            if self.elapsed(started) > limit {
                 return Err(TRANSFER_TOO_LONG);
             }
             sleep(RETRY_INTERVAL).await;
         }
-        events::cluster::transfer_finished(self.status.leader(), started.elapsed());
+        events::cluster::transfer_finished(self.status.leader(), self.elapsed(started));
         Ok(())
     }
 
     /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
-    pub fn disk_stalled(&self) {
+    pub(crate) fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
-        let mut last = self.peering.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| last.elapsed() < STALL_TRANSFER_INTERVAL) {
+        let mut last = self.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|last| self.elapsed(last) < STALL_TRANSFER_INTERVAL) {
             return;
         }
-        *last = Some(Instant::now());
+        *last = Some(self.now());
         tracing::warn!(
             "transferee-member-id" = format!("{to:x}"),
             "handing over leadership: the disk stalls"
@@ -77,12 +77,12 @@ impl Member {
 
     /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
-        let mut leadership = self.peering.notifier.leadership();
+        let mut leadership = self.notifier.leadership();
         let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
-                self.peering.availability.report_leader_loss();
+                self.availability.report_leader_loss();
             }
         }
     }

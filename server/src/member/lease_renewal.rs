@@ -12,12 +12,12 @@ use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::Status;
 use peers::{Request, Response};
 use prost::Message;
+use state::kv::{Operation, Proposal};
+use state::lease::Renewal;
 use tokio::time::{sleep, timeout};
 
-use super::Member;
-use super::peering::RETRY_INTERVAL;
-use crate::kv::{Operation, Proposal};
-use crate::lease::Renewal;
+use super::task_queue::RETRY_INTERVAL;
+use crate::Member;
 
 /// With this header a follower offers to wait for a revocation locally. An etcd follower would keep retrying.
 pub(crate) const WAITS_HEADER: &str = "x-graven-waits";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::lease::Clock;
+use state::lease::Clock;
 
 /// A durable write that takes this long is hung: client requests are timing out.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);

@@ -1,18 +1,18 @@
 //! Proposes membership changes: add, remove, update and promote.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use front::grpc::{self, Status};
 use peers::{Request, Response};
 use replication::{MembershipChange, MembershipKind};
-
-use super::Member;
-use crate::cluster::{
+use state::cluster::{
     Connections, encode_member, is_caught_up, learner_context, member_id, members_from_json,
     promotion_context, validate,
 };
+
+use crate::Member;
 use crate::logging::events;
 use crate::metrics;
 
@@ -39,7 +39,7 @@ pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
 impl Member {
     /// The id for a member that is added now.
     pub(crate) fn unused_member_id(&self, peer_urls: &[String]) -> u64 {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let now = self.environment.unix_time().as_secs().cast_signed();
         // A member that is replaced in the same second in which it was added would get the removed id.
         let mut ids = (now..).map(|second| member_id(peer_urls, "", Some(second)));
         ids.find(|id| !self.members.get().removed.contains(id)).expect("the timestamp is in range")
@@ -69,7 +69,7 @@ impl Member {
         self.check_strict_reconfig("remove", id, self.members.get().may_remove(id, &self.connections()))?;
         let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
         // A peer may report this member's removal before the entry is applied here.
-        removed.or_else(|status| match id == self.member_id && self.peering.availability.is_removed() {
+        removed.or_else(|status| match id == self.member_id && self.availability.is_removed() {
             true => Ok(()),
             false => Err(status),
         })
@@ -156,8 +156,9 @@ impl Member {
     }
 
     pub(crate) fn connections(&self) -> Connections {
-        let age =
-            |peer: &MemberRecord| Some((peer.id, self.peering.peers.get()?.active_since(peer.id)?.elapsed()));
+        let age = |peer: &MemberRecord| {
+            Some((peer.id, self.elapsed(self.environment.peers()?.active_since(peer.id)?)))
+        };
         self.members
             .get()
             .others(self.member_id)

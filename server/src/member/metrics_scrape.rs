@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::Member;
+use crate::Member;
 use crate::config::FeatureGate;
 use crate::metrics::{init_for_member, init_for_peer, render_wal_sync};
 
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
-    pub fn connect_metrics(&self, gates: &[FeatureGate]) {
+    pub(crate) fn connect_metrics(&self, gates: &[FeatureGate]) {
         let metrics = &self.metrics;
         let id = format!("{:x}", self.member_id);
         metrics.server_id.with_label_values(&[&id]).set(1);
@@ -22,7 +22,8 @@ impl Member {
         }
         let (status, reader) = (self.status.clone(), self.reader.clone());
         let (sizes, hub) = (Arc::clone(&self.sizes), Arc::clone(&self.hub));
-        let (log_disk, authorizer) = (self.log_disk.clone(), Arc::clone(&self.rights));
+        let log_disk = self.log_disk.clone();
+        let authorizer = Arc::clone(&self.authorizer);
         let log = status.clone();
         metrics.on_render(move |text| {
             if let Some(wal) = log.wal() {
@@ -78,7 +79,8 @@ impl Member {
     }
 
     fn show_budget(&self) {
-        let (budget, families) = (Arc::clone(self.metrics.budget()), &self.metrics.private);
+        let budget = Arc::clone(&self.budget);
+        let families = &self.metrics.private;
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         families.response_memory_limit_bytes.set(signed(budget.limit()));
         let (used, waiting) =

@@ -14,9 +14,9 @@ use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::Member;
 use super::environment::BoxFuture;
-use super::peering::RETRY_INTERVAL;
+use super::task_queue::RETRY_INTERVAL;
+use crate::Member;
 
 /// The maximum number of concurrent requests that are not slow.
 const MAX_FAST: usize = 32;
@@ -58,7 +58,7 @@ impl Member {
         limit: Duration,
     ) -> BoxFuture<Option<Response>> {
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
-        self.environment().request(id, request, limit)
+        self.environment.request(id, request, limit)
     }
 
     /// Like [`Member::request_peer`], with the reason of a failure, and with one `limit` for all of the peer's URLs.
@@ -68,14 +68,14 @@ impl Member {
         request: Request,
         limit: Duration,
     ) -> Result<Response, peers::Error> {
-        let peers = self.peering.peers.get().ok_or(peers::Error::Stopped)?;
+        let peers = self.environment.peers().ok_or(peers::Error::Stopped)?;
         let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
         let response = timeout(limit, peers.request(id, &request, limit)).await;
         response.unwrap_or(Err(peers::Error::Timeout))
     }
 
     pub(crate) fn is_connected_to(&self, id: u64) -> bool {
-        self.peering.peers.get().is_some_and(|peers| peers.active_since(id).is_some())
+        self.environment.peers().is_some_and(|peers| peers.active_since(id).is_some())
     }
 
     /// Sends a request to all other members concurrently.
@@ -106,10 +106,10 @@ impl Member {
         request: impl Fn() -> Request,
         read: impl Fn(Response) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut leadership = self.peering.notifier.leadership();
+        let mut leadership = self.notifier.leadership();
         let attempts = async {
             loop {
-                if self.peering.availability.is_removed() {
+                if self.availability.is_removed() {
                     return Err(grpc::STOPPED);
                 }
                 let leader = leadership.borrow_and_update().leader;
@@ -133,7 +133,7 @@ impl Member {
     }
 
     async fn forward(&self, leader: u64, request: Request) -> Option<Response> {
-        self.peering.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
+        self.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
     }
 }
 

@@ -10,20 +10,19 @@
 //!
 //! The forwarding is in `replication/src/raft_core/forward.rs`.
 
-use std::time::Instant;
-
 use bytes::Buf;
 use front::grpc::{self, Call, Outcome, Status};
 use prost::Message;
 use replication::{Proposer, Rejected, SpaceEffect};
 use spans::Span;
+use state::apply::rejection;
+use state::kv::{Operation, Proposal};
+use state::maintenance::MemoryEffect;
 
-use super::Member;
 use super::availability::NOT_PROPOSED;
-use crate::apply::{InternalProposal, Ticket, Waiter, rejection};
+use crate::Member;
+use crate::apply::{InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::auth::Caller;
-use crate::kv::{Operation, Proposal};
-use crate::maintenance::MemoryEffect;
 use crate::metrics;
 
 /// Proposals are rejected while more than this many entries are committed but not applied.
@@ -106,7 +105,7 @@ impl Member {
         let id = waiter.ticket.caller().unwrap_or_default();
         let record_metrics = |success| {
             let cells = self.metrics.of_loop(id.loop_id());
-            cells.request(waiter.kind, success, waiter.since.elapsed(), 1);
+            cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
         };
         let proposal = Proposal::wrap(caller.header(self.ids.next()), operation, request);
         if proposal.remaining() > self.limits.max_request_bytes {
@@ -114,7 +113,7 @@ impl Member {
             return Err(grpc::REQUEST_TOO_LARGE);
         }
         if let Some(work) = span.and_then(Span::operation) {
-            work.event("Send raft proposal", Instant::now());
+            work.event("Send raft proposal", self.now());
             self.metrics.traced.add(id, work.clone());
         }
         let proposed = match may_run_inline {
@@ -136,9 +135,9 @@ impl Member {
         request: &impl Message,
         term: Option<u64>,
     ) -> Result<(), Status> {
-        // `rights` is the member's `Authorizer`.
-        let (request, caller, space_effect) =
-            (request.encode_to_vec(), self.rights.internal_caller(), operation.space_effect());
+        let request = request.encode_to_vec();
+        let caller = self.authorizer.internal_caller();
+        let space_effect = operation.space_effect();
         let propose = |id, waiter| {
             let proposal = Proposal::wrap(caller.header(id), operation, &request);
             match term {
@@ -157,13 +156,12 @@ impl Member {
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
-        let (id, notifier) = (self.ids.next(), &self.peering.notifier);
-        let result = notifier.expect(id);
-        // `Ticket::Errand` marks a proposal of the member itself: no client waits for it.
+        let id = self.ids.next();
+        let result = self.notifier.expect(id);
         let waiter =
-            Waiter { ticket: Ticket::Errand(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
+            Waiter { ticket: InternalTicket(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
         if let Err(rejected) = propose(id, waiter) {
-            notifier.complete(id, Err(rejection(rejected.why)));
+            self.notifier.complete(id, Err(rejection(rejected.why)));
         }
         let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
         let result = result.await.unwrap_or(Err(grpc::STOPPED));

@@ -5,10 +5,10 @@ use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use front::grpc::{self, CallId, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
+use state::kv::{Operation, Proposal};
 
-use super::Member;
-use crate::apply::{InternalProposal, Ticket};
-use crate::kv::{Operation, Proposal};
+use crate::Member;
+use crate::apply::{InternalProposal, InternalTicket, Ticket};
 
 impl Member {
     /// Rejects a request that exceeds the quota. As in etcd, the caller gets the error only after the alarm is active.
@@ -21,7 +21,7 @@ impl Member {
 
     /// Activates the alarm without a caller, after a write proposed by another member exceeded the local quota.
     pub(crate) fn raise_no_space(&self) {
-        self.propose_no_space(Ticket::Errand(InternalProposal::NoSpace));
+        self.propose_no_space(InternalTicket(InternalProposal::NoSpace));
     }
 
     /// Returns whether the alarm was proposed; false if it is already active.
@@ -40,7 +40,7 @@ impl Member {
         );
         let AlarmMember { member_id, alarm } = alarm;
         let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
-        let caller = self.rights.internal_caller();
+        let caller = self.authorizer.internal_caller();
         let proposal = Proposal::wrap(caller.header(self.ids.next()), Operation::Alarm, &request);
         self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), SpaceEffect::Frees).is_ok()
     }

@@ -12,21 +12,17 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
 use replication::{ReadGate, ReadWaiter, RejectReason};
+use state::apply::rejection;
 use tokio::sync::oneshot;
 
-use super::Member;
 use super::availability::NOT_PROPOSED;
-use super::continuation::resume;
-use crate::apply::rejection;
+use crate::Member;
 use crate::kv::request_log::{self, Measure, Outline, Phases, RequestStats};
 use crate::logging::events;
 use crate::metrics::{ReadTimes, Request};
 
 /// A read that waits this long for its read index counts as slow. etcd resends the request at this point.
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
-
-/// Returns `None` if it completes the call later.
-type Read = Box<dyn FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>> + Send>;
 
 /// The caller of a read. `kind` is its label in the metrics, or `None` if it is not counted.
 #[derive(Clone, Copy)]
@@ -131,7 +127,7 @@ impl Member {
             ReadGate::Wait(waiter) => {
                 let caller = ReadCaller { id: call.id, kind: None, received_at: call.now };
                 let parked = move |member: &Arc<Member>| Some(Ok(read(member, &mut BytesMut::new())));
-                Outcome::Pending(self.park(waiter, caller, Box::new(parked)))
+                Outcome::Pending(self.park(waiter, caller, parked))
             }
         }
     }
@@ -142,17 +138,24 @@ impl Member {
             ReadGate::Now => None,
             ReadGate::Wait(waiter) => {
                 let nothing = |_: &Arc<Member>| Some(Ok(Frame::build(&mut BytesMut::new()).finish()));
-                let caller = ReadCaller { id, kind: None, received_at: Instant::now() };
-                Some(self.park(waiter, caller, Box::new(nothing)))
+                let caller = ReadCaller { id, kind: None, received_at: self.now() };
+                Some(self.park(waiter, caller, nothing))
             }
         }
     }
 
-    pub(super) fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
-        let (loop_queue, member) = (self.hub.loop_queue.clone(), Arc::downgrade(self));
+    /// Runs `read` on the caller's event loop after the ReadIndex request. It returns `None` if it completes the call
+    /// later.
+    pub(super) fn park(
+        &self,
+        waiter: ReadWaiter,
+        caller: ReadCaller,
+        read: impl FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>> + Send + 'static,
+    ) -> Timeout {
+        let continuations = self.continuations.clone();
         let finish = move |result: Result<(), Status>| {
             let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
-            loop_queue.post(caller.id.loop_id(), resume(member, rest));
+            continuations.post(caller.id.loop_id(), rest);
         };
         match self.unavailable() {
             None => waiter.then(move |result| finish(result.map(drop).map_err(read_rejection))),
@@ -163,8 +166,13 @@ impl Member {
         self.request_timeout()
     }
 
-    fn run_parked_read(self: &Arc<Self>, caller: ReadCaller, result: Result<(), Status>, read: Read) {
-        if caller.received_at.elapsed() > SLOW_READ_INDEX {
+    fn run_parked_read(
+        self: &Arc<Self>,
+        caller: ReadCaller,
+        result: Result<(), Status>,
+        read: impl FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>>,
+    ) {
+        if self.elapsed(caller.received_at) > SLOW_READ_INDEX {
             self.metrics.server_slow_read_indexes_total.inc();
             events::health::read_index_slow(SLOW_READ_INDEX);
         }
@@ -174,13 +182,13 @@ impl Member {
                 self.metrics.server_read_indexes_failed_total.inc();
                 events::health::read_index_failed(
                     &status,
-                    caller.received_at.elapsed(),
+                    self.elapsed(caller.received_at),
                     self.limits.request_timeout,
                 );
                 // etcd counts a read-only transaction only after its ReadIndex request succeeds.
                 if caller.kind == Some(Request::Range) {
                     let cells = self.metrics.of_loop(caller.id.loop_id());
-                    cells.request(Request::Range, false, caller.received_at.elapsed(), 1);
+                    cells.request(Request::Range, false, self.elapsed(caller.received_at), 1);
                 }
                 Some(Err(status))
             }

@@ -12,11 +12,11 @@ use std::thread::JoinHandle;
 use bytes::BytesMut;
 use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
+use state::maintenance::priority;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 
-use super::Member;
-use crate::maintenance::priority;
+use crate::Member;
 
 const MAX_READS_PER_CONNECTION: usize = 16;
 /// One sort occupies its thread, so there are at least two.
@@ -107,7 +107,8 @@ impl Member {
         let mut state = self.read_threads();
         let (permits, member, (cancel, canceled)) =
             (state.permits_of(id), Arc::clone(self), oneshot::channel());
-        let thread = match state.least_busy_thread(self.inbox.loops().clamp(MIN_THREADS, MAX_THREADS)) {
+        let thread = match state.least_busy_thread(self.continuations.loops().clamp(MIN_THREADS, MAX_THREADS))
+        {
             Ok(thread) => thread,
             Err(error) => {
                 let text = format!("etcdserver: cannot start a thread for the read: {error}");
@@ -141,7 +142,8 @@ impl Member {
         read: impl Fn(&Member) -> Result<M, Status> + Send + 'static,
     ) -> Outcome {
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let (budget, mut granted) = (member.metrics.budget(), None);
+            let budget = &member.budget;
+            let mut granted = None;
             let respond = async {
                 loop {
                     let frame = Frame::encode(&read(&member)?, &mut BytesMut::new());
@@ -186,13 +188,13 @@ impl Member {
             // The read may just have finished.
             let _ = cancel.send(());
         }
-        self.metrics.budget().release(id);
+        self.budget.release(id);
     }
 
     /// Whether the call's timeout must start again: it is on a read thread, or its write was proposed only recently.
     pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
-        let proposed_at = self.metrics.budget().held_since(id);
-        proposed_at.is_some_and(|at| at.elapsed() < self.limits.request_timeout / 2)
+        let proposed_at = self.budget.held_since(id);
+        proposed_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
             || self.read_threads().calls.contains_key(&id)
     }
 
@@ -205,6 +207,6 @@ impl Member {
     }
 
     fn read_threads(&self) -> MutexGuard<'_, State> {
-        self.peering.read_threads.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.read_threads.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

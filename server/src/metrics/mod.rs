@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use front::Counters;
-use front::grpc::MemoryBudget;
 use front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
 
@@ -191,12 +190,6 @@ impl Metrics {
 
     /// The content type of `render`.
     pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
-
-    /// The memory budget for responses, which the front end keeps with its count of unsent bytes.
-    #[inline]
-    pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
-        self.front.budget()
-    }
 
     /// The front end's counters.
     pub fn front(&self) -> Arc<Counters> {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use replication::{ReadGate, Reads, Status};
 
+use crate::Member;
 use crate::config::{Config, StartOptions};
-use crate::member::Member;
 
 /// In `member/`. No other file refers to it, and it may be deleted.
 const REVISION_TIMES: &str = "revision-times";

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 use backup::{Backup, ChangeBuffer, Health, Key, Prepared, Role};
 
+use crate::Member;
 use crate::config::Config;
-use crate::member::Member;
 
 /// A replaced leader steps down within this many election timeouts, with a margin.
 const STALE_LEADER_ELECTIONS: u32 = 5;

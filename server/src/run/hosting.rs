@@ -12,15 +12,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use engine::OsFile;
+use state::data_dir::DataDir;
 use tracing::{error, warn};
 
 use super::embedded::EmbeddedError;
 use super::repair;
+use crate::Member;
 use crate::apply::FailStop;
 use crate::config::Config;
-use crate::data_dir::DataDir;
 use crate::logging::error_chain;
-use crate::member::Member;
 
 /// How long a stop waits for hashes and snapshots that still read the database.
 const READERS_TIMEOUT: Duration = Duration::from_secs(60);

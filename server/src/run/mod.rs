@@ -38,7 +38,6 @@ use crate::services::Router;
 use crate::systemd::LivenessProbe;
 
 use assembly::Assembled;
-pub use assembly::{Components, Hooks};
 use auto_join::AutoJoin;
 use bootstrap::InitialPeers;
 use continuous_backup::BackupSetup;
@@ -103,7 +102,8 @@ impl Server {
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        metrics.budget().set_limit(response_memory_limit(options.response_memory_bytes, memory::bytes()));
+        let limit = response_memory_limit(options.response_memory_bytes, memory::bytes());
+        metrics.front().budget().set_limit(limit);
         let _watchdog_pings = repair::run_pending(config, &client, &metrics, hosting)?;
         let entered = match join.filter(|_| admitted.is_none()) {
             Some(join) => join.enter(config, options, &client, (&sockets, &listener_tls), hosting)?,
@@ -143,7 +143,7 @@ impl Server {
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
     ) -> Result<Server> {
-        let router = Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone());
+        let router = Router::for_member(Arc::clone(&assembled.member), config.clients.browsers.clone());
         let services = Arc::new(if options.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
@@ -154,7 +154,7 @@ impl Server {
             }
             None => (None, None),
         };
-        let unsent_bytes = assembled.member.metrics.budget().limit();
+        let unsent_bytes = assembled.member.budget.limit();
         let options = Options { tracer, unsent_bytes, ..sockets::options(config) };
         let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
         Ok(Server {
@@ -175,8 +175,7 @@ impl Server {
 
     /// Returns a probe that checks whether the event loops are running.
     pub fn liveness_probe(&self) -> LivenessProbe {
-        let member = &self.assembled.member;
-        LivenessProbe::new(member.hub.loop_queue.clone(), member.inbox.loops())
+        LivenessProbe::new(self.assembled.member.continuations.clone())
     }
 
     /// Returns a handle that signals the member's removal from the cluster.
@@ -213,5 +212,5 @@ impl Server {
 }
 
 fn has_log(config: &Config) -> bool {
-    crate::data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
+    state::data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use peers::{Client, DialOptions, Peers};
 use replication::{Message, Snapshot, Transport};
+use state::cluster::{Members, Membership};
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::removal::Removal;
-use crate::cluster::{Members, Membership};
 use crate::config::StartOptions;
 use crate::config::{Config, MemberSource};
 use crate::descriptors;

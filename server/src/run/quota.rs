@@ -8,11 +8,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use state::kv::{Quota, StoreSizes};
 use text::byte_size;
 use tracing::{info, warn};
 
 use crate::config::Storage;
-use crate::kv::{Quota, StoreSizes};
 use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

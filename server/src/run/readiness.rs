@@ -12,9 +12,10 @@ use tracing::warn;
 
 use super::peer_links::PeerLinks;
 use super::start_log;
+use crate::Member;
 use crate::config::Config;
 use crate::config::flag_table::DEFAULT_PEER_URL;
-use crate::member::Member;
+use crate::tasks::{check_initial_hashes, check_version};
 
 /// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
 const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,9 +64,9 @@ pub(super) fn wait(
     if !has_compared_urls {
         compare_peer_urls(config, member);
     }
-    member.check_version()?;
+    check_version(member)?;
     if check_is_due {
-        member.check_initial_hashes(timeout)?;
+        check_initial_hashes(member, timeout)?;
     }
     start_log::published(config, Identity { cluster_id: member.cluster_id, member_id: member.member_id });
     Ok(())
@@ -99,7 +100,7 @@ fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<boo
         let view = member.reader.view();
         view.count(&KeyRange::all(), view.revision())? > 0
     };
-    Ok(has_keys && !is_single_member(member) && member.check_initial_hashes(2 * config.cluster.election)?)
+    Ok(has_keys && !is_single_member(member) && check_initial_hashes(member, 2 * config.cluster.election)?)
 }
 
 fn not_ready_reason(config: &Config, member: &Member) -> Option<&'static str> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::hosting::Hosting;
-use crate::member::Member;
+use crate::Member;
 
 /// Time to respond to the removal request, and for the peers to learn that it is committed.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use replication::{Identity, Limits, LogOpener};
+use state::data_dir::DataDir;
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
 use tracing::{info, warn};
 
@@ -13,7 +14,6 @@ use super::hosting::Hosting;
 use super::repair;
 use super::{has_log, start_log};
 use crate::config::{Config, MemberSource, StartOptions};
-use crate::data_dir::DataDir;
 use crate::limits::batch_bytes;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -64,7 +64,7 @@ pub(super) fn open(
     first.adopt(opener.identity());
     if is_forced {
         first.confirm(&data_dir.first_peers_file())?;
-        replication.force_new_cluster = Some(crate::cluster::promotion_context(member_id));
+        replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
         warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
     }
     if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {

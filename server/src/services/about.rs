@@ -6,10 +6,8 @@ use admin_api::gravenpb::{VersionRequest, VersionResponse};
 use front::grpc::{Call, Frame, Outcome};
 
 use super::admission::Admitted;
-use crate::member::Member;
+use crate::Member;
 
-impl Member {
-    pub(crate) fn about_version(self: &Arc<Self>, call: Call<'_>, _: Admitted<VersionRequest>) -> Outcome {
-        Frame::encode(&VersionResponse { version: env!("CARGO_PKG_VERSION").to_owned() }, call.buffer).into()
-    }
+pub(super) fn version(_: &Arc<Member>, call: Call<'_>, _: Admitted<VersionRequest>) -> Outcome {
+    Frame::encode(&VersionResponse { version: env!("CARGO_PKG_VERSION").to_owned() }, call.buffer).into()
 }

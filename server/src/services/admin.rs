@@ -1,47 +1,42 @@
 //! The table of Graven's own RPCs. Their messages are in `server/admin-api/proto/`.
 
 use front::grpc::{Outcome, Status};
+use state::auth::Access;
 
 use super::admission::{Admission, no_validation};
-use super::key_queries::KeyHistory;
-use crate::auth::Access;
-use crate::member::Member;
+use super::key_queries::{self, KeyHistory};
+use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
+use super::{about, doctor};
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
         ("Doctor", "Diagnose") => {
-            admission.admit_unary(no_validation, |_| Access::Identity, Member::diagnose)
+            admission.admit_unary(no_validation, |_| Access::Identity, doctor::diagnose)
         }
         ("Keys", "Search") => {
-            admission.admit_unary(console::check_search, |_| Access::Identity, Member::search)
+            admission.admit_unary(console::check_search, |_| Access::Identity, key_queries::search)
         }
         ("Keys", "History") => admission.admit_unary(
             |r: &KeyHistory| console::check_history(&r.request),
             |r| Access::Range(&r.read),
-            Member::key_history,
+            key_queries::key_history,
         ),
         ("Keys", "Changes") => {
-            admission.admit_unary(console::check_changes, |_| Access::Identity, Member::changes)
+            admission.admit_unary(console::check_changes, |_| Access::Identity, key_queries::changes)
         }
-        ("Usage", "Space") => {
-            admission.admit_unary(usage::check_space, |_| Access::Identity, Member::usage_space)
-        }
+        ("Usage", "Space") => admission.admit_unary(usage::check_space, |_| Access::Identity, usage_space),
         ("Usage", "Traffic") => {
-            admission.admit_unary(usage::check_traffic, |_| Access::Identity, Member::usage_traffic)
+            admission.admit_unary(usage::check_traffic, |_| Access::Identity, usage_traffic)
         }
-        ("Usage", "Clients") => {
-            admission.admit_unary(usage::check_clients, |_| Access::Admin, Member::usage_clients)
-        }
+        ("Usage", "Clients") => admission.admit_unary(usage::check_clients, |_| Access::Admin, usage_clients),
         ("Usage", "SlowRequests") => {
-            admission.admit_unary(no_validation, |_| Access::Identity, Member::usage_slow_requests)
+            admission.admit_unary(no_validation, |_| Access::Identity, usage_slow_requests)
         }
         ("Usage", "RevisionTimes") => {
-            admission.admit_unary(usage::check_times, |_| Access::Identity, Member::usage_revision_times)
+            admission.admit_unary(usage::check_times, |_| Access::Identity, usage_revision_times)
         }
-        ("About", "Version") => {
-            admission.admit_unary(|_| Ok(()), |_| Access::Identity, Member::about_version)
-        }
+        ("About", "Version") => admission.admit_unary(|_| Ok(()), |_| Access::Identity, about::version),
         (service, method) => Status::unknown_method(service, method).into(),
     }
 }

@@ -8,10 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
+use state::auth::Access;
+use state::kv::{QuotaCost, Txn};
 
-use crate::auth::{Access, Caller, Credentials};
-use crate::kv::{QuotaCost, Txn};
-use crate::member::Member;
+use super::auth_retry::{lags_behind_token, may_lag, retry_after_catch_up};
+use super::error_precedence::alarm_error_or;
+use crate::Member;
+use crate::auth::{Caller, Credentials};
 
 /// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
 pub(super) trait Decode<Kind = Generated>: Sized {
@@ -35,7 +38,7 @@ impl Decode<Flat> for Txn {
 
 pub(crate) struct Admitted<M> {
     pub(super) request: M,
-    /// As received. It enters the log only through [`Canonical`](crate::kv::Canonical).
+    /// As received. It enters the log only through [`Canonical`](state::kv::Canonical).
     pub(super) bytes: Bytes,
     pub(super) caller: Caller,
 }
@@ -103,15 +106,15 @@ impl Admission<'_> {
         if let Err(status) = check(&request) {
             return status.into();
         }
-        let admitted = member.rights.admit(Credentials::of(&call), access(&request), &member.reader);
+        let admitted = member.authorizer.admit(Credentials::of(&call), access(&request), &member.reader);
         let admitted = admitted.map_err(|failure| member.status_of(failure));
         let may_be_stale = match &admitted {
             // A token that was ignored may date from after authentication was enabled.
-            Ok(caller) => !caller.is_authenticated() && member.lags_behind_token(call.metadata),
-            Err(_) => member.may_lag() || member.lags_behind_token(call.metadata),
+            Ok(caller) => !caller.is_authenticated() && lags_behind_token(member, call.metadata),
+            Err(_) => may_lag(member) || lags_behind_token(member, call.metadata),
         };
         if may_be_stale && attempt == Attempt::First {
-            return member.retry_after_catch_up(&call, bytes);
+            return retry_after_catch_up(member, &call, bytes);
         }
         match admitted {
             Ok(caller) => {
@@ -122,8 +125,8 @@ impl Admission<'_> {
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
-                member.rights.log_denial(Credentials::of(&call), method, call.address, &status);
-                member.alarm_error_or(call.method, bytes, status).into()
+                member.authorizer.log_denial(Credentials::of(&call), method, call.address, &status);
+                alarm_error_or(member, call.method, bytes, status).into()
             }
         }
     }
@@ -188,7 +191,7 @@ impl StreamAdmission {
         access: impl Fn(&M) -> Access<'_> + 'static,
         handler: impl Handler<M> + 'static,
     ) -> Box<dyn Stream> {
-        let (revocations, caller) = (self.member.rights.revocations(), Caller::default());
+        let (revocations, caller) = (self.member.authorizer.revocations(), Caller::default());
         Box::new(AdmittedStream {
             admission: self,
             check,
@@ -217,11 +220,11 @@ impl<M, C, A, H: Handler<M>> AdmittedStream<M, C, A, H> {
     /// Call this before the handler can send anything.
     fn recheck(&mut self, out: &mut StreamOut<'_>) {
         let member = &self.admission.member;
-        let revocations = member.rights.revocations();
+        let revocations = member.authorizer.revocations();
         if revocations != self.revocations {
             self.revocations = revocations;
             let may = |access: Access<'_>| {
-                let decided = member.rights.recheck(&self.caller, access, &member.reader);
+                let decided = member.authorizer.recheck(&self.caller, access, &member.reader);
                 decided.map_err(|failure| member.status_of(failure))
             };
             self.handler.recheck(&may, out);
@@ -247,7 +250,7 @@ where
         self.recheck(out);
         let StreamAdmission { member, metadata, common_name, id, method, address } = &self.admission;
         let credentials = Credentials::new(metadata, common_name.as_deref(), id.loop_id(), out.now());
-        match member.rights.admit(credentials, (self.access)(&request), &member.reader) {
+        match member.authorizer.admit(credentials, (self.access)(&request), &member.reader) {
             Ok(caller) => {
                 self.handler.admitted(&caller);
                 if caller.is_authenticated() {
@@ -258,7 +261,7 @@ where
             }
             Err(failure) => {
                 let status = member.status_of(failure);
-                member.rights.log_denial(credentials, method, *address, &status);
+                member.authorizer.log_denial(credentials, method, *address, &status);
                 self.handler.denied(status, out);
             }
         }

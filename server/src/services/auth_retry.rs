@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
@@ -13,52 +12,52 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::admission::{Admission, Attempt};
 use super::router::dispatch;
+use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::Member;
 
 /// The limit of what a stream may send while the member catches up.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
-impl Member {
-    /// Whether the member may be lagging, and has a leader to catch up with.
-    pub(super) fn may_lag(&self) -> bool {
-        !self.can_read_locally() && self.status.leader() != 0
-    }
+/// Whether the member may be lagging, and has a leader to catch up with.
+pub(super) fn may_lag(member: &Member) -> bool {
+    !member.can_read_locally() && member.status.leader() != 0
+}
 
-    /// Whether a simple token's login is not applied here yet. The token ends with the index before its login entry.
-    pub(super) fn lags_behind_token(&self, metadata: &Metadata) -> bool {
-        let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
-        index().is_some_and(|index| index >= self.status.applied()) && !self.can_read_locally()
-    }
+/// Whether a simple token's login is not applied here yet. The token ends with the index before its login entry.
+pub(super) fn lags_behind_token(member: &Member, metadata: &Metadata) -> bool {
+    let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
+    index().is_some_and(|index| index >= member.status.applied()) && !member.can_read_locally()
+}
 
-    /// Catches up, then admits the call again.
-    pub(super) fn retry_after_catch_up(self: &Arc<Self>, call: &Call<'_>, request: Bytes) -> Outcome {
-        let Call { method, id, address, .. } = *call;
-        let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
-        let retry = move |member: &Arc<Member>| {
-            let (metadata, common_name, now) = (&metadata, common_name.as_deref(), Instant::now());
-            let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
-            let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-            if let Outcome::Ready(response) =
-                dispatch(Admission { member, call, request, attempt: Attempt::Last })
-            {
-                member.completions.complete(id, response);
-            }
-        };
-        let member = Arc::clone(self);
-        self.peering.spawn_for_call(id, async move {
-            match member.catch_up().await {
-                Ok(()) => member.resume_on_loop(id, retry),
-                Err(status) => member.completions.complete(id, Err(status)),
-            }
-        });
-        Outcome::Pending(match method {
-            Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
-                Timeout { limit: MAINTENANCE_TIMEOUT, ..self.request_timeout() }
-            }
-            _ => self.request_timeout(),
-        })
-    }
+/// Catches up, then admits the call again.
+pub(super) fn retry_after_catch_up(member: &Arc<Member>, call: &Call<'_>, request: Bytes) -> Outcome {
+    let Call { method, id, address, .. } = *call;
+    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+    let retry = move |member: &Arc<Member>| {
+        let metadata = &metadata;
+        let common_name = common_name.as_deref();
+        let now = member.now();
+        let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
+        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+        if let Outcome::Ready(response) =
+            dispatch(Admission { member, call, request, attempt: Attempt::Last })
+        {
+            member.completions.complete(id, response);
+        }
+    };
+    let owned = Arc::clone(member);
+    member.tasks.spawn_for_call(id, async move {
+        match owned.catch_up().await {
+            Ok(()) => owned.resume_on_loop(id, retry),
+            Err(status) => owned.completions.complete(id, Err(status)),
+        }
+    });
+    Outcome::Pending(match method {
+        Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
+            Timeout { limit: MAINTENANCE_TIMEOUT, ..member.request_timeout() }
+        }
+        _ => member.request_timeout(),
+    })
 }
 
 /// A stream that buffers its client's messages until the member has caught up.
@@ -74,7 +73,7 @@ pub(super) struct BufferedStream {
 impl BufferedStream {
     pub(super) fn new(member: &Arc<Member>, stream: Box<dyn Stream>, waker: StreamWaker) -> BufferedStream {
         let (behind, woken) = (Arc::clone(member), waker.clone());
-        let result = member.peering.run(async move { behind.catch_up().await }, move || woken.wake());
+        let result = member.tasks.run(async move { behind.catch_up().await }, move || woken.wake());
         BufferedStream { stream, result: Some(result), buffered: VecDeque::new(), buffered_bytes: 0, waker }
     }
 

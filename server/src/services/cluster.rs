@@ -11,10 +11,10 @@ use api::graven::MemberRecord;
 use bytes::BytesMut;
 use discovery::Url;
 use front::grpc::{self, Call, Frame, Outcome, Status};
+use state::cluster::listed;
 
 use super::admission::Admitted;
-use crate::cluster::listed;
-use crate::member::Member;
+use crate::Member;
 
 /// etcd validates the URLs before it authorizes the caller.
 pub(super) fn check_member_add(request: &MemberAddRequest) -> Result<(), Status> {
@@ -32,78 +32,72 @@ fn peer_urls(given: &[String]) -> Result<Vec<String>, Status> {
     Ok(urls)
 }
 
-impl Member {
-    pub(crate) fn member_add(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MemberAddRequest>,
-    ) -> Outcome {
-        self.respond_from_task(call.id, async move |member| {
-            let (peer_urls, is_learner) =
-                (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
-            let id = member.unused_member_id(&peer_urls);
-            let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
-            member.add_member(&new).await?;
-            let members = member.members.get().listed();
-            Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
+pub(super) fn member_add(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MemberAddRequest>,
+) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        let (peer_urls, is_learner) = (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
+        let id = member.unused_member_id(&peer_urls);
+        let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
+        member.add_member(&new).await?;
+        let members = member.members.get().listed();
+        Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
+    })
+}
+
+pub(super) fn member_remove(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MemberRemoveRequest>,
+) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        member.remove_member(admitted.request.id).await?;
+        let mut members = member.members.get().listed();
+        members.retain(|listed| listed.id != admitted.request.id);
+        Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
+    })
+}
+
+pub(super) fn member_update(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MemberUpdateRequest>,
+) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
+        Ok(MemberUpdateResponse { header: Some(member.header(0)), members: member.members.get().listed() })
+    })
+}
+
+pub(super) fn member_promote(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MemberPromoteRequest>,
+) -> Outcome {
+    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
+    member.respond_from_task(call.id, async move |member| {
+        let members = member.promote_member(admitted.request.id, token).await?;
+        Ok(MemberPromoteResponse {
+            header: Some(member.header(0)),
+            members: members.iter().map(listed).collect(),
         })
-    }
+    })
+}
 
-    pub(crate) fn member_remove(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MemberRemoveRequest>,
-    ) -> Outcome {
-        self.respond_from_task(call.id, async move |member| {
-            member.remove_member(admitted.request.id).await?;
-            let mut members = member.members.get().listed();
-            members.retain(|listed| listed.id != admitted.request.id);
-            Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
-        })
+pub(super) fn member_list(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MemberListRequest>,
+) -> Outcome {
+    if !admitted.request.linearizable {
+        return member_list_response(member, call.buffer).into();
     }
+    member.respond_after_read_index(call, member_list_response)
+}
 
-    pub(crate) fn member_update(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MemberUpdateRequest>,
-    ) -> Outcome {
-        self.respond_from_task(call.id, async move |member| {
-            member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
-            Ok(MemberUpdateResponse {
-                header: Some(member.header(0)),
-                members: member.members.get().listed(),
-            })
-        })
-    }
-
-    pub(crate) fn member_promote(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MemberPromoteRequest>,
-    ) -> Outcome {
-        let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
-        self.respond_from_task(call.id, async move |member| {
-            let members = member.promote_member(admitted.request.id, token).await?;
-            Ok(MemberPromoteResponse {
-                header: Some(member.header(0)),
-                members: members.iter().map(listed).collect(),
-            })
-        })
-    }
-
-    pub(crate) fn member_list(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MemberListRequest>,
-    ) -> Outcome {
-        if !admitted.request.linearizable {
-            return self.member_list_response(call.buffer).into();
-        }
-        self.respond_after_read_index(call, Member::member_list_response)
-    }
-
-    fn member_list_response(&self, buffer: &mut BytesMut) -> Frame {
-        let members = self.members.get().listed();
-        Frame::encode(&MemberListResponse { header: Some(self.header(0)), members }, buffer)
-    }
+fn member_list_response(member: &Member, buffer: &mut BytesMut) -> Frame {
+    let members = member.members.get().listed();
+    Frame::encode(&MemberListResponse { header: Some(member.header(0)), members }, buffer)
 }

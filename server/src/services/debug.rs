@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
+use crate::Member;
 use crate::descriptors;
-use crate::member::Member;
 
 /// etcd's variables, except Go's memory statistics.
 pub(super) fn vars(member: &Member) -> String {

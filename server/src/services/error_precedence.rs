@@ -6,34 +6,32 @@
 use api::etcdserverpb::AlarmType;
 use bytes::Bytes;
 use front::grpc::{self, Method, Status};
+use state::kv::{QuotaCost, Txn};
 
-use crate::kv::{QuotaCost, Txn};
-use crate::member::Member;
+use crate::Member;
 
-impl Member {
-    /// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
-    pub(super) fn alarm_error_or(&self, method: Method, request: Bytes, rejection: Status) -> Status {
-        let active = self.alarms.get();
-        let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
-        if active.all().is_empty() || !permission_errors.contains(&rejection) {
-            return rejection;
-        }
-        let adds = match method {
-            Method::Put => true,
-            Method::DeleteRange => false,
-            Method::LeaseRevoke if rejection != grpc::USER_EMPTY => false,
-            Method::Txn => match Txn::decode_request(request) {
-                Ok(txn) if !txn.is_read_only() => txn.cost() > 0,
-                _ => return rejection,
-            },
+/// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
+pub(super) fn alarm_error_or(member: &Member, method: Method, request: Bytes, rejection: Status) -> Status {
+    let active = member.alarms.get();
+    let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
+    if active.all().is_empty() || !permission_errors.contains(&rejection) {
+        return rejection;
+    }
+    let adds = match method {
+        Method::Put => true,
+        Method::DeleteRange => false,
+        Method::LeaseRevoke if rejection != grpc::USER_EMPTY => false,
+        Method::Txn => match Txn::decode_request(request) {
+            Ok(txn) if !txn.is_read_only() => txn.cost() > 0,
             _ => return rejection,
-        };
-        if active.any(AlarmType::Corrupt) {
-            grpc::CORRUPT
-        } else if adds && active.any(AlarmType::Nospace) {
-            grpc::NO_SPACE
-        } else {
-            rejection
-        }
+        },
+        _ => return rejection,
+    };
+    if active.any(AlarmType::Corrupt) {
+        grpc::CORRUPT
+    } else if adds && active.any(AlarmType::Nospace) {
+        grpc::NO_SPACE
+    } else {
+        rejection
     }
 }

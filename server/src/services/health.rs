@@ -9,29 +9,23 @@ use bytes::BytesMut;
 use front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut, StreamWaker};
 
 use super::admission::{Admitted, Handler};
-use crate::member::Member;
+use crate::Member;
 
-impl Member {
-    fn serving_status(&self) -> ServingStatus {
-        if self.unavailable().is_some() { ServingStatus::NotServing } else { ServingStatus::Serving }
-    }
+fn serving_status(member: &Member) -> ServingStatus {
+    if member.unavailable().is_some() { ServingStatus::NotServing } else { ServingStatus::Serving }
+}
 
-    /// Health/Check.
-    pub(crate) fn health_check(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<HealthCheckRequest>,
-    ) -> Outcome {
-        if !admitted.request.service.is_empty() {
-            return Status::fixed(Code::NotFound, "unknown service").into();
-        }
-        serving(self.serving_status(), call.buffer).into()
+/// Health/Check.
+pub(super) fn check(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<HealthCheckRequest>) -> Outcome {
+    if !admitted.request.service.is_empty() {
+        return Status::fixed(Code::NotFound, "unknown service").into();
     }
+    serving(serving_status(member), call.buffer).into()
+}
 
-    /// Health/List: there is only the empty service name.
-    pub(crate) fn health_list(self: &Arc<Self>, call: Call<'_>, _: Admitted<HealthListRequest>) -> Outcome {
-        Frame::encode(&listed(self.serving_status()), call.buffer).into()
-    }
+/// Health/List: there is only the empty service name.
+pub(super) fn list(member: &Arc<Member>, call: Call<'_>, _: Admitted<HealthListRequest>) -> Outcome {
+    Frame::encode(&listed(serving_status(member)), call.buffer).into()
 }
 
 fn listed(status: ServingStatus) -> HealthListResponse {
@@ -54,7 +48,7 @@ pub(crate) struct HealthWatch {
 impl HealthWatch {
     pub(super) fn new(member: &Arc<Member>, waker: StreamWaker) -> HealthWatch {
         let id = member.ids.next();
-        member.peering.availability.listen(id, waker);
+        member.availability.listen(id, waker);
         HealthWatch { member: Arc::clone(member), id, sent: None }
     }
 
@@ -78,7 +72,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
         if self.sent.is_none() {
             let is_known = request.service.is_empty();
             self.send(
-                if is_known { self.member.serving_status() } else { ServingStatus::ServiceUnknown },
+                if is_known { serving_status(&self.member) } else { ServingStatus::ServiceUnknown },
                 out,
             );
         }
@@ -91,7 +85,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
-        let status = self.member.serving_status();
+        let status = serving_status(&self.member);
         if self.sent.is_some_and(|sent| sent != ServingStatus::ServiceUnknown && sent != status) {
             self.send(status, out);
         } else {
@@ -102,7 +96,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
 
 impl Drop for HealthWatch {
     fn drop(&mut self) {
-        self.member.peering.availability.forget(self.id);
+        self.member.availability.forget(self.id);
     }
 }
 

@@ -3,10 +3,10 @@
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::Protocols;
 
-use super::debug;
+use super::{debug, probes};
+use crate::Member;
 use crate::config::HttpOptions;
 use crate::gateway;
-use crate::member::Member;
 use crate::metrics::Metrics;
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<
 }
 
 fn is_auth_enabled(member: &Member) -> bool {
-    member.rights.policy().enabled
+    member.authorizer.policy().enabled
 }
 
 fn host(request: &HttpRequest) -> String {
@@ -137,6 +137,6 @@ fn serve_endpoint(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
         ("/debug/vars", _) if is_auth_enabled(member) => HttpResponse::not_found().into(),
         ("/debug/vars", "GET") => HttpResponse::json(debug::vars(member)).into(),
         ("/metrics" | "/debug/vars", _) => HttpResponse::method_not_allowed().into(),
-        _ => member.http(request),
+        _ => probes::respond(member, request),
     }
 }

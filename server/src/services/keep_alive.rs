@@ -10,7 +10,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::admission::Handler;
 use super::tracing_spans;
-use crate::member::Member;
+use crate::Member;
 
 /// The maximum number of requests that wait for a response.
 const MAX_WAITING: usize = 65_536;
@@ -64,7 +64,7 @@ impl KeepAlive {
         for &Waiting { id, .. } in self.waiting.iter().take(MAX_IN_FLIGHT).skip(self.in_flight.len()) {
             let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
             let renewal = async move { member.renew(id).await };
-            self.in_flight.push_back(self.member.peering.run(renewal, move || waker.wake()));
+            self.in_flight.push_back(self.member.tasks.run(renewal, move || waker.wake()));
         }
     }
 

@@ -13,8 +13,9 @@ use front::grpc::{Call, Frame, Outcome, Status};
 use prost::Message;
 
 use super::admission::{Admitted, Decode};
+use crate::Member;
 use crate::auth::Caller;
-use crate::member::{Member, Start};
+use crate::member::Start;
 
 /// A request for a key's history, with the read whose permission it needs.
 pub(super) struct KeyHistory {
@@ -29,50 +30,47 @@ impl Decode for KeyHistory {
     }
 }
 
-impl Member {
-    pub(super) fn search(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<SearchRequest>) -> Outcome {
-        let Admitted { request, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, readable, pacer, header| {
-            Ok(SearchResponse { header, ..console::search(contents, readable, &request, pacer).await? })
-        })
-    }
+pub(super) fn search(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<SearchRequest>) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
+        Ok(SearchResponse { header, ..console::search(contents, readable, &request, pacer).await? })
+    })
+}
 
-    pub(super) fn key_history(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<KeyHistory>) -> Outcome {
-        let Admitted { request: KeyHistory { request, .. }, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, _, pacer, header| {
-            Ok(HistoryResponse { header, ..console::history(contents, &request, pacer).await? })
-        })
-    }
+pub(super) fn key_history(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<KeyHistory>) -> Outcome {
+    let Admitted { request: KeyHistory { request, .. }, caller, .. } = admitted;
+    query_keys(member, &call, caller, async move |contents, _, pacer, header| {
+        Ok(HistoryResponse { header, ..console::history(contents, &request, pacer).await? })
+    })
+}
 
-    pub(super) fn changes(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
-        let Admitted { request, caller, .. } = admitted;
-        self.query_keys(&call, caller, async move |contents, readable, pacer, header| {
-            Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
-        })
-    }
+pub(super) fn changes(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<ChangesRequest>) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
+        Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
+    })
+}
 
-    /// Runs `query` on a read thread, with the newest view and the ranges that the caller may read.
-    fn query_keys<R, Q>(self: &Arc<Self>, call: &Call<'_>, caller: Caller, query: Q) -> Outcome
-    where
-        R: Message + 'static,
-        Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Pacer, Option<ResponseHeader>) -> Result<R, engine::Error>,
-        Q: Send + 'static,
-    {
-        let readable = match self.rights.readable(&caller) {
-            Ok(readable) => readable.unwrap_or_else(|| vec![KeyRange::all()]),
-            Err(status) => return status.into(),
-        };
-        let id = call.id;
-        self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let (view, pacer) = (member.reader.view(), Pacer::new(member.metrics.front()));
-            let response =
-                query(view.contents(), &readable, pacer, Some(member.header(view.revision()))).await;
-            let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
-                member.rights.confirm(&caller)?;
-                Ok(Frame::encode(&response, &mut BytesMut::new()))
-            });
-            member.complete_long_read(id, response);
+/// Runs `query` on a read thread, with the newest view and the ranges that the caller may read.
+fn query_keys<R, Q>(member: &Arc<Member>, call: &Call<'_>, caller: Caller, query: Q) -> Outcome
+where
+    R: Message + 'static,
+    Q: AsyncFnOnce(Contents<'_>, &[KeyRange], Pacer, Option<ResponseHeader>) -> Result<R, engine::Error>,
+    Q: Send + 'static,
+{
+    let readable = match member.authorizer.readable(&caller) {
+        Ok(readable) => readable.unwrap_or_else(|| vec![KeyRange::all()]),
+        Err(status) => return status.into(),
+    };
+    let id = call.id;
+    member.spawn_long_read(id, Start::InOrder, move |member| async move {
+        let (view, pacer) = (member.reader.view(), Pacer::new(member.metrics.front()));
+        let response = query(view.contents(), &readable, pacer, Some(member.header(view.revision()))).await;
+        let response = response.map_err(|error| member.status_of(error.into())).and_then(|response| {
+            member.authorizer.confirm(&caller)?;
+            Ok(Frame::encode(&response, &mut BytesMut::new()))
         });
-        Outcome::Pending(self.request_timeout())
-    }
+        member.complete_long_read(id, response);
+    });
+    Outcome::Pending(member.request_timeout())
 }

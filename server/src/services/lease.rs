@@ -8,78 +8,71 @@ use api::etcdserverpb::{
 };
 use front::grpc::{Call, Frame, Outcome};
 use prost::Message;
+use state::auth::Access;
+use state::kv::Operation;
+use state::lease::Grant;
 
 use super::admission::Admitted;
 use super::tracing_spans;
-use crate::auth::Access;
-use crate::kv::Operation;
-use crate::lease::Grant;
-use crate::member::Member;
+use crate::Member;
 
 /// Listing the keys of a lease needs read permission on them.
 pub(super) fn time_to_live_access(request: &LeaseTimeToLiveRequest) -> Access<'_> {
     if request.keys { Access::LeaseKeys(request.id) } else { Access::Identity }
 }
 
-impl Member {
-    pub(crate) fn lease_grant(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<LeaseGrantRequest>,
-    ) -> Outcome {
-        let mut request = admitted.request;
-        if request.id == 0 {
-            request.id = self.ids.next_lease();
-        }
-        tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
-        let grant = Grant { ttl: request.ttl.max(self.limits.min_lease_ttl), id: request.id, is_final: true };
-        self.propose(call, &admitted.caller, Operation::LeaseGrant, &grant.encode_to_vec())
+pub(super) fn grant(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<LeaseGrantRequest>) -> Outcome {
+    let mut request = admitted.request;
+    if request.id == 0 {
+        request.id = member.ids.next_lease();
     }
+    tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
+    let grant = Grant { ttl: request.ttl.max(member.limits.min_lease_ttl), id: request.id, is_final: true };
+    member.propose(call, &admitted.caller, Operation::LeaseGrant, &grant.encode_to_vec())
+}
 
-    pub(crate) fn lease_revoke(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<LeaseRevokeRequest>,
-    ) -> Outcome {
-        tracing_spans::begin(call.metadata, "lease_revoke", || tracing_spans::lease(admitted.request.id));
-        self.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.request.encode_to_vec())
-    }
+pub(super) fn revoke(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<LeaseRevokeRequest>,
+) -> Outcome {
+    tracing_spans::begin(call.metadata, "lease_revoke", || tracing_spans::lease(admitted.request.id));
+    member.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.request.encode_to_vec())
+}
 
-    pub(crate) fn lease_time_to_live(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<LeaseTimeToLiveRequest>,
-    ) -> Outcome {
-        let Admitted { request, caller, .. } = admitted;
-        let unknown =
-            LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..LeaseTimeToLiveResponse::default() };
-        let response = move |member: &Member, found: Option<_>| LeaseTimeToLiveResponse {
-            header: Some(member.header_now()),
-            ..found.unwrap_or_else(|| unknown.clone())
+pub(super) fn time_to_live(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<LeaseTimeToLiveRequest>,
+) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    let unknown = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..LeaseTimeToLiveResponse::default() };
+    let response = move |member: &Member, found: Option<_>| LeaseTimeToLiveResponse {
+        header: Some(member.header_now()),
+        ..found.unwrap_or_else(|| unknown.clone())
+    };
+    if member.can_read_locally() {
+        let read = move |member: &Member| Ok(response(member, member.local_time_to_live(request)?));
+        return match request.keys {
+            true => member.respond_from_read_thread(call.id, read),
+            false => Outcome::Ready(read(member).map(|response| Frame::encode(&response, call.buffer))),
         };
-        if self.can_read_locally() {
-            let read = move |member: &Member| Ok(response(member, member.local_time_to_live(request)?));
-            return match request.keys {
-                true => self.respond_from_read_thread(call.id, read),
-                false => Outcome::Ready(read(self).map(|response| Frame::encode(&response, call.buffer))),
-            };
+    }
+    member.respond_from_task(call.id, async move |member| {
+        let found = member.time_to_live(request).await?;
+        // The leader may return keys that admission did not check.
+        for key in found.iter().flat_map(|found| &found.keys) {
+            let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+            let allowed = member.authorizer.recheck(&caller, Access::Range(&range), &member.reader);
+            allowed.map_err(|failure| member.status_of(failure))?;
         }
-        self.respond_from_task(call.id, async move |member| {
-            let found = member.time_to_live(request).await?;
-            // The leader may return keys that admission did not check.
-            for key in found.iter().flat_map(|found| &found.keys) {
-                let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-                let allowed = member.rights.recheck(&caller, Access::Range(&range), &member.reader);
-                allowed.map_err(|failure| member.status_of(failure))?;
-            }
-            Ok(response(&member, found))
-        })
-    }
+        Ok(response(&member, found))
+    })
+}
 
-    pub(crate) fn lease_leases(self: &Arc<Self>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {
-        self.respond_from_read_thread(call.id, |member| {
-            let leases = member.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
-            Ok(LeaseLeasesResponse { header: Some(member.header_now()), leases })
-        })
-    }
+pub(super) fn leases(member: &Arc<Member>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {
+    member.respond_from_read_thread(call.id, |member| {
+        let leases = member.lessor.list().into_iter().map(|id| LeaseStatus { id }).collect();
+        Ok(LeaseLeasesResponse { header: Some(member.header_now()), leases })
+    })
 }

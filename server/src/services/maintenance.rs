@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{
@@ -11,14 +11,15 @@ use api::etcdserverpb::{
 };
 use bytes::BytesMut;
 use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
+use state::alarm::StatusText;
+use state::cluster::Version;
+use state::kv::{Failure, Operation, hash_all};
 
 use super::admission::Admitted;
-use crate::alarm::StatusText;
-use crate::cluster::Version;
+use crate::Member;
 use crate::kv::request_log::warn_if_slow_maintenance;
-use crate::kv::{Failure, Operation, hash_all, hash_kv};
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::Member;
+use crate::tasks::set_downgrade;
 
 /// Clients treat a size of 0 as an error, so report at least one page.
 const MIN_FILE_BYTES: u64 = 4096;
@@ -26,152 +27,145 @@ const MIN_FILE_BYTES: u64 = 4096;
 /// Hashing the whole history may take long, as in etcd.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 
-impl Member {
-    pub(crate) fn maintenance_status(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        _: Admitted<StatusRequest>,
-    ) -> Outcome {
-        let leader = self.status.leader();
-        let membership = self.members.get();
-        let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
-        let alarms = self.alarms.get();
-        let response = StatusResponse {
-            header: Some(self.header_now()),
-            version: self.members.options().version.clone(),
-            db_size: self.sizes.file_bytes().max(MIN_FILE_BYTES).cast_signed(),
-            leader,
-            raft_index: self.status.commit(),
-            raft_term: self.status.term(),
-            raft_applied_index: self.status.applied(),
-            errors: no_leader
-                .into_iter()
-                .chain(self.unavailable().map(|why| why.to_string()))
-                .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
-                .collect(),
-            db_size_in_use: self.sizes.in_use_bytes().max(MIN_FILE_BYTES).cast_signed(),
-            is_learner: self.status.is_learner(),
-            storage_version: membership.storage_version().unwrap_or_default(),
-            db_size_quota: self.quota.bytes(),
-            downgrade_info: Some(DowngradeInfo {
-                enabled: membership.downgrade.is_some(),
-                target_version: membership.downgrade.clone().unwrap_or_default(),
-            }),
-        };
-        Frame::encode(&response, call.buffer).into()
-    }
+pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusRequest>) -> Outcome {
+    let leader = member.status.leader();
+    let membership = member.members.get();
+    let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
+    let alarms = member.alarms.get();
+    let response = StatusResponse {
+        header: Some(member.header_now()),
+        version: member.members.options().version.clone(),
+        db_size: member.sizes.file_bytes().max(MIN_FILE_BYTES).cast_signed(),
+        leader,
+        raft_index: member.status.commit(),
+        raft_term: member.status.term(),
+        raft_applied_index: member.status.applied(),
+        errors: no_leader
+            .into_iter()
+            .chain(member.unavailable().map(|why| why.to_string()))
+            .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
+            .collect(),
+        db_size_in_use: member.sizes.in_use_bytes().max(MIN_FILE_BYTES).cast_signed(),
+        is_learner: member.status.is_learner(),
+        storage_version: membership.storage_version().unwrap_or_default(),
+        db_size_quota: member.quota.bytes(),
+        downgrade_info: Some(DowngradeInfo {
+            enabled: membership.downgrade.is_some(),
+            target_version: membership.downgrade.clone().unwrap_or_default(),
+        }),
+    };
+    Frame::encode(&response, call.buffer).into()
+}
 
-    /// The response has no header, as in etcd.
-    pub(crate) fn maintenance_move_leader(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<MoveLeaderRequest>,
-    ) -> Outcome {
-        self.respond_from_task(call.id, async move |member| {
-            member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
-        })
-    }
+/// The response has no header, as in etcd.
+pub(super) fn move_leader(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<MoveLeaderRequest>,
+) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
+    })
+}
 
-    pub(crate) fn downgrade(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<DowngradeRequest>,
-    ) -> Outcome {
-        let DowngradeRequest { action, version } = admitted.request;
-        let Ok(action) = DowngradeAction::try_from(action) else {
-            return Status::fixed(Code::Unknown, "etcdserver: unknown method").into();
-        };
-        let target = match (action, Version::parse(&version)) {
-            (DowngradeAction::Cancel, _) => None,
-            (_, None) => return grpc::WRONG_DOWNGRADE_VERSION_FORMAT.into(),
-            (_, target) => target,
-        };
-        self.respond_from_task(call.id, async move |member| {
-            member.catch_up().await?;
-            let membership = member.members.get();
-            target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
-            // In etcd, canceling without a downgrade in progress is not an error.
-            if action != DowngradeAction::Validate && target.is_some() != membership.downgrade.is_some() {
-                member.set_downgrade(target).await?;
-            }
-            let version = membership.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?.to_string();
-            Ok(DowngradeResponse { header: Some(member.header_now()), version })
-        })
-    }
-
-    /// Even listing alarms goes through the log, as in etcd.
-    pub(crate) fn alarm(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
-        if let Err(status) = self.members.get().may_propose_alarm(&admitted.request) {
-            return status.into();
+pub(super) fn downgrade(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<DowngradeRequest>,
+) -> Outcome {
+    let DowngradeRequest { action, version } = admitted.request;
+    let Ok(action) = DowngradeAction::try_from(action) else {
+        return Status::fixed(Code::Unknown, "etcdserver: unknown method").into();
+    };
+    let target = match (action, Version::parse(&version)) {
+        (DowngradeAction::Cancel, _) => None,
+        (_, None) => return grpc::WRONG_DOWNGRADE_VERSION_FORMAT.into(),
+        (_, target) => target,
+    };
+    member.respond_from_task(call.id, async move |member| {
+        member.catch_up().await?;
+        let membership = member.members.get();
+        target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
+        // In etcd, canceling without a downgrade in progress is not an error.
+        if action != DowngradeAction::Validate && target.is_some() != membership.downgrade.is_some() {
+            set_downgrade(&member, target).await?;
         }
-        self.propose(
-            call,
-            &admitted.caller,
-            Operation::Alarm,
-            &prost::Message::encode_to_vec(&admitted.request),
-        )
-    }
+        let version = membership.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?.to_string();
+        Ok(DowngradeResponse { header: Some(member.header_now()), version })
+    })
+}
 
-    /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
-    pub(crate) fn defragment(self: &Arc<Self>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
-        match self.defragments.enqueue(call.id, call.now) {
-            Ok(()) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
-            Err(status) => status.into(),
+/// Even listing alarms goes through the log, as in etcd.
+pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
+    if let Err(status) = member.members.get().may_propose_alarm(&admitted.request) {
+        return status.into();
+    }
+    member.propose(
+        call,
+        &admitted.caller,
+        Operation::Alarm,
+        &prost::Message::encode_to_vec(&admitted.request),
+    )
+}
+
+/// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
+pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
+    match member.defragments.enqueue(call.id, call.now) {
+        Ok(()) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
+        Err(status) => status.into(),
+    }
+}
+
+pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<HashKvRequest>) -> Outcome {
+    let revision = admitted.request.revision;
+    let current = member.reader.view().revision();
+    in_background(member, call, move |member, header| {
+        let hashing = member.hashes.at(revision).is_none().then(|| member.now());
+        let response = state::kv::hash_kv(&member.reader, &member.hashes, revision)?;
+        if let Some(started) = hashing {
+            member.metrics.mvcc_hash_rev_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         }
-    }
+        // Without a requested revision, the hash is at the revision that was current when hashing started.
+        let revision = current.max(response.hash_revision);
+        let header = Some(ResponseHeader { revision, ..header });
+        Ok(Frame::encode(&api::etcdserverpb::HashKvResponse { header, ..response }, &mut BytesMut::new()))
+    })
+}
 
-    pub(crate) fn hash_kv(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<HashKvRequest>) -> Outcome {
-        let revision = admitted.request.revision;
-        let current = self.reader.view().revision();
-        self.in_background(call, move |member, header| {
-            let hashing = member.hashes.at(revision).is_none().then(Instant::now);
-            let response = hash_kv(&member.reader, &member.hashes, revision)?;
-            if let Some(started) = hashing {
-                member.metrics.mvcc_hash_rev_duration_seconds.observe(started.elapsed().as_secs_f64());
-            }
-            // Without a requested revision, the hash is at the revision that was current when hashing started.
-            let revision = current.max(response.hash_revision);
-            let header = Some(ResponseHeader { revision, ..header });
-            Ok(Frame::encode(&api::etcdserverpb::HashKvResponse { header, ..response }, &mut BytesMut::new()))
-        })
-    }
+pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
+    let view = member.reader.view();
+    in_background(member, call, move |member, header| {
+        let started = member.now();
+        let response = hash_all(&view);
+        member.metrics.mvcc_hash_duration_seconds.observe(member.elapsed(started).as_secs_f64());
+        let response = response?;
+        let header = Some(ResponseHeader { revision: view.revision(), ..header });
+        Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, ..response }, &mut BytesMut::new()))
+    })
+}
 
-    pub(crate) fn hash(self: &Arc<Self>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
-        let view = self.reader.view();
-        self.in_background(call, move |member, header| {
-            let started = Instant::now();
-            let response = hash_all(&view);
-            member.metrics.mvcc_hash_duration_seconds.observe(started.elapsed().as_secs_f64());
-            let response = response?;
-            let header = Some(ResponseHeader { revision: view.revision(), ..header });
-            Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, ..response }, &mut BytesMut::new()))
-        })
-    }
-
-    /// Runs `work` on its own thread, so that the event loop stays responsive.
-    fn in_background(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        work: impl FnOnce(&Member, ResponseHeader) -> Result<Frame, Failure> + Send + 'static,
-    ) -> Outcome {
-        let member = Arc::clone(self);
-        let (Call { id, method, now, .. }, header) = (call, self.header(0));
-        let spawned = thread::Builder::new().name("graven-hash".into()).spawn(move || {
-            let response = work(&member, header).map_err(|failure| member.status_of(failure));
-            warn_if_slow_maintenance(
-                method.name(),
-                (id, now),
-                &member.completions,
-                member.metrics.slow_request(),
-            );
-            member.completions.complete(id, response);
-        });
-        match spawned {
-            Ok(_) => Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
-            Err(error) => {
-                Status::new(Code::ResourceExhausted, format!("etcdserver: no thread to hash on: {error}"))
-                    .into()
-            }
+/// Runs `work` on its own thread, so that the event loop stays responsive.
+fn in_background(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    work: impl FnOnce(&Member, ResponseHeader) -> Result<Frame, Failure> + Send + 'static,
+) -> Outcome {
+    let member = Arc::clone(member);
+    let (Call { id, method, now, .. }, header) = (call, member.header(0));
+    let spawned = thread::Builder::new().name("graven-hash".into()).spawn(move || {
+        let response = work(&member, header).map_err(|failure| member.status_of(failure));
+        warn_if_slow_maintenance(
+            method.name(),
+            (id, now),
+            &member.completions,
+            member.metrics.slow_request(),
+        );
+        member.completions.complete(id, response);
+    });
+    match spawned {
+        Ok(_) => Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
+        Err(error) => {
+            Status::new(Code::ResourceExhausted, format!("etcdserver: no thread to hash on: {error}")).into()
         }
     }
 }

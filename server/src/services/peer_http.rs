@@ -2,21 +2,22 @@
 //! etcd's.
 
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::{self, CallId, Metadata, Status};
 use front::http::{HttpRequest, HttpResponse};
 use prost::Message;
+use state::auth::Access;
+use state::cluster::{GRAVEN_HEADER, members_to_json};
 
-use super::doctor::FACTS_PATH;
+use super::doctor::{FACTS_PATH, own_facts};
 use super::http::plain_error;
-use crate::auth::{Access, Credentials};
-use crate::cluster::GRAVEN_HEADER;
-use crate::cluster::members_to_json;
-use crate::member::{EXPIRING, Member, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
-use crate::tasks::RevisionBody;
+use super::probes::http_version;
+use crate::Member;
+use crate::auth::Credentials;
+use crate::member::{EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
+use crate::tasks::{RevisionBody, local_hash};
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -28,7 +29,7 @@ pub struct PeerHttpHandler(Weak<Member>);
 
 impl PeerHttpHandler {
     /// Keeps a weak reference, because the member owns the transport that owns this handler.
-    pub fn new(member: &Arc<Member>) -> PeerHttpHandler {
+    pub(crate) fn for_member(member: &Arc<Member>) -> PeerHttpHandler {
         PeerHttpHandler(Arc::downgrade(member))
     }
 }
@@ -38,7 +39,7 @@ impl peers::HttpHandler for PeerHttpHandler {
         let member = self.0.upgrade();
         Box::pin(async move {
             let Some(member) = member else { return unavailable(grpc::STOPPED) };
-            let response = member.peering.run(response(Arc::clone(&member), request), || {});
+            let response = member.tasks.run(response(Arc::clone(&member), request), || {});
             response.await.unwrap_or_else(|_| unavailable(grpc::STOPPED))
         })
     }
@@ -55,7 +56,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
     let path = if request.path.starts_with(PROMOTE) { PROMOTE } else { &request.path };
     match (request.method.as_str(), path) {
         ("GET", "/version") => {
-            let mut response = member.http_version();
+            let mut response = http_version(member);
             response.headers.push((GRAVEN_HEADER, env!("CARGO_PKG_VERSION").to_owned()));
             Ok(response)
         }
@@ -65,7 +66,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             member.catch_up().await.map_err(unavailable)?;
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
-        ("GET", FACTS_PATH) => Ok(protobuf(&member.facts().await)),
+        ("GET", FACTS_PATH) => Ok(protobuf(&own_facts(member).await)),
         ("POST", "/leases") => renew(member, request).await,
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {
@@ -87,7 +88,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
 async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
     let RevisionBody { revision } = serde_json::from_slice(&request.body).map_err(|_| bad_request())?;
     let rejected = |status: Status| plain_error(400, status.message.trim_start_matches("etcdserver: "));
-    let page = member.local_hash(revision).await.map_err(rejected)?;
+    let page = local_hash(member, revision).await.map_err(rejected)?;
     Ok(HttpResponse::json(serde_json::to_string(&page).expect("numbers have a JSON form")))
 }
 
@@ -124,9 +125,9 @@ async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpResponse,
     let metadata = Metadata::from_http(request)?;
     // The follower may have applied the caller's login before this member.
     member.catch_up().await?;
-    let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), Instant::now());
+    let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
     member
-        .rights
+        .authorizer
         .admit(credentials, Access::Admin, &member.reader)
         .map_err(|failure| member.status_of(failure))?;
     let members = member.promote_as_leader(id).await.unwrap_or(Err(grpc::NOT_LEADER))?;

@@ -1,15 +1,15 @@
 //! The endpoints `/health`, `/livez`, `/readyz` and `/version`, with etcd's responses.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use api::etcdserverpb::AlarmType;
 use front::grpc::{CallId, CallTimer, Frame, Status};
 use front::http::{HttpOutcome, HttpRequest, HttpResponse};
+use state::alarm::AlarmName;
 
-use crate::alarm::AlarmName;
+use crate::Member;
 use crate::logging::events;
-use crate::member::{Member, ReadCaller};
+use crate::member::ReadCaller;
 use crate::metrics::{Metrics, Operations, Request};
 
 const READYZ: &[Check] =
@@ -48,191 +48,190 @@ pub(super) fn begin(metrics: &Metrics) {
     }
 }
 
-impl Member {
-    pub(crate) fn http(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
-        let path = request.path.as_str();
-        let response: fn(&Arc<Self>, &HttpRequest) -> HttpOutcome = match path {
-            "/health" => Self::http_health,
-            "/version" => |member, _| member.http_version().into(),
-            _ => match check_path(path) {
-                Some(_) => Self::http_checks,
-                None => return HttpResponse::not_found().into(),
-            },
-        };
-        if request.method != "GET" {
-            return HttpResponse::method_not_allowed().into();
-        }
-        response(self, request)
+pub(super) fn respond(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
+    let path = request.path.as_str();
+    let response: fn(&Arc<Member>, &HttpRequest) -> HttpOutcome = match path {
+        "/health" => http_health,
+        "/version" => |member, _| http_version(member).into(),
+        _ => match check_path(path) {
+            Some(_) => http_checks,
+            None => return HttpResponse::not_found().into(),
+        },
+    };
+    if request.method != "GET" {
+        return HttpResponse::method_not_allowed().into();
     }
+    response(member, request)
+}
 
-    pub(super) fn http_version(&self) -> HttpResponse {
-        let (membership, server) = (self.members.get(), &self.members.options().version);
-        let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
-        let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
-        let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
-        // serde_json sorts the keys, and etcd uses another order.
-        let text = format!(
-            r#"{{"etcdserver":{},"etcdcluster":{},"storage":{}}}"#,
-            body["etcdserver"], body["etcdcluster"], body["storage"]
-        );
-        HttpResponse::json(text)
+pub(super) fn http_version(member: &Member) -> HttpResponse {
+    let (membership, server) = (member.members.get(), &member.members.options().version);
+    let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
+    let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
+    let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
+    // serde_json sorts the keys, and etcd uses another order.
+    let text = format!(
+        r#"{{"etcdserver":{},"etcdcluster":{},"storage":{}}}"#,
+        body["etcdserver"], body["etcdcluster"], body["storage"]
+    );
+    HttpResponse::json(text)
+}
+
+/// The query parameter `exclude` names alarms to ignore.
+fn http_health(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
+    let excluded = request.query_values("exclude");
+    let alarms = member.alarms.get();
+    let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
+    if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
+        let known = AlarmType::try_from(kind).is_ok();
+        let reason = if known { format!("ALARM {}", AlarmName(kind)) } else { "ALARM UNKNOWN".into() };
+        return health(member, Err(reason)).into();
     }
-
-    /// The query parameter `exclude` names alarms to ignore.
-    fn http_health(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
-        let excluded = request.query_values("exclude");
-        let alarms = self.alarms.get();
-        let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
-        if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
-            let known = AlarmType::try_from(kind).is_ok();
-            let reason = if known { format!("ALARM {}", AlarmName(kind)) } else { "ALARM UNKNOWN".into() };
-            return self.health(Err(reason)).into();
-        }
-        // A full disk raises no alarm, but has the same effect.
-        if self.status.is_out_of_space() && counts(&(AlarmType::Nospace as i32)) {
-            return self.health(Err("no disk space left: requests that add data are rejected".into())).into();
-        }
-        let serializable = request.query_values("serializable").first().is_some_and(|value| value == "true");
-        if serializable {
-            return self.health(self.check_read(request.id)).into();
-        }
-        if self.status.leader() == 0 {
-            return self.health(Err("RAFT NO LEADER".into())).into();
-        }
-        if let Err(reason) = self.check_available() {
-            return self.health(Err(reason)).into();
-        }
-        let (member, id) = (Arc::clone(self), request.id);
-        self.after_read_index(id, move |read_index| {
-            let read = read_index.map_err(reason_of).and_then(|()| member.check_read(id));
-            member.health(read.map_err(|reason| format!("RANGE ERROR:{reason}")))
-        })
+    // A full disk raises no alarm, but has the same effect.
+    if member.status.is_out_of_space() && counts(&(AlarmType::Nospace as i32)) {
+        return health(member, Err("no disk space left: requests that add data are rejected".into())).into();
     }
+    let serializable = request.query_values("serializable").first().is_some_and(|value| value == "true");
+    if serializable {
+        return health(member, check_read(member, request.id)).into();
+    }
+    if member.status.leader() == 0 {
+        return health(member, Err("RAFT NO LEADER".into())).into();
+    }
+    if let Err(reason) = check_available(member) {
+        return health(member, Err(reason)).into();
+    }
+    let id = request.id;
+    after_read_index(member, id, move |member, read_index| {
+        let read = read_index.map_err(reason_of).and_then(|()| check_read(member, id));
+        health(member, read.map_err(|reason| format!("RANGE ERROR:{reason}")))
+    })
+}
 
-    fn http_checks(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
-        let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
-        let whole = !request.path[1..].contains('/');
-        let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
-        let mut kept = checks.to_vec();
-        kept.retain(|check| !excluded.iter().any(|name| name == check.name()));
-        for name in excluded.iter().filter(|name| !name.is_empty()) {
-            if !checks.iter().any(|check| check.name() == name) {
-                tracing::warn!(missing_health_checks = name, name, "some health checks cannot be excluded");
+fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
+    let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
+    let whole = !request.path[1..].contains('/');
+    let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
+    let mut kept = checks.to_vec();
+    kept.retain(|check| !excluded.iter().any(|name| name == check.name()));
+    for name in excluded.iter().filter(|name| !name.is_empty()) {
+        if !checks.iter().any(|check| check.name() == name) {
+            tracing::warn!(missing_health_checks = name, name, "some health checks cannot be excluded");
+        }
+    }
+    let verbose = request.query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
+    let kind = if checks_livez(&request.path) { "livez" } else { "readyz" };
+    if !kept.contains(&Check::LinearizableRead) {
+        return run_checks(member, request.id, kind, &kept, Ok(()), verbose).into();
+    }
+    // In etcd a hung disk blocks the ReadIndex request, so this is the check that fails.
+    if let Err(reason) = check_available(member) {
+        return run_checks(member, request.id, kind, &kept, Err(reason), verbose).into();
+    }
+    let id = request.id;
+    after_read_index(member, id, move |member, read_index| {
+        run_checks(member, id, kind, &kept, read_index.map_err(reason_of), verbose)
+    })
+}
+
+fn check_available(member: &Member) -> Result<(), String> {
+    member.log_disk.check()?;
+    member.unavailable().map_or(Ok(()), |why| Err(why.to_string()))
+}
+
+fn note_check(member: &Member, kind: &str, check: Check, healthy: bool) {
+    let status = if healthy { "success" } else { "error" };
+    let name = check.name();
+    member.metrics.server_healthcheck.with_label_values(&[kind, name]).set(i64::from(healthy));
+    member.metrics.server_healthchecks_total.with_label_values(&[kind, name, status]).inc();
+}
+
+fn run_checks(
+    member: &Member,
+    id: CallId,
+    kind: &str,
+    checks: &[Check],
+    read_index: Result<(), String>,
+    verbose: bool,
+) -> HttpResponse {
+    let mut lines = String::new();
+    let mut healthy = true;
+    for check in checks {
+        let result = match check {
+            Check::DataCorruption if member.alarms.get().any(AlarmType::Corrupt) => {
+                Err(format!("alarm activated: {}", AlarmType::Corrupt.as_str_name()))
             }
-        }
-        let verbose = request.query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
-        let kind = if checks_livez(&request.path) { "livez" } else { "readyz" };
-        if !kept.contains(&Check::LinearizableRead) {
-            return self.run_checks(request.id, kind, &kept, Ok(()), verbose).into();
-        }
-        // In etcd a hung disk blocks the ReadIndex request, so this is the check that fails.
-        if let Err(reason) = self.check_available() {
-            return self.run_checks(request.id, kind, &kept, Err(reason), verbose).into();
-        }
-        let (member, id) = (Arc::clone(self), request.id);
-        self.after_read_index(id, move |read_index| {
-            member.run_checks(id, kind, &kept, read_index.map_err(reason_of), verbose)
-        })
-    }
-
-    fn check_available(&self) -> Result<(), String> {
-        self.log_disk.check()?;
-        self.unavailable().map_or(Ok(()), |why| Err(why.to_string()))
-    }
-
-    fn note_check(&self, kind: &str, check: Check, healthy: bool) {
-        let status = if healthy { "success" } else { "error" };
-        let name = check.name();
-        self.metrics.server_healthcheck.with_label_values(&[kind, name]).set(i64::from(healthy));
-        self.metrics.server_healthchecks_total.with_label_values(&[kind, name, status]).inc();
-    }
-
-    fn run_checks(
-        &self,
-        id: CallId,
-        kind: &str,
-        checks: &[Check],
-        read_index: Result<(), String>,
-        verbose: bool,
-    ) -> HttpResponse {
-        let mut lines = String::new();
-        let mut healthy = true;
-        for check in checks {
-            let result = match check {
-                Check::DataCorruption if self.alarms.get().any(AlarmType::Corrupt) => {
-                    Err(format!("alarm activated: {}", AlarmType::Corrupt.as_str_name()))
-                }
-                Check::DataCorruption => Ok(()),
-                Check::SerializableRead => self.check_read(id),
-                Check::LinearizableRead => read_index.clone().and_then(|()| self.check_read(id)),
-                Check::NonLearner if self.status.is_learner() => Err("not supported for learner".into()),
-                Check::NonLearner => Ok(()),
-            };
-            match result {
-                Ok(()) => {
-                    self.note_check(kind, *check, true);
-                    lines += &format!("[+]{} ok\n", check.name());
-                }
-                Err(reason) => {
-                    healthy = false;
-                    self.note_check(kind, *check, false);
-                    lines += &format!("[-]{} failed: {reason}\n", check.name());
-                }
-            }
-        }
-        if !healthy {
-            events::health::checks_failed(kind, &lines);
-        }
-        let (status, body) = match (healthy, verbose) {
-            // Go appends its own newline to an error text.
-            (false, _) => (503, lines + "\n"),
-            (true, true) => (200, lines + "ok\n"),
-            (true, false) => (200, "ok\n".into()),
+            Check::DataCorruption => Ok(()),
+            Check::SerializableRead => check_read(member, id),
+            Check::LinearizableRead => read_index.clone().and_then(|()| check_read(member, id)),
+            Check::NonLearner if member.status.is_learner() => Err("not supported for learner".into()),
+            Check::NonLearner => Ok(()),
         };
-        let mut response = HttpResponse::text(status, body);
-        response.headers.push(("X-Content-Type-Options", "nosniff".into()));
-        response
-    }
-
-    fn health(&self, result: Result<(), String>) -> HttpResponse {
         match result {
             Ok(()) => {
-                self.metrics.server_health_success.inc();
-                HttpResponse::text(200, r#"{"health":"true","reason":""}"#)
+                note_check(member, kind, *check, true);
+                lines += &format!("[+]{} ok\n", check.name());
             }
             Err(reason) => {
-                self.metrics.server_health_failures.inc();
-                let quoted = serde_json::Value::from(reason.as_str());
-                let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
-                events::health::unhealthy(&reason, &body);
-                let mut response = HttpResponse::text(503, body);
-                response.headers.push(("X-Content-Type-Options", "nosniff".into()));
-                response
+                healthy = false;
+                note_check(member, kind, *check, false);
+                lines += &format!("[-]{} failed: {reason}\n", check.name());
             }
         }
     }
-
-    fn check_read(&self, id: CallId) -> Result<(), String> {
-        self.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
-        let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };
-        let read = || match self.reader.view().get(b"health", 0) {
-            Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
-            Err(error) => Err(self.status_of(error.into())),
-        };
-        self.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
+    if !healthy {
+        events::health::checks_failed(kind, &lines);
     }
+    let (status, body) = match (healthy, verbose) {
+        // Go appends its own newline to an error text.
+        (false, _) => (503, lines + "\n"),
+        (true, true) => (200, lines + "ok\n"),
+        (true, false) => (200, "ok\n".into()),
+    };
+    let mut response = HttpResponse::text(status, body);
+    response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+    response
+}
 
-    /// Calls `response` when a linearizable read may run, or with the error of the ReadIndex request.
-    fn after_read_index(
-        self: &Arc<Self>,
-        id: CallId,
-        response: impl FnOnce(Result<(), Status>) -> HttpResponse + 'static,
-    ) -> HttpOutcome {
-        match self.wait_for_read_index(id) {
-            None => response(Ok(())).into(),
-            Some(timeout) => {
-                HttpOutcome::Pending(timeout, Box::new(|read_index| response(read_index.map(drop))))
-            }
+fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
+    match result {
+        Ok(()) => {
+            member.metrics.server_health_success.inc();
+            HttpResponse::text(200, r#"{"health":"true","reason":""}"#)
+        }
+        Err(reason) => {
+            member.metrics.server_health_failures.inc();
+            let quoted = serde_json::Value::from(reason.as_str());
+            let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
+            events::health::unhealthy(&reason, &body);
+            let mut response = HttpResponse::text(503, body);
+            response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+            response
+        }
+    }
+}
+
+fn check_read(member: &Member, id: CallId) -> Result<(), String> {
+    member.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
+    let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
+    let read = || match member.reader.view().get(b"health", 0) {
+        Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
+        Err(error) => Err(member.status_of(error.into())),
+    };
+    member.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
+}
+
+/// Calls `response` when a linearizable read may run, or with the error of the ReadIndex request.
+fn after_read_index(
+    member: &Arc<Member>,
+    id: CallId,
+    response: impl FnOnce(&Member, Result<(), Status>) -> HttpResponse + 'static,
+) -> HttpOutcome {
+    match member.wait_for_read_index(id) {
+        None => response(member, Ok(())).into(),
+        Some(timeout) => {
+            let owned = Arc::clone(member);
+            HttpOutcome::Pending(timeout, Box::new(move |read_index| response(&owned, read_index.map(drop))))
         }
     }
 }

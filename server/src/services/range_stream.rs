@@ -17,18 +17,18 @@ use bytes::BytesMut;
 use engine::{Contents, KeyRange};
 use front::grpc::{self, CallId, Frame, Reservation, Status, StreamOut, Timeout};
 use spans::Span;
+use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
+use state::wire;
 use tokio::sync::oneshot;
 
 use super::admission::Handler;
 use super::tracing_spans;
+use crate::Member;
 use crate::auth::Caller;
-use crate::kv::{
-    Failure, LongRange, SortedKeys, append_key, append_one, append_range, append_record, effective_revision,
-    limit_of,
-};
-use crate::member::{Member, Start};
+use crate::kv::build_frame;
+use crate::kv::{LongRange, SortedKeys};
+use crate::member::Start;
 use crate::metrics::Operations;
-use crate::wire::{self, build};
 
 const FIRST_CHUNK_KEYS: usize = 10;
 /// A chunk ends at this many times `--max-request-bytes`, or at a quarter of the memory budget.
@@ -75,12 +75,12 @@ impl RangeStream {
         self.state = State::Reading(receiver);
         let start = if cursor.sorted.is_some() { Start::Now } else { Start::InOrder };
         self.member.spawn_long_read(id, start, move |member| async move {
-            let started = Instant::now();
+            let started = member.now();
             let chunk = cursor.next_chunk(&member).await.map_err(|failure| member.status_of(failure));
-            let chunk = chunk.and_then(|chunk| member.rights.confirm(&caller).map(|()| chunk));
+            let chunk = chunk.and_then(|chunk| member.authorizer.confirm(&caller).map(|()| chunk));
             let next = chunk.as_ref().is_ok_and(|chunk| !chunk.last).then_some(cursor);
             // The stream may have ended.
-            let _ = sender.send((next, started.elapsed()));
+            let _ = sender.send((next, member.elapsed(started)));
             member.complete_long_read(id, chunk.map(|chunk| chunk.frame));
         });
     }
@@ -187,7 +187,7 @@ impl Cursor {
     /// Waits for memory, and reads.
     async fn next_chunk(&mut self, member: &Member) -> Result<Chunk, Failure> {
         member.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
-        let budget = member.metrics.budget();
+        let budget = &member.budget;
         let max_bytes = (MAX_CHUNK_FACTOR * member.limits.max_request_bytes).min(budget.limit() / 4);
         let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
         let mut granted = None;
@@ -227,14 +227,14 @@ impl Cursor {
         let buffer = &mut BytesMut::new();
         let header = member.header(current);
         if self.request.count_only {
-            let frame = build(buffer, |out| {
+            let frame = build_frame(buffer, |out| {
                 wire::nested(out, RANGE_RESPONSE, |out| append_range(view, &self.request, &header, out))
             })?;
             return Ok(Chunk { frame, last: true });
         }
         effective_revision(view, at)?;
         let mut last = false;
-        let frame = build::<Failure>(buffer, |out| {
+        let frame = build_frame::<Failure>(buffer, |out| {
             let before = out.len();
             wire::nested::<Failure>(out, RANGE_RESPONSE, |out| {
                 let end = match self.request.sort_target == SortTarget::Key as i32 {

@@ -13,10 +13,12 @@ use front::grpc::{
 };
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest};
 use front::loops::LoopId;
+use state::auth::{Access, check_role_add};
+use state::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
 use super::admission::{Admission, Attempt, Decode, StreamAdmission, no_validation};
 use super::auth::{check_password_change, check_user_add};
-use super::auth_retry::BufferedStream;
+use super::auth_retry::{BufferedStream, lags_behind_token};
 use super::cluster::check_member_add;
 use super::concurrency::{self, Begin, MultiStepCall};
 use super::health::HealthWatch;
@@ -26,11 +28,9 @@ use super::probes;
 use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::while_available::WhileAvailable;
-use super::{admin, lease, watch};
-use crate::auth::{Access, check_role_add};
+use super::{admin, auth, cluster, health, kv, lease, maintenance, watch};
+use crate::Member;
 use crate::config::HttpOptions;
-use crate::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
-use crate::member::Member;
 
 /// A member's services, as the front end calls them.
 #[derive(Clone)]
@@ -41,8 +41,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates the services of a member.
-    pub fn new(member: Arc<Member>, http_options: HttpOptions) -> Router {
+    pub(crate) fn for_member(member: Arc<Member>, http_options: HttpOptions) -> Router {
         probes::begin(&member.metrics);
         Router { member, http_options: Arc::new(http_options), console: None }
     }
@@ -121,76 +120,72 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
-        Method::Range => admission.admit_unary(check_range, |r| Access::Range(r), Member::range),
-        Method::Put => admission.admit_with_quota(check_put, |r| Access::Put(r), Member::put),
+        Method::Range => admission.admit_unary(check_range, |r| Access::Range(r), kv::range),
+        Method::Put => admission.admit_with_quota(check_put, |r| Access::Put(r), kv::put),
         Method::DeleteRange => {
-            admission.admit_unary(check_delete, |r| Access::DeleteRange(r), Member::delete_range)
+            admission.admit_unary(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
         }
-        Method::Txn => admission.admit_with_quota(|r| check_txn(r, max_ops), |r| Access::Txn(r), Member::txn),
-        Method::Compact => admission.admit_unary(no_validation, |_| Access::Admin, Member::compact),
-        Method::LeaseGrant => {
-            admission.admit_with_quota(no_validation, |_| Access::Identity, Member::lease_grant)
-        }
-        Method::LeaseRevoke => {
-            admission.admit_unary(no_validation, |r| Access::Lease(r.id), Member::lease_revoke)
-        }
+        Method::Txn => admission.admit_with_quota(|r| check_txn(r, max_ops), |r| Access::Txn(r), kv::txn),
+        Method::Compact => admission.admit_unary(no_validation, |_| Access::Admin, kv::compact),
+        Method::LeaseGrant => admission.admit_with_quota(no_validation, |_| Access::Identity, lease::grant),
+        Method::LeaseRevoke => admission.admit_unary(no_validation, |r| Access::Lease(r.id), lease::revoke),
         Method::LeaseTimeToLive => {
-            admission.admit_unary(no_validation, lease::time_to_live_access, Member::lease_time_to_live)
+            admission.admit_unary(no_validation, lease::time_to_live_access, lease::time_to_live)
         }
-        Method::LeaseLeases => {
-            admission.admit_unary(no_validation, |_| Access::AllLeases, Member::lease_leases)
-        }
-        Method::MemberAdd => admission.admit_unary(check_member_add, |_| Access::Admin, Member::member_add),
+        Method::LeaseLeases => admission.admit_unary(no_validation, |_| Access::AllLeases, lease::leases),
+        Method::MemberAdd => admission.admit_unary(check_member_add, |_| Access::Admin, cluster::member_add),
         Method::MemberRemove => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::member_remove)
+            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_remove)
         }
         Method::MemberUpdate => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::member_update)
+            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_update)
         }
         Method::MemberPromote => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::member_promote)
+            admission.admit_unary(no_validation, |_| Access::Admin, cluster::member_promote)
         }
-        Method::MemberList => admission.admit_unary(no_validation, |_| Access::Identity, Member::member_list),
-        Method::Alarm => admission.admit_unary(no_validation, Access::alarm, Member::alarm),
-        Method::Status => {
-            admission.admit_unary(no_validation, |_| Access::Identity, Member::maintenance_status)
+        Method::MemberList => {
+            admission.admit_unary(no_validation, |_| Access::Identity, cluster::member_list)
         }
-        Method::Defragment => admission.admit_unary(no_validation, |_| Access::Admin, Member::defragment),
-        Method::Hash => admission.admit_unary(no_validation, |_| Access::Admin, Member::hash),
-        Method::HashKv => admission.admit_unary(no_validation, |_| Access::Admin, Member::hash_kv),
+        Method::Alarm => admission.admit_unary(no_validation, Access::alarm, maintenance::alarm),
+        Method::Status => admission.admit_unary(no_validation, |_| Access::Identity, maintenance::status),
+        Method::Defragment => {
+            admission.admit_unary(no_validation, |_| Access::Admin, maintenance::defragment)
+        }
+        Method::Hash => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::hash),
+        Method::HashKv => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::hash_kv),
         Method::MoveLeader => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::maintenance_move_leader)
+            admission.admit_unary(no_validation, |_| Access::Admin, maintenance::move_leader)
         }
-        Method::Downgrade => admission.admit_unary(no_validation, |_| Access::Admin, Member::downgrade),
-        Method::AuthEnable => admission.admit_unary(no_validation, |_| Access::Admin, Member::auth_enable),
-        Method::AuthDisable => admission.admit_unary(no_validation, |_| Access::Admin, Member::auth_disable),
-        Method::AuthStatus => admission.admit_unary(no_validation, |_| Access::Guest, Member::auth_status),
-        Method::Authenticate => admission.admit_unary(no_validation, |_| Access::Open, Member::authenticate),
-        Method::UserAdd => admission.admit_unary(check_user_add, |_| Access::Admin, Member::user_add),
-        Method::UserGet => admission.admit_unary(no_validation, |r| Access::User(&r.name), Member::user_get),
-        Method::UserList => admission.admit_unary(no_validation, |_| Access::Admin, Member::user_list),
-        Method::UserDelete => admission.admit_unary(no_validation, |_| Access::Admin, Member::user_delete),
+        Method::Downgrade => admission.admit_unary(no_validation, |_| Access::Admin, maintenance::downgrade),
+        Method::AuthEnable => admission.admit_unary(no_validation, |_| Access::Admin, auth::auth_enable),
+        Method::AuthDisable => admission.admit_unary(no_validation, |_| Access::Admin, auth::auth_disable),
+        Method::AuthStatus => admission.admit_unary(no_validation, |_| Access::Guest, auth::auth_status),
+        Method::Authenticate => admission.admit_unary(no_validation, |_| Access::Open, auth::authenticate),
+        Method::UserAdd => admission.admit_unary(check_user_add, |_| Access::Admin, auth::user_add),
+        Method::UserGet => admission.admit_unary(no_validation, |r| Access::User(&r.name), auth::user_get),
+        Method::UserList => admission.admit_unary(no_validation, |_| Access::Admin, auth::user_list),
+        Method::UserDelete => admission.admit_unary(no_validation, |_| Access::Admin, auth::user_delete),
         Method::UserChangePassword => {
-            admission.admit_unary(check_password_change, |_| Access::Admin, Member::user_change_password)
+            admission.admit_unary(check_password_change, |_| Access::Admin, auth::user_change_password)
         }
         Method::UserGrantRole => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::user_grant_role)
+            admission.admit_unary(no_validation, |_| Access::Admin, auth::user_grant_role)
         }
         Method::UserRevokeRole => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::user_revoke_role)
+            admission.admit_unary(no_validation, |_| Access::Admin, auth::user_revoke_role)
         }
-        Method::RoleAdd => admission.admit_unary(check_role_add, |_| Access::Admin, Member::role_add),
-        Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), Member::role_get),
-        Method::RoleList => admission.admit_unary(no_validation, |_| Access::Admin, Member::role_list),
-        Method::RoleDelete => admission.admit_unary(no_validation, |_| Access::Admin, Member::role_delete),
+        Method::RoleAdd => admission.admit_unary(check_role_add, |_| Access::Admin, auth::role_add),
+        Method::RoleGet => admission.admit_unary(no_validation, |r| Access::Role(&r.role), auth::role_get),
+        Method::RoleList => admission.admit_unary(no_validation, |_| Access::Admin, auth::role_list),
+        Method::RoleDelete => admission.admit_unary(no_validation, |_| Access::Admin, auth::role_delete),
         Method::RoleGrantPermission => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::role_grant_permission)
+            admission.admit_unary(no_validation, |_| Access::Admin, auth::role_grant_permission)
         }
         Method::RoleRevokePermission => {
-            admission.admit_unary(no_validation, |_| Access::Admin, Member::role_revoke_permission)
+            admission.admit_unary(no_validation, |_| Access::Admin, auth::role_revoke_permission)
         }
-        Method::HealthCheck => admission.admit_unary(no_validation, |_| Access::Open, Member::health_check),
-        Method::HealthList => admission.admit_unary(no_validation, |_| Access::Open, Member::health_list),
+        Method::HealthCheck => admission.admit_unary(no_validation, |_| Access::Open, health::check),
+        Method::HealthList => admission.admit_unary(no_validation, |_| Access::Open, health::list),
         method => Status::unknown_method(method.service(), method.name()).into(),
     }
 }
@@ -230,7 +225,7 @@ impl Services for Router {
         self.admit(&call)?;
         let (member, method, metadata) = (&self.member, call.method, call.metadata);
         let mut stream = self.stream(call, waker.clone())?;
-        if member.lags_behind_token(metadata) {
+        if lags_behind_token(member, metadata) {
             stream = Box::new(BufferedStream::new(member, stream, waker.clone()));
         }
         WhileAvailable::wrap(member, stream, waker, method, metadata.require_leader())
@@ -252,6 +247,6 @@ impl Services for Router {
     }
 
     fn drain_posts(&self, id: LoopId) {
-        self.member.hub.drain_posts(id);
+        self.member.drain_posts(id);
     }
 }

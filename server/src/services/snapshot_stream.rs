@@ -18,16 +18,15 @@ use std::time::Instant;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
-use engine::View;
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use snapshot::SnapshotWriter;
+use state::kv::Failure;
+use state::maintenance::priority;
 
 use super::admission::Handler;
-use crate::kv::Failure;
+use crate::Member;
 use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT};
 use crate::logging::events;
-use crate::maintenance::priority;
-use crate::member::Member;
 
 /// Bytes of the file in each message, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -69,15 +68,19 @@ impl SnapshotStream {
         let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
         let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
         let work = move || {
-            let (_running, started) = (running, Instant::now());
+            let _running = running;
+            let started = member.now();
             let chunks = ChunkSender { out, waker, waiting };
             priority::lower(priority::SNAPSHOT);
-            let end = match send(member.reader.view(), &chunks) {
+            let end = match send(&member, &chunks) {
                 Ok(()) => Status::OK,
                 Err(snapshot::Error::Store(error)) => member.status_of(Failure::Storage(error)),
                 Err(error) => Status::new(Code::Internal, format!("etcdserver: {error}")),
             };
-            member.metrics.disk_backend_snapshot_duration_seconds.observe(started.elapsed().as_secs_f64());
+            member
+                .metrics
+                .disk_backend_snapshot_duration_seconds
+                .observe(member.elapsed(started).as_secs_f64());
             // This fails only if the client has left.
             let _ = chunks.send_chunk(Chunk::End(end));
         };
@@ -161,9 +164,9 @@ impl ChunkSender {
     }
 }
 
-fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
-    let started = Instant::now();
-    let saving = SnapshotWriter::for_client(view, || chunks.waiting.strong_count() > 0)?;
+fn send(member: &Member, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
+    let started = member.now();
+    let saving = SnapshotWriter::for_client(member.reader.view(), || chunks.waiting.strong_count() > 0)?;
     let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
     events::snapshot::sending_to_client(total_bytes, storage_version, revision);
     let file = ChunkWriter {
@@ -173,7 +176,7 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
         chunk: Vec::with_capacity(CHUNK_BYTES),
     };
     let sent = saving.write_hashed(file).and_then(|(mut file, hash)| Ok(file.send_chunk(hash.to_vec())?));
-    let took = started.elapsed();
+    let took = member.elapsed(started);
     match &sent {
         Ok(()) => events::snapshot::sent_to_client(total_bytes, storage_version, revision, took),
         Err(error) => tracing::warn!(total_bytes, revision, ?took, %error, "database snapshot was not sent"),

@@ -1,4 +1,4 @@
-//! The service `gravenpb.Usage`. The crate `usage` keeps the accounts; this adds the caller's rights and the header.
+//! The service `gravenpb.Usage`. The crate `usage` keeps the accounts; this adds permissions and the header.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,131 +11,130 @@ use tokio::sync::oneshot;
 use usage::{ConnectionId, Scope, Watchers};
 
 use super::admission::Admitted;
+use crate::Member;
 use crate::auth::Caller;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::{Member, Start};
+use crate::member::Start;
 
 const NOT_COUNTED: Status =
     Status::fixed(Code::FailedPrecondition, "etcdserver: this member runs with --count-requests=false");
 
-impl Member {
-    pub(super) fn usage_space(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<pb::SpaceRequest>,
-    ) -> Outcome {
-        if admitted.request.count_only {
-            return self.report(call, admitted, |member, request, scope| {
-                let view = member.reader.view();
-                let response = usage::count_children(&view, request, scope);
-                let response = response.map_err(|error| member.status_of(error.into()))?;
-                Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })
-            });
-        }
-        let (member, id) = (Arc::clone(self), call.id);
-        self.peering.spawn_for_call(id, async move {
-            let response = member.space(admitted.request, &admitted.caller).await;
-            member.completions.complete(id, response);
+pub(super) fn usage_space(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::SpaceRequest>,
+) -> Outcome {
+    if admitted.request.count_only {
+        return report(member, call, admitted, |member, request, scope| {
+            let view = member.reader.view();
+            let response = usage::count_children(&view, request, scope);
+            let response = response.map_err(|error| member.status_of(error.into()))?;
+            Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })
         });
-        Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..self.request_timeout() })
     }
+    let owned = Arc::clone(member);
+    let id = call.id;
+    member.tasks.spawn_for_call(id, async move {
+        let response = space(&owned, admitted.request, &admitted.caller).await;
+        owned.completions.complete(id, response);
+    });
+    Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..member.request_timeout() })
+}
 
-    pub(super) fn usage_traffic(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<pb::TrafficRequest>,
-    ) -> Outcome {
-        self.report(call, admitted, |member, request, scope| {
-            member.require_counting()?;
-            let response = member.metrics.accounts.traffic(request, scope);
-            Ok(pb::TrafficResponse { header: Some(member.header_now()), ..response })
+pub(super) fn usage_traffic(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::TrafficRequest>,
+) -> Outcome {
+    report(member, call, admitted, |member, request, scope| {
+        require_counting(member)?;
+        let response = member.metrics.accounts.traffic(request, scope);
+        Ok(pb::TrafficResponse { header: Some(member.header_now()), ..response })
+    })
+}
+
+pub(super) fn usage_clients(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::ClientsRequest>,
+) -> Outcome {
+    report(member, call, admitted, |member, request, _| {
+        require_counting(member).map(|()| clients(member, request))
+    })
+}
+
+pub(super) fn usage_slow_requests(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::SlowRequestsRequest>,
+) -> Outcome {
+    report(member, call, admitted, |member, request, scope| {
+        Ok(pb::SlowRequestsResponse {
+            header: Some(member.header_now()),
+            requests: member.metrics.accounts.slow_requests(request.limit, scope),
+            threshold_us: member.metrics.slow_request().as_micros() as u64,
         })
-    }
+    })
+}
 
-    pub(super) fn usage_clients(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<pb::ClientsRequest>,
-    ) -> Outcome {
-        self.report(call, admitted, |member, request, _| {
-            member.require_counting().map(|()| member.clients(request))
-        })
-    }
+pub(super) fn usage_revision_times(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::RevisionTimesRequest>,
+) -> Outcome {
+    report(member, call, admitted, |member, request, _| {
+        let (revision, response) = member.metrics.accounts.revision_times(request, &member.reader);
+        Ok(pb::RevisionTimesResponse { header: Some(member.header(revision)), ..response })
+    })
+}
 
-    pub(super) fn usage_slow_requests(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<pb::SlowRequestsRequest>,
-    ) -> Outcome {
-        self.report(call, admitted, |member, request, scope| {
-            Ok(pb::SlowRequestsResponse {
-                header: Some(member.header_now()),
-                requests: member.metrics.accounts.slow_requests(request.limit, scope),
-                threshold_us: member.metrics.slow_request().as_micros() as u64,
-            })
-        })
+/// The clients and their watchers. This may take milliseconds, so do not call it on an event loop.
+pub(super) fn clients(member: &Member, request: &pb::ClientsRequest) -> pb::ClientsResponse {
+    let mut watchers = HashMap::<_, Watchers>::new();
+    member.hub.for_each_stream(|call, count, (slow, lag_revisions)| {
+        let sum = watchers.entry(ConnectionId::of(call)).or_default();
+        (sum.count, sum.slow) = (sum.count + count, sum.slow + slow);
+        sum.lag_revisions = sum.lag_revisions.max(lag_revisions);
+    });
+    pb::ClientsResponse {
+        header: Some(member.header_now()),
+        ..member.metrics.accounts.clients(request, &watchers)
     }
+}
 
-    pub(super) fn usage_revision_times(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        admitted: Admitted<pb::RevisionTimesRequest>,
-    ) -> Outcome {
-        self.report(call, admitted, |member, request, _| {
-            let (revision, response) = member.metrics.accounts.revision_times(request, &member.reader);
-            Ok(pb::RevisionTimesResponse { header: Some(member.header(revision)), ..response })
-        })
-    }
+async fn space(member: &Member, request: pb::SpaceRequest, caller: &Caller) -> Result<Frame, Status> {
+    let scope = Scope::new(member.authorizer.readable(caller)?);
+    // Canceling this task drops `waiting`, which stops the work.
+    let ((sender, result), waiting) = (oneshot::channel(), Arc::new(()));
+    let respond = Box::new(move |result| _ = sender.send(result));
+    let source = (&member.reader, member.metrics.front());
+    member.space.submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
+    let result = result.await.map_err(|_| grpc::STOPPED)?;
+    let (revision, response) = result.map_err(|error| member.status_of(error.into()))?;
+    encode_for(member, caller, &pb::SpaceResponse { header: Some(member.header(revision)), ..response })
+}
 
-    /// The clients and their watchers. This may take milliseconds, so do not call it on an event loop.
-    pub(crate) fn clients(&self, request: &pb::ClientsRequest) -> pb::ClientsResponse {
-        let mut watchers = HashMap::<_, Watchers>::new();
-        self.hub.for_each_stream(|call, count, (slow, lag_revisions)| {
-            let sum = watchers.entry(ConnectionId::of(call)).or_default();
-            (sum.count, sum.slow) = (sum.count + count, sum.slow + slow);
-            sum.lag_revisions = sum.lag_revisions.max(lag_revisions);
-        });
-        pb::ClientsResponse {
-            header: Some(self.header_now()),
-            ..self.metrics.accounts.clients(request, &watchers)
-        }
-    }
+/// Builds a response on a read thread.
+fn report<Q: Send + 'static, R: Message + 'static>(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    Admitted { request, caller, .. }: Admitted<Q>,
+    build: fn(&Member, &Q, &Scope) -> Result<R, Status>,
+) -> Outcome {
+    let id = call.id;
+    member.spawn_long_read(id, Start::InOrder, move |member| async move {
+        let scope = member.authorizer.readable(&caller).map(Scope::new);
+        let response = scope.and_then(|scope| build(&member, &request, &scope));
+        member.complete_long_read(id, response.and_then(|response| encode_for(&member, &caller, &response)));
+    });
+    Outcome::Pending(member.request_timeout())
+}
 
-    async fn space(&self, request: pb::SpaceRequest, caller: &Caller) -> Result<Frame, Status> {
-        let scope = Scope::new(self.rights.readable(caller)?);
-        // Canceling this task drops `waiting`, which stops the work.
-        let ((sender, result), waiting) = (oneshot::channel(), Arc::new(()));
-        let respond = Box::new(move |result| _ = sender.send(result));
-        let source = (&self.reader, self.metrics.front());
-        self.peering.space.submit(source, (request, scope), Arc::downgrade(&waiting), respond)?;
-        let result = result.await.map_err(|_| grpc::STOPPED)?;
-        let (revision, response) = result.map_err(|error| self.status_of(error.into()))?;
-        self.encode_for(caller, &pb::SpaceResponse { header: Some(self.header(revision)), ..response })
-    }
+/// Fails if the caller's permissions may have changed since it was admitted.
+fn encode_for(member: &Member, caller: &Caller, response: &impl Message) -> Result<Frame, Status> {
+    member.authorizer.confirm(caller).map(|()| Frame::encode(response, &mut BytesMut::new()))
+}
 
-    /// Builds a response on a read thread.
-    fn report<Q: Send + 'static, R: Message + 'static>(
-        self: &Arc<Self>,
-        call: Call<'_>,
-        Admitted { request, caller, .. }: Admitted<Q>,
-        build: fn(&Member, &Q, &Scope) -> Result<R, Status>,
-    ) -> Outcome {
-        let id = call.id;
-        self.spawn_long_read(id, Start::InOrder, move |member| async move {
-            let scope = member.rights.readable(&caller).map(Scope::new);
-            let response = scope.and_then(|scope| build(&member, &request, &scope));
-            member
-                .complete_long_read(id, response.and_then(|response| member.encode_for(&caller, &response)));
-        });
-        Outcome::Pending(self.request_timeout())
-    }
-
-    /// Fails if the caller's rights may have changed since it was admitted.
-    fn encode_for(&self, caller: &Caller, response: &impl Message) -> Result<Frame, Status> {
-        self.rights.confirm(caller).map(|()| Frame::encode(response, &mut BytesMut::new()))
-    }
-
-    fn require_counting(&self) -> Result<(), Status> {
-        if self.metrics.accounts.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
-    }
+fn require_counting(member: &Member) -> Result<(), Status> {
+    if member.metrics.accounts.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
 }

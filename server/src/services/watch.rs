@@ -5,9 +5,9 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use engine::{End, KeyRange};
 use front::grpc::{Status, StreamOut};
+use state::auth::Access;
 
 use super::admission::{Handler, PermissionCheck};
-use crate::auth::Access;
 use crate::watch::WatchStream;
 
 /// Cancel and progress requests need no permission beyond that of the existing watchers.

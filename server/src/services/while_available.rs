@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use front::grpc::{self, Frame, Method, Status, Stream, StreamOut, StreamWaker};
 
-use crate::member::Member;
+use crate::Member;
 
 pub(super) struct WhileAvailable {
     stream: Box<dyn Stream>,
@@ -33,7 +33,8 @@ impl WhileAvailable {
         if !is_watch && !requires_leader {
             return Ok(stream);
         }
-        let (availability, id) = (&member.peering.availability, member.ids.next());
+        let availability = &member.availability;
+        let id = member.ids.next();
         // Listen before the check, so that no change is missed.
         availability.listen(id, waker);
         let (member, leader_losses) = (Arc::clone(member), availability.leader_losses());
@@ -43,7 +44,7 @@ impl WhileAvailable {
 
     /// The error with which the stream must end now, if any.
     fn rejection(&self) -> Option<Status> {
-        if self.requires_leader && self.member.peering.availability.leader_losses() != self.leader_losses {
+        if self.requires_leader && self.member.availability.leader_losses() != self.leader_losses {
             return Some(grpc::NO_LEADER);
         }
         self.is_watch.then(|| self.member.watch_rejection(self.requires_leader))?
@@ -73,6 +74,6 @@ impl Stream for WhileAvailable {
 
 impl Drop for WhileAvailable {
     fn drop(&mut self) {
-        self.member.peering.availability.forget(self.id);
+        self.member.availability.forget(self.id);
     }
 }

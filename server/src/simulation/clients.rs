@@ -154,7 +154,7 @@ impl World {
         let Some(&id) = members.choose(&mut self.rng) else { return };
         let (started_at, process) = (self.oracle.now, self.process(id));
         let (member, port) = (Arc::clone(&process.member), process.shared.port.clone());
-        process.member.peering.spawn(async move {
+        process.member.tasks.spawn(async move {
             if let Some(RenewResult::Seconds(ttl @ 1..)) = member.renew_as_leader(lease).await {
                 port.outbox().renewals.push((lease, ttl, started_at));
             }

@@ -7,10 +7,10 @@ use anyhow::{Result, ensure};
 use engine::{Reader, Store, View};
 use peers::SnapshotHeader;
 use replication::Snapshot;
+use state::apply::Received;
 use wal::Io as _;
 
 use super::disk_faults::Disk;
-use crate::apply::Received;
 use crate::transport::{self, FAKE_DISK_OPTIONS, StagingDir};
 
 pub(super) const DATABASE: &str = "db";

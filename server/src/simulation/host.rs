@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use replication::{Bootstrap, Status};
+use state::lease::Clock;
 
 use super::database::DATABASE;
 use super::disk_faults::Disk;
@@ -15,7 +16,6 @@ use super::plan::{ELECTION, Fault, Kind, Millis, TICK};
 use super::process::Process;
 use super::stages::Schedule;
 use super::world::{Event, World};
-use crate::lease::Clock;
 use crate::metrics::Metrics;
 use crate::version::ETCD_VERSION;
 

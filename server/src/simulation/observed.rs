@@ -11,14 +11,16 @@ use replication::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position,
     Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
+use state::apply::Received;
+use state::auth::Access;
+use state::cluster;
 
 use super::disk_faults::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
 use super::task_checks::{TaskRequest, proposer_of};
-use crate::apply::{Applier, Received, Waiter};
-use crate::auth::{Access, Authorizer};
-use crate::cluster;
+use crate::apply::{Applier, Waiter};
+use crate::auth::Authorizer;
 
 /// A member with a flipped bit is hashed at only one in this many entries. A hash reads everything, so it would always
 /// find the corruption before apply, maintenance or a snapshot could meet it.

@@ -5,11 +5,12 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, MembershipChange, MembershipKind};
+use state::cluster;
 
 use super::plan::ELECTION;
 use super::world::{Event, World};
-use crate::apply::{InternalProposal, Ticket, Waiter};
-use crate::{cluster, metrics};
+use crate::apply::{InternalProposal, InternalTicket, Waiter};
+use crate::metrics;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Goal {
@@ -86,7 +87,7 @@ impl World {
         let running = self.running();
         if let Some(&target) = running.get(self.rng.random_range(0..self.hosts.len())) {
             let change = MembershipChange { id: u64::MAX - self.now, kind, member_id, context };
-            let ticket = Ticket::Errand(InternalProposal::Awaited(change.id));
+            let ticket = InternalTicket(InternalProposal::Awaited(change.id));
             let waiter =
                 Waiter { ticket, kind: metrics::Request::ConfChange, since: self.host(target).clock()() };
             let _retried_if_rejected =

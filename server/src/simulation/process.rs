@@ -1,16 +1,20 @@
 //! One run of a member's process: log, engine, state machine, tasks, lessor and watch hub, without sockets.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Result;
-use engine::{Reader, Store, View};
-use front::loops::{Loops, PreparedLoops};
+use engine::View;
+use front::loops::PreparedLoops;
 use replication::{
     Apply as _, Config, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
 };
+use state::cluster::{self, ClusterOptions};
+use state::kv::{Quota, StoreSizes};
+use state::maintenance::{self, CheckpointPolicy};
 
 use super::clients::Read;
 use super::database;
@@ -20,17 +24,12 @@ use super::plan::{ELECTION, Millis, Settings};
 use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
-use crate::alarm::Alarms;
-use crate::apply::{Applier, FailStop, Parts, TaskNotifier};
+use crate::Member;
+use crate::apply::{Applier, Dependencies, FailStop, Handles};
 use crate::auth::Authorizer;
-use crate::cluster::{self, Members};
-use crate::compaction::AutoCompactionResult;
-use crate::config::ClusterOptions;
-use crate::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
-use crate::lease::Lessor;
-use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts};
-use crate::member::{LogDisk, Member, Peering, RequestLimits, SnapshotSlots};
+use crate::member::{self, RaftHandles, RequestLimits};
 use crate::transport::StagingDir;
+use crate::watch::WatchOptions;
 
 const CLUSTER: u64 = 0xc1;
 /// The maximum number of pending proposals on a member, and of pending reads.
@@ -98,34 +97,52 @@ pub(super) struct Process {
     pub(super) read_calls: Vec<(Read, Receiver<Result<u64, RejectReason>>)>,
 }
 
-/// The components that the state machine shares with clients and tasks.
+/// What the simulated clients use. It dereferences to the member's [`Handles`].
 pub(super) struct Shared {
     pub(super) port: Port,
     pub(super) loops: PreparedLoops,
-    pub(super) lessor: Arc<Lessor>,
-    pub(super) defragments: Arc<DefragmentRequests>,
     pub(super) watcher: Watcher,
-    reader: Reader,
-    members: Members,
-    notices: Arc<TaskNotifier>,
-    alarms: Alarms,
-    authorizer: Arc<Authorizer>,
-    hashes: Arc<CompactionHashes>,
-    compactions: Arc<AutoCompactionResult>,
-    sizes: Arc<StoreSizes>,
-    quota: Arc<Quota>,
+    handles: Handles,
+}
+
+impl Deref for Shared {
+    type Target = Handles;
+
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
 }
 
 impl Process {
     pub(super) fn start(host: &Host, settings: &Settings, seed: u64, now: Millis) -> Result<Process> {
         let (store, staging) = database::open(&host.disk)?;
-        let shared = Shared::new(host, settings, store.reader())?;
-        let mut state = shared.machine(host, settings, store)?;
-        let (config, io) = (config(host, settings, seed), Arc::new(host.disk.fake.clone()));
-        let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
-        let mut stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
-        stepper.set_write_depth(settings.write_depth);
-        let member = Arc::new(shared.member(host, &stepper, now));
+        let port = Port::default();
+        let epoch = host.clock()() - Duration::from_millis(now);
+        let environment = Box::new(SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone() });
+        let start_raft = |mut applier: Applier, handles: &Handles| {
+            let maintainer = applier.maintainer_mut();
+            maintainer.inline.turn_on(settings.checkpoint_turns);
+            maintainer.full_bytes = settings.memory_bytes.unwrap_or(maintainer.full_bytes);
+            let mut state =
+                Observed::new(applier, Arc::clone(&handles.authorizer), port.clone(), host.disk.clone());
+            let config = config(host, settings, seed);
+            let io = Arc::new(host.disk.fake.clone());
+            let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
+            let mut stepper = Stepper::new(&config, log, state, Box::new(port.clone()))?;
+            stepper.set_write_depth(settings.write_depth);
+            let raft = RaftHandles {
+                proposer: stepper.proposer.clone(),
+                reads: stepper.reads.clone(),
+                status: stepper.status.clone(),
+                log_writes: wal::SyncMonitor::default(),
+            };
+            Ok((stepper, raft))
+        };
+        let options = member_options(host, settings);
+        let member::Assembled { member, raft: stepper, loops, .. } =
+            member::assemble(store, options, dependencies(host, &port)?, environment, start_raft)?;
+        let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
+        let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };
         let tasks = Tasks::start(&member, settings);
         Ok(Process {
             stepper,
@@ -169,114 +186,46 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     config
 }
 
-impl Shared {
-    fn new(host: &Host, settings: &Settings, reader: Reader) -> Result<Shared> {
-        let (loops, sizes) = (Loops::prepare(1), Arc::<StoreSizes>::default());
-        let hash_check = Duration::from_millis(settings.hash_check_interval);
-        let options = ClusterOptions {
+fn member_options(host: &Host, settings: &Settings) -> member::Options {
+    let election = Duration::from_millis(ELECTION);
+    let hash_check = Duration::from_millis(settings.hash_check_interval);
+    let checkpoints = CheckpointPolicy {
+        dirty_bytes: settings.memory_bytes.map_or(CheckpointPolicy::default().dirty_bytes, |bytes| bytes / 4),
+        entries: settings.checkpoint_entries,
+        spacing: Duration::from_millis(200),
+        interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
+    };
+    member::Options {
+        loops: 1,
+        election,
+        membership: ClusterOptions {
             max_learners: 3,
             version: host.version.to_owned(),
             corrupt_check: hash_check,
             compact_hash_check: hash_check,
             ..ClusterOptions::default()
-        };
-        Ok(Shared {
-            port: Port::default(),
-            lessor: Arc::new(Lessor::new(host.clock(), Duration::from_millis(ELECTION))),
-            defragments: Arc::new(DefragmentRequests::new(loops.completions())),
-            watcher: Watcher::new(reader.clone(), host.clock()),
-            loops,
-            reader,
-            members: Members::new(options),
-            notices: Arc::default(),
-            alarms: Alarms::default(),
-            authorizer: Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?),
-            hashes: Arc::default(),
-            compactions: Arc::default(),
-            quota: Arc::new(Quota::new(1 << 30, Arc::clone(&sizes))),
-            sizes,
-        })
-    }
-
-    fn member(&self, host: &Host, stepper: &Stepper<Observed>, now: Millis) -> Member {
-        let mut peering = Peering::new(Arc::clone(&self.notices));
-        peering.environment = Box::new(SimulatedEnvironment { clock: host.clock(), port: self.port.clone() });
-        Member {
-            cluster_id: CLUSTER,
-            member_id: host.id,
-            limits: RequestLimits::new(MAX_PROPOSAL_BYTES, 128, Duration::from_millis(ELECTION)),
-            rights: Arc::clone(&self.authorizer),
-            ids: RequestIds::new(host.id, Duration::from_millis(now)),
-            reader: self.reader.clone(),
-            proposer: stepper.proposer.clone(),
-            reads: stepper.reads.clone(),
-            status: stepper.status.clone(),
-            lessor: Arc::clone(&self.lessor),
-            members: self.members.clone(),
-            peering,
-            alarms: self.alarms.clone(),
-            hashes: Arc::clone(&self.hashes),
-            compactions: Arc::clone(&self.compactions),
-            sizes: Arc::clone(&self.sizes),
-            log_disk: LogDisk::new(wal::SyncMonitor::default(), host.clock()),
-            quota: Arc::clone(&self.quota),
-            memory: Arc::default(),
-            defragments: Arc::clone(&self.defragments),
-            snapshots: SnapshotSlots::default(),
-            metrics: Arc::clone(&host.metrics),
-            hub: Arc::clone(&self.watcher.hub),
-            completions: self.loops.completions(),
-            inbox: self.loops.inbox(),
-            fail_stop: self.port.fail_stop(),
-        }
-    }
-
-    fn maintainer(&self, host: &Host, settings: &Settings) -> Result<Maintainer> {
-        let checkpoints = CheckpointPolicy {
-            dirty_bytes: settings
-                .memory_bytes
-                .map_or(CheckpointPolicy::default().dirty_bytes, |bytes| bytes / 4),
-            entries: settings.checkpoint_entries,
-            spacing: Duration::from_millis(200),
-            interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
-        };
-        let mut maintainer = Maintainer::start(MaintainerParts {
+        },
+        limits: RequestLimits::new(MAX_PROPOSAL_BYTES, 128, election),
+        watch: WatchOptions { progress_interval: Duration::from_secs(1), fragment_bytes: 1 << 20 },
+        maintenance: maintenance::Options {
             checkpoints,
             auto_defragment: true,
             scrub: None,
-            clock: host.clock(),
-            metrics: Arc::clone(&host.metrics),
-            gauge: Arc::default(),
-            defragments: Arc::clone(&self.defragments),
             long_view: Duration::from_secs(10),
-            events: Arc::new(|_| {}),
-        })?;
-        maintainer.work.inline.turn_on(settings.checkpoint_turns);
-        maintainer.work.full_bytes = settings.memory_bytes.unwrap_or(maintainer.work.full_bytes);
-        Ok(maintainer)
+        },
+        learner_limits_file: None,
     }
+}
 
-    fn machine(&self, host: &Host, settings: &Settings, store: Store) -> Result<Observed> {
-        let parts = Parts {
-            cluster_id: CLUSTER,
-            member_id: host.id,
-            completions: self.loops.completions(),
-            events: self.watcher.sink(),
-            lessor: Arc::clone(&self.lessor),
-            members: self.members.clone(),
-            notices: Arc::clone(&self.notices),
-            alarms: self.alarms.clone(),
-            rights: Arc::clone(&self.authorizer),
-            hashes: Arc::clone(&self.hashes),
-            compactions: Arc::clone(&self.compactions),
-            quota: Arc::clone(&self.quota),
-            sizes: Arc::clone(&self.sizes),
-            metrics: Arc::clone(&host.metrics),
-            clock: host.clock(),
-            upkeep: self.maintainer(host, settings)?,
-            fail_stop: self.port.fail_stop(),
-        };
-        let authorizer = Arc::clone(&self.authorizer);
-        Ok(Observed::new(Applier::new(store, parts)?, authorizer, self.port.clone(), host.disk.clone()))
-    }
+fn dependencies(host: &Host, port: &Port) -> Result<Dependencies> {
+    let sizes = Arc::<StoreSizes>::default();
+    Ok(Dependencies {
+        identity: Identity { cluster_id: CLUSTER, member_id: host.id },
+        authorizer: Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?),
+        quota: Quota::new(1 << 30, Arc::clone(&sizes)),
+        sizes,
+        metrics: Arc::clone(&host.metrics),
+        clock: host.clock(),
+        fail_stop: port.fail_stop(),
+    })
 }

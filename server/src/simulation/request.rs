@@ -7,8 +7,7 @@ use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::{self as pb, request_op};
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
-
-use crate::kv::{Header, Operation, Proposal};
+use state::kv::{Header, Operation, Proposal};
 
 pub(super) type Key = u8;
 

@@ -5,13 +5,13 @@ use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use bytes::Bytes;
 use prost::Message as _;
 use replication::Position;
+use state::cluster::Version;
+use state::kv::{Operation, Proposal};
 
 use super::clients::LONG_TTL;
 use super::oracle::Oracle;
 use super::request::Request;
 use super::world::World;
-use crate::cluster::Version;
-use crate::kv::{Operation, Proposal};
 
 /// The seconds that a new leader adds to a lease's checkpoint: an election timeout.
 const LEASE_EXTENSION: i64 = 1;

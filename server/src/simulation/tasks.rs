@@ -10,14 +10,15 @@ use api::membershippb::Attributes;
 use front::http::{HttpRequest, HttpResponse};
 use peers::{HttpHandler as _, Request, Response};
 use rand::RngExt as _;
+use state::lease::Clock;
 use tokio::sync::{mpsc, oneshot};
 
 use super::plan::Settings;
 use super::process::Port;
 use super::world::{Event, World};
+use crate::Member;
 use crate::config::AutoCompaction;
-use crate::lease::Clock;
-use crate::member::{BoxFuture, Environment, Member};
+use crate::member::{BoxFuture, Environment};
 use crate::services::PeerHttpHandler;
 use crate::tasks::{LocalTasks, run_cluster_tasks};
 
@@ -30,12 +31,18 @@ pub(super) struct PeerCall<T> {
 
 pub(super) struct SimulatedEnvironment {
     pub(super) clock: Clock,
+    /// The time of `clock` that counts as 1970.
+    pub(super) epoch: Instant,
     pub(super) port: Port,
 }
 
 impl Environment for SimulatedEnvironment {
     fn now(&self) -> Instant {
         (self.clock)()
+    }
+
+    fn unix_time(&self) -> Duration {
+        self.now() - self.epoch
     }
 
     /// Needs no waker, because each tick polls all tasks.
@@ -90,7 +97,7 @@ impl Tasks {
                 now,
             ),
             next_step: now,
-            spawned: member.peering.take_tasks(),
+            spawned: member.tasks.take_receiver(),
             running: vec![Box::pin(async move { run_cluster_tasks(&own, attributes).await })],
             woken: Arc::new(Woken(AtomicBool::new(true))),
         }
@@ -171,9 +178,9 @@ impl World {
         let to = self.listener_at(call.to);
         let process = self.hosts.get(&to).and_then(|host| host.process.as_ref());
         let Some(process) = process.filter(|_| !self.is_cut(from, to)) else { return };
-        let (page, port) =
-            (PeerHttpHandler::new(&process.member).page(to_http(call.contents)), process.shared.port.clone());
-        process.member.peering.spawn(async move {
+        let page = PeerHttpHandler::for_member(&process.member).page(to_http(call.contents));
+        let port = process.shared.port.clone();
+        process.member.tasks.spawn(async move {
             let contents = from_http(page.await);
             port.outbox().responses.push(PeerCall { to: from, contents, reply: call.reply });
         });

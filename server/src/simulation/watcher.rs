@@ -2,30 +2,24 @@
 //! was compacted. No progress notification may be ahead of the events.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use api::mvccpb::Event;
 use bytes::Bytes;
-use engine::Reader;
-use front::loops::{LoopId, Loops};
+use front::loops::LoopId;
 use front::testing::FakeStreamClient;
 use prost::Message as _;
+use state::lease::Clock;
 
 use super::model::{Change, Model};
 use super::request::{KEYS, Key};
-use crate::apply::EventSink;
-use crate::lease::Clock;
-use crate::member::HubSink;
-use crate::watch::{Hub, WatchOptions, WatchStream};
+use crate::watch::{Hub, WatchStream};
 
 pub(super) struct Watcher {
     stream: Option<(WatchStream, FakeStreamClient)>,
-    pub(super) hub: Arc<Hub>,
+    hub: Arc<Hub>,
     clock: Clock,
     first_key: Key,
     filter: Option<FilterType>,
@@ -36,16 +30,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(reader: Reader, clock: Clock) -> Watcher {
-        let loops = Loops::prepare(1);
-        let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
-        let options = WatchOptions { progress_interval: Duration::from_secs(1), fragment_bytes: 1 << 20 };
-        let hub = Arc::new(Hub::new(reader, loops.inbox(), header, options));
+    pub(super) fn new(hub: Arc<Hub>, clock: Clock) -> Watcher {
         Watcher { stream: None, hub, clock, first_key: 0, filter: None, next: 0, is_stalled: false }
-    }
-
-    pub(super) fn sink(&self) -> Box<dyn EventSink> {
-        Box::new(HubSink(Arc::clone(&self.hub)))
     }
 
     /// The key range and the filter vary with the revision.

@@ -1,16 +1,17 @@
-//! Runs auto-compaction. `crate::compaction` picks the time and the revision, and the request goes through the log like
+//! Runs auto-compaction. `state::compaction` picks the time and the revision, and the request goes through the log like
 //! a client's.
 
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
 use prost::Message;
+use state::apply::rejection;
+use state::compaction::Compactor;
+use state::kv::{Operation, Proposal};
 
-use crate::apply::{InternalProposal, Ticket, rejection};
-use crate::compaction::Compactor;
+use crate::Member;
+use crate::apply::{InternalProposal, InternalTicket};
 use crate::config::AutoCompaction;
-use crate::kv::{Operation, Proposal};
-use crate::member::Member;
 
 /// How often to check whether a compaction in flight has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -44,9 +45,9 @@ impl AutoCompactor {
 fn propose(member: &Member, revision: i64) {
     let operation = Operation::Compaction;
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    let caller = member.rights.internal_caller();
+    let caller = member.authorizer.internal_caller();
     let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
-    let ticket = member.waiter(Ticket::Errand(InternalProposal::Compact), operation);
+    let ticket = member.waiter(InternalTicket(InternalProposal::Compact), operation);
     if let Err(rejected) = member.proposer.propose(proposal, ticket, operation.space_effect()) {
         member.compactions.set(Err(rejection(rejected.why)));
     }

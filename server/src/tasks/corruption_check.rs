@@ -1,5 +1,5 @@
 //! etcd's three corruption checks: members compare hashes of their histories at startup, periodically, and after
-//! compactions. `crate::cluster` decides which member is corrupt.
+//! compactions. `state::cluster` decides which member is corrupt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use engine::HashKv;
 use front::grpc::{self, Status};
 use peers::Request;
 use serde::{Deserialize, Serialize};
+use state::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
+use state::kv::{Operation, hash_after_compaction, hash_kv};
 use tokio::sync::oneshot;
 
-use crate::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
-use crate::kv::{Operation, hash_after_compaction, hash_kv};
+use super::next_leader_tick;
+use crate::Member;
 use crate::logging::events;
-use crate::member::Member;
 
 /// Why a member that has started must not serve clients.
 #[derive(Debug, thiserror::Error)]
@@ -77,200 +78,193 @@ fn accept_other_hash(own: &MemberHash, other: Option<HashKv>, peers: &mut [Optio
     }
 }
 
-impl Member {
-    /// Hashes the history up to `revision` (0 for the current one) on a blocking thread.
-    pub(crate) async fn local_hash(self: &Arc<Self>, revision: i64) -> Result<HashKvBody, Status> {
-        self.on_blocking_thread(move |member| member.hash_history(revision)).await
-    }
+/// Hashes the history up to `revision` (0 for the current one) on a blocking thread.
+pub(crate) async fn local_hash(member: &Arc<Member>, revision: i64) -> Result<HashKvBody, Status> {
+    on_blocking_thread(member, move |member| hash_history(member, revision)).await
+}
 
-    async fn on_blocking_thread<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&Member) -> Result<T, Status> + Send + 'static,
-    ) -> Result<T, Status> {
-        let (member, (sender, result)) = (Arc::clone(self), oneshot::channel());
-        self.environment().run_blocking(Box::new(move || _ = sender.send(work(&member))));
-        result.await.unwrap_or(Err(grpc::STOPPED))
-    }
+async fn on_blocking_thread<T: Send + 'static>(
+    member: &Arc<Member>,
+    work: impl FnOnce(&Member) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let owned = Arc::clone(member);
+    let (sender, result) = oneshot::channel();
+    member.environment.run_blocking(Box::new(move || _ = sender.send(work(&owned))));
+    result.await.unwrap_or(Err(grpc::STOPPED))
+}
 
-    fn hash_history(&self, revision: i64) -> Result<HashKvBody, Status> {
-        let current = self.reader.view().revision();
-        let made =
-            hash_kv(&self.reader, &self.hashes, revision).map_err(|failure| self.status_of(failure))?;
-        Ok(HashKvBody {
-            header: RevisionBody { revision: current.max(made.hash_revision) },
-            hash: made.hash,
-            compact_revision: made.compact_revision,
-            hash_revision: made.hash_revision,
-        })
-    }
+fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {
+    let current = member.reader.view().revision();
+    let made =
+        hash_kv(&member.reader, &member.hashes, revision).map_err(|failure| member.status_of(failure))?;
+    Ok(HashKvBody {
+        header: RevisionBody { revision: current.max(made.hash_revision) },
+        hash: made.hash,
+        compact_revision: made.compact_revision,
+        hash_revision: made.hash_revision,
+    })
+}
 
-    async fn hashes_of_peers(&self, revision: i64, limit: Duration) -> Vec<Option<MemberHash>> {
-        let body = serde_json::to_vec(&RevisionBody { revision }).expect("a number has a JSON form");
-        let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
-        let responses = self.request_all_peers(&request, limit).await;
-        let hashes = responses.into_iter().map(|(id, response)| {
-            let body = response.map_or("no response".into(), |response| response.body);
-            let body = serde_json::from_slice::<HashKvBody>(&body).inspect_err(|_| {
-                let error = String::from_utf8_lossy(body[..body.len().min(200)].trim_ascii());
-                events::storage::hash_request_failed(id, revision, &error);
-            });
-            Some(body.ok()?.of(id))
+async fn hashes_of_peers(member: &Member, revision: i64, limit: Duration) -> Vec<Option<MemberHash>> {
+    let body = serde_json::to_vec(&RevisionBody { revision }).expect("a number has a JSON form");
+    let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
+    let responses = member.request_all_peers(&request, limit).await;
+    let hashes = responses.into_iter().map(|(id, response)| {
+        let body = response.map_or("no response".into(), |response| response.body);
+        let body = serde_json::from_slice::<HashKvBody>(&body).inspect_err(|_| {
+            let error = String::from_utf8_lossy(body[..body.len().min(200)].trim_ascii());
+            events::storage::hash_request_failed(id, revision, &error);
         });
-        hashes.collect()
-    }
+        Some(body.ok()?.of(id))
+    });
+    hashes.collect()
+}
 
-    /// Returns the local hash at the current revision, and the peers' hashes at that revision. Peers get `timeout` more
-    /// than the local hash took.
-    async fn newest_hashes(
-        self: &Arc<Self>,
-        timeout: Duration,
-    ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
-        let started = self.environment().now();
-        let hash_both = |member: &Member| {
-            let other = hash_after_compaction(&member.reader.view());
-            Ok((other.map_err(|error| member.status_of(error.into()))?, member.hash_history(0)?))
-        };
-        let (other, own) = self.on_blocking_thread(hash_both).await?;
-        let limit = self.environment().now() - started + timeout;
-        let mut peers = self.hashes_of_peers(own.hash_revision, limit).await;
-        let other = other.filter(|other| other.revision == own.hash_revision);
-        let own = own.of(self.member_id);
-        accept_other_hash(&own, other, &mut peers);
-        Ok((own, peers))
-    }
+/// Returns the local hash at the current revision, and the peers' hashes at that revision. Peers get `timeout` more
+/// than the local hash took.
+async fn newest_hashes(
+    member: &Arc<Member>,
+    timeout: Duration,
+) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
+    let started = member.now();
+    let hash_both = |member: &Member| {
+        let other = hash_after_compaction(&member.reader.view());
+        Ok((other.map_err(|error| member.status_of(error.into()))?, hash_history(member, 0)?))
+    };
+    let (other, own) = on_blocking_thread(member, hash_both).await?;
+    let limit = member.elapsed(started) + timeout;
+    let mut peers = hashes_of_peers(member, own.hash_revision, limit).await;
+    let other = other.filter(|other| other.revision == own.hash_revision);
+    let own = own.of(member.member_id);
+    accept_other_hash(&own, other, &mut peers);
+    Ok((own, peers))
+}
 
-    /// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash
-    /// was comparable.
-    pub fn check_initial_hashes(self: &Arc<Self>, timeout: Duration) -> Result<bool, StartupCheckError> {
-        events::storage::initial_check_starting(timeout);
-        let member = Arc::clone(self);
-        let hashes = self.peering.wait_for(async move { member.newest_hashes(timeout).await });
-        let (own, peers) = hashes
-            .unwrap_or(Err(grpc::STOPPED))
-            .map_err(|status| StartupCheckError::NoHash(self.member_id, status))?;
-        let agrees =
-            |peer: &&MemberHash| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
-        let agreeing = peers.iter().flatten().filter(agrees).count();
-        if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
-            tracing::warn!(
-                local_member_id = format!("{:x}", own.member),
-                local_member_revision = own.revision,
-                local_member_compact_revision = own.compact_revision,
-                local_member_hash = own.hash,
-                remote_peer_id = format!("{:x}", peer.member),
-                remote_peer_revision = peer.revision,
-                remote_peer_compact_revision = peer.compact_revision,
-                remote_peer_hash = peer.hash,
-                "found different hash values from remote peer"
-            );
-            // If the majority agrees with this member, the peer is the corrupt one.
-            let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
-            return if has_majority {
-                Ok(true)
-            } else {
-                Err(StartupCheckError::Inconsistent(self.member_id))
-            };
-        }
-        events::storage::initial_check_passed(agreeing);
-        Ok(agreeing > 0)
-    }
-
-    /// `--corrupt-check-time`
-    pub(super) async fn monitor_hashes(self: &Arc<Self>) {
-        let interval = self.members.options().corrupt_check;
-        if !interval.is_zero() {
-            events::storage::periodic_check_enabled(interval);
-        }
-        loop {
-            self.next_leader_tick(interval).await;
-            if let Err(status) = self.check_hashes().await {
-                tracing::warn!(error = %status.message, "failed to check hash KV");
-            }
-        }
-    }
-
-    async fn check_hashes(self: &Arc<Self>) -> Result<(), Status> {
-        let (before, peers) = self.newest_hashes(self.limits.request_timeout).await?;
-        self.catch_up().await?;
-        let after = self.local_hash(0).await?.of(self.member_id);
-        if let Some(offender) = first_offender(&before, &peers, &after) {
-            tracing::error!(?before, ?peers, ?after, "found hash mismatch");
-            self.raise_corrupt(offender).await;
-        }
-        tracing::info!(
-            "number-of-peers-checked" = peers.iter().flatten().count(),
-            "finished peer corruption check"
+/// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash
+/// was comparable.
+pub(crate) fn check_initial_hashes(
+    member: &Arc<Member>,
+    timeout: Duration,
+) -> Result<bool, StartupCheckError> {
+    events::storage::initial_check_starting(timeout);
+    let owned = Arc::clone(member);
+    let hashes = member.tasks.wait_for(async move { newest_hashes(&owned, timeout).await });
+    let (own, peers) = hashes
+        .unwrap_or(Err(grpc::STOPPED))
+        .map_err(|status| StartupCheckError::NoHash(member.member_id, status))?;
+    let agrees = |peer: &&MemberHash| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
+    let agreeing = peers.iter().flatten().filter(agrees).count();
+    if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
+        tracing::warn!(
+            local_member_id = format!("{:x}", own.member),
+            local_member_revision = own.revision,
+            local_member_compact_revision = own.compact_revision,
+            local_member_hash = own.hash,
+            remote_peer_id = format!("{:x}", peer.member),
+            remote_peer_revision = peer.revision,
+            remote_peer_compact_revision = peer.compact_revision,
+            remote_peer_hash = peer.hash,
+            "found different hash values from remote peer"
         );
-        Ok(())
+        // If the majority agrees with this member, the peer is the corrupt one.
+        let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
+        return if has_majority { Ok(true) } else { Err(StartupCheckError::Inconsistent(member.member_id)) };
     }
+    events::storage::initial_check_passed(agreeing);
+    Ok(agreeing > 0)
+}
 
-    /// The feature gate `CompactHashCheck`. If all members agree on a compaction, earlier ones need no check.
-    pub(super) async fn monitor_compaction_hashes(&self) {
-        let mut verified_revision = 0;
-        loop {
-            self.next_leader_tick(self.members.options().compact_hash_check).await;
-            events::storage::compaction_check_starting(self.limits.request_timeout);
-            let mut checked = 0;
-            for HashKv { hash, revision, compact_revision } in self.hashes.after(verified_revision) {
-                checked += 1;
-                let own = MemberHash { member: self.member_id, hash, compact_revision, revision };
-                let mut peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
-                accept_other_hash(&own, self.hashes.before_compaction(revision), &mut peers);
-                let comparable =
-                    peers.iter().flatten().filter(|peer| peer.compact_revision == compact_revision).count();
-                let log = || {
-                    events::storage::compaction_checked(comparable, peers.len(), revision, compact_revision)
-                };
-                match compare_compaction(&own, &peers) {
-                    Comparison::Incomplete => {
-                        log();
-                        continue;
-                    }
-                    Comparison::Equal => {
-                        log();
-                        verified_revision = revision;
-                    }
-                    Comparison::Corrupt(offenders) => {
-                        tracing::error!(
-                            leader_id = format!("{:x}", self.member_id),
-                            leader_revision = revision,
-                            leader_compact_revision = compact_revision,
-                            leader_hash = hash,
-                            ?own,
-                            ?peers,
-                            "Detected compaction hash mismatch"
-                        );
-                        for offender in offenders {
-                            self.raise_corrupt(offender).await;
-                        }
+/// `--corrupt-check-time`
+pub(super) async fn monitor_hashes(member: &Arc<Member>) {
+    let interval = member.members.options().corrupt_check;
+    if !interval.is_zero() {
+        events::storage::periodic_check_enabled(interval);
+    }
+    loop {
+        next_leader_tick(member, interval).await;
+        if let Err(status) = check_hashes(member).await {
+            tracing::warn!(error = %status.message, "failed to check hash KV");
+        }
+    }
+}
+
+async fn check_hashes(member: &Arc<Member>) -> Result<(), Status> {
+    let (before, peers) = newest_hashes(member, member.limits.request_timeout).await?;
+    member.catch_up().await?;
+    let after = local_hash(member, 0).await?.of(member.member_id);
+    if let Some(offender) = first_offender(&before, &peers, &after) {
+        tracing::error!(?before, ?peers, ?after, "found hash mismatch");
+        raise_corrupt(member, offender).await;
+    }
+    tracing::info!(
+        "number-of-peers-checked" = peers.iter().flatten().count(),
+        "finished peer corruption check"
+    );
+    Ok(())
+}
+
+/// The feature gate `CompactHashCheck`. If all members agree on a compaction, earlier ones need no check.
+pub(super) async fn monitor_compaction_hashes(member: &Member) {
+    let mut verified_revision = 0;
+    loop {
+        next_leader_tick(member, member.members.options().compact_hash_check).await;
+        events::storage::compaction_check_starting(member.limits.request_timeout);
+        let mut checked = 0;
+        for HashKv { hash, revision, compact_revision } in member.hashes.after(verified_revision) {
+            checked += 1;
+            let own = MemberHash { member: member.member_id, hash, compact_revision, revision };
+            let mut peers = hashes_of_peers(member, revision, member.limits.request_timeout).await;
+            accept_other_hash(&own, member.hashes.before_compaction(revision), &mut peers);
+            let comparable =
+                peers.iter().flatten().filter(|peer| peer.compact_revision == compact_revision).count();
+            let log =
+                || events::storage::compaction_checked(comparable, peers.len(), revision, compact_revision);
+            match compare_compaction(&own, &peers) {
+                Comparison::Incomplete => {
+                    log();
+                    continue;
+                }
+                Comparison::Equal => {
+                    log();
+                    verified_revision = revision;
+                }
+                Comparison::Corrupt(offenders) => {
+                    tracing::error!(
+                        leader_id = format!("{:x}", member.member_id),
+                        leader_revision = revision,
+                        leader_compact_revision = compact_revision,
+                        leader_hash = hash,
+                        ?own,
+                        ?peers,
+                        "Detected compaction hash mismatch"
+                    );
+                    for offender in offenders {
+                        raise_corrupt(member, offender).await;
                     }
                 }
-                break;
             }
-            tracing::info!("number-of-hashes-checked" = checked, "finished compaction hash check");
+            break;
         }
+        tracing::info!("number-of-hashes-checked" = checked, "finished compaction hash check");
     }
+}
 
-    /// If this fails, the next check finds the mismatch again.
-    async fn raise_corrupt(&self, member_id: u64) {
-        let request = AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id,
-            alarm: AlarmType::Corrupt as i32,
-        };
-        if let Err(status) = self.with_timeout(self.propose_and_wait(Operation::Alarm, &request, None)).await
-        {
-            tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
-        }
+/// If this fails, the next check finds the mismatch again.
+async fn raise_corrupt(member: &Member, member_id: u64) {
+    let request =
+        AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm: AlarmType::Corrupt as i32 };
+    if let Err(status) = member.with_timeout(member.propose_and_wait(Operation::Alarm, &request, None)).await
+    {
+        tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use engine::Store;
+    use state::kv::CompactionHashes;
 
     use super::*;
-    use crate::kv::CompactionHashes;
     use crate::transport::FAKE_DISK_OPTIONS;
 
     #[test]

@@ -1,57 +1,58 @@
 //! The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
 
+use state::lease::{CheckpointMode, checkpoint_interval};
+
+use super::next_leader_tick;
 use super::versions::PeerKinds;
-use crate::lease::{CheckpointMode, checkpoint_interval};
-use crate::member::Member;
+use crate::Member;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 const MAX_CHECKPOINTS: usize = 1000;
 /// An upper bound of one checkpoint's encoded size.
 const CHECKPOINT_BYTES: usize = 32;
 
-impl Member {
-    /// On the leader, proposes checkpoints of the remaining TTLs.
-    pub(super) async fn checkpoint_leases(&self, peer_kinds: &PeerKinds) {
-        let batch_size = (self.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS);
-        let (mut last, mut before) = (self.lessor.now(), None);
-        loop {
-            self.next_leader_tick(checkpoint_interval(0)).await;
-            let (Some(term), Some(wanted)) = (self.lessor.term(), self.checkpoints_wanted(peer_kinds)) else {
-                continue;
-            };
-            let now = self.lessor.now();
-            if before == Some(wanted) && now < last + checkpoint_interval(self.lessor.count()) {
-                continue;
-            }
-            (last, before) = (now, Some(wanted));
-            // In the order of the store, and the same in every run.
-            let mut outdated = self.lessor.outdated(wanted);
-            outdated.sort_unstable();
-            for ids in outdated.chunks(batch_size) {
-                // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
-                let outcome = self.checkpoint(self.lessor.begin_checkpoints(ids, wanted), term).await;
-                self.lessor.end_checkpoints(ids);
-                if let Err(status) = outcome {
-                    tracing::debug!(error = %status.message, "failed to checkpoint leases");
-                    break;
-                }
+/// On the leader, proposes checkpoints of the remaining TTLs.
+pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
+    let batch_size = (member.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS);
+    let (mut last, mut before) = (member.lessor.now(), None);
+    loop {
+        next_leader_tick(member, checkpoint_interval(0)).await;
+        let (Some(term), Some(wanted)) = (member.lessor.term(), checkpoints_wanted(member, peer_kinds))
+        else {
+            continue;
+        };
+        let now = member.lessor.now();
+        if before == Some(wanted) && now < last + checkpoint_interval(member.lessor.count()) {
+            continue;
+        }
+        (last, before) = (now, Some(wanted));
+        // In the order of the store, and the same in every run.
+        let mut outdated = member.lessor.outdated(wanted);
+        outdated.sort_unstable();
+        for ids in outdated.chunks(batch_size) {
+            // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
+            let outcome = member.checkpoint(member.lessor.begin_checkpoints(ids, wanted), term).await;
+            member.lessor.end_checkpoints(ids);
+            if let Err(status) = outcome {
+                tracing::debug!(error = %status.message, "failed to checkpoint leases");
+                break;
             }
         }
     }
+}
 
-    /// `None` while a peer's implementation is unknown. A peer that has never started may turn out to be etcd.
-    fn checkpoints_wanted(&self, peer_kinds: &PeerKinds) -> Option<CheckpointMode> {
-        if self.members.options().lease_checkpoint_gate {
-            return Some(CheckpointMode::Kept);
-        }
-        let mut wanted = Some(CheckpointMode::Kept);
-        for peer in self.members.get().others(self.member_id) {
-            match peer_kinds.is_graven(peer.id) {
-                Some(true) => {}
-                None if !peer.name.is_empty() => wanted = None,
-                Some(false) | None => return Some(CheckpointMode::Cleared),
-            }
-        }
-        wanted
+/// `None` while a peer's implementation is unknown. A peer that has never started may turn out to be etcd.
+fn checkpoints_wanted(member: &Member, peer_kinds: &PeerKinds) -> Option<CheckpointMode> {
+    if member.members.options().lease_checkpoint_gate {
+        return Some(CheckpointMode::Kept);
     }
+    let mut wanted = Some(CheckpointMode::Kept);
+    for peer in member.members.get().others(member.member_id) {
+        match peer_kinds.is_graven(peer.id) {
+            Some(true) => {}
+            None if !peer.name.is_empty() => wanted = None,
+            Some(false) | None => return Some(CheckpointMode::Cleared),
+        }
+    }
+    wanted
 }

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseRevokeRequest;
 use prost::Message;
+use state::apply::rejection;
+use state::kv::{Operation, Proposal};
+use state::lease::{ExpiredLease, RevocationPacer};
 
-use crate::apply::{InternalProposal, Ticket, rejection};
-use crate::kv::{Operation, Proposal};
-use crate::lease::{ExpiredLease, RevocationPacer};
-use crate::member::Member;
+use crate::Member;
+use crate::apply::{InternalProposal, InternalTicket};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -36,7 +37,7 @@ impl LeaseExpiry {
         if now >= self.next_scan {
             self.next_scan = now + SCAN_INTERVAL;
             // Unrelated to leases: the authorizer's tokens and login failures expire on the same timer.
-            member.rights.remove_expired();
+            member.authorizer.remove_expired();
             self.has_backlog = true;
         }
         self.has_backlog = self.has_backlog && revoke_expired(member, &mut self.pacer);
@@ -47,7 +48,7 @@ impl LeaseExpiry {
 /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
 fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
     // The pacer uses the raft driver's clock. The lessor has a separate clock, for TTLs.
-    let now = member.environment().now();
+    let now = member.now();
     while pacer.admits(now, member.lessor.revocations_in_flight()) {
         let Some(expired) = member.lessor.next_expired() else {
             pacer.idle();
@@ -65,10 +66,10 @@ fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
 fn revoke(member: &Member, expired: ExpiredLease) {
     let operation = Operation::LeaseRevoke;
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
-    let caller = member.rights.internal_caller();
+    let caller = member.authorizer.internal_caller();
     let proposal = Proposal::wrap(caller.header(member.ids.next()), operation, &request);
     // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
-    let waiter = member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation);
+    let waiter = member.waiter(InternalTicket(InternalProposal::ExpireLease), operation);
     let space_effect = operation.space_effect();
     if let Err(rejected) = member.proposer.propose_in_term(proposal, waiter, space_effect, expired.term) {
         member.lessor.revocation_ended(Err(rejection(rejected.why)));

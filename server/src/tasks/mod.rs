@@ -5,7 +5,7 @@
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
 //!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, and the futures that requests spawn
-//!   through [`Peering`](crate::member::Peering).
+//!   through `Member::tasks`.
 //!
 //! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
 //! simulation steps the first and polls the second in its own time.
@@ -23,16 +23,20 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
+use state::lease::Lessor;
 use tokio::sync::oneshot;
 
+use crate::Member;
 use crate::config::AutoCompaction;
-use crate::lease::Lessor;
-use crate::member::Member;
 use auto_compaction::AutoCompactor;
-pub(crate) use corruption_check::RevisionBody;
 pub use corruption_check::StartupCheckError;
+pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
+use corruption_check::{monitor_compaction_hashes, monitor_hashes};
+use lease_checkpoint::checkpoint_leases;
 use lease_expiry::LeaseExpiry;
-use versions::PeerKinds;
+use publish::{promote_itself, publish};
+use versions::{PeerKinds, monitor_downgrade, monitor_versions};
+pub(crate) use versions::{check_version, set_downgrade};
 
 /// The running background tasks. Dropping this stops them.
 pub struct BackgroundTasks {
@@ -43,7 +47,7 @@ pub struct BackgroundTasks {
 
 impl BackgroundTasks {
     /// Starts both threads.
-    pub fn start(
+    pub(crate) fn spawn(
         member: Arc<Member>,
         attributes: Attributes,
         retention: AutoCompaction,
@@ -101,7 +105,7 @@ impl ClusterThread {
             tokio::runtime::Builder::new_current_thread().enable_all().thread_name("graven-hash").build()?;
         let (stop, stopped) = oneshot::channel();
         let thread = thread::Builder::new().name("graven-cluster".into()).spawn(move || {
-            let mut tasks = member.peering.take_tasks();
+            let mut tasks = member.tasks.take_receiver();
             runtime.spawn(async move {
                 while let Some(task) = tasks.recv().await {
                     tokio::spawn(task);
@@ -134,14 +138,14 @@ pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attribut
     let peer_kinds = PeerKinds::default();
     tokio::join!(
         async {
-            member.publish(attributes).await;
-            member.promote_itself().await;
+            publish(member, attributes).await;
+            promote_itself(member).await;
         },
-        member.monitor_versions(&peer_kinds),
-        member.monitor_downgrade(&peer_kinds),
-        member.checkpoint_leases(&peer_kinds),
-        member.monitor_hashes(),
-        member.monitor_compaction_hashes(),
+        monitor_versions(member, &peer_kinds),
+        monitor_downgrade(member, &peer_kinds),
+        checkpoint_leases(member, &peer_kinds),
+        monitor_hashes(member),
+        monitor_compaction_hashes(member),
     );
 }
 
@@ -155,15 +159,13 @@ impl Drop for ClusterThread {
     }
 }
 
-impl Member {
-    /// Waits for the next `interval` at which this member is leader. Waits forever if `interval` is zero.
-    async fn next_leader_tick(&self, interval: Duration) {
-        if interval.is_zero() {
-            return std::future::pending().await;
-        }
-        self.sleep(interval).await;
-        while !self.status.is_leader() {
-            self.sleep(interval).await;
-        }
+/// Waits for the next `interval` at which this member is leader. Waits forever if `interval` is zero.
+async fn next_leader_tick(member: &Member, interval: Duration) {
+    if interval.is_zero() {
+        return std::future::pending().await;
+    }
+    member.sleep(interval).await;
+    while !member.status.is_leader() {
+        member.sleep(interval).await;
     }
 }

@@ -2,56 +2,53 @@
 
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use state::kv::Operation;
 
-use crate::kv::Operation;
-use crate::member::Member;
+use crate::Member;
 
-impl Member {
-    /// Publishes the member's name and client URLs, unless the cluster already has them.
-    pub(super) async fn publish(&self, attributes: Attributes) {
-        let request = ClusterMemberAttrSetRequest {
-            member_id: self.member_id,
-            member_attributes: Some(attributes.clone()),
-        };
-        let is_match = |known: &MemberRecord| {
-            known.name == attributes.name && known.client_urls == attributes.client_urls
-        };
-        let is_known = || self.members.get().member(self.member_id).is_some_and(is_match);
-        let mut leadership = self.peering.notifier.leadership();
-        loop {
-            _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
-            self.wait_until_available().await;
-            let attempt = async {
-                // Unapplied entries may contain other attributes, from an earlier run.
-                self.catch_up().await?;
-                if is_known() {
-                    Ok(())
-                } else {
-                    self.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
-                }
-            };
-            match self.with_timeout(attempt).await {
-                Ok(()) => return,
-                Err(status) => {
-                    tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
-                }
+/// Publishes the member's name and client URLs, unless the cluster already has them.
+pub(super) async fn publish(member: &Member, attributes: Attributes) {
+    let request = ClusterMemberAttrSetRequest {
+        member_id: member.member_id,
+        member_attributes: Some(attributes.clone()),
+    };
+    let is_match =
+        |known: &MemberRecord| known.name == attributes.name && known.client_urls == attributes.client_urls;
+    let is_known = || member.members.get().member(member.member_id).is_some_and(is_match);
+    let mut leadership = member.notifier.leadership();
+    loop {
+        _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
+        member.wait_until_available().await;
+        let attempt = async {
+            // Unapplied entries may contain other attributes, from an earlier run.
+            member.catch_up().await?;
+            if is_known() {
+                Ok(())
+            } else {
+                member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
             }
-            self.sleep(self.members.options().election / 2).await;
+        };
+        match member.with_timeout(attempt).await {
+            Ok(()) => return,
+            Err(status) => {
+                tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
+            }
         }
+        member.sleep(member.members.options().election / 2).await;
     }
+}
 
-    /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
-    /// so it needs neither the leader's check nor a user's token.
-    pub(super) async fn promote_itself(&self) {
-        let options = self.members.options();
-        let is_learner = || self.members.get().member(self.member_id).is_some_and(|own| own.is_learner);
-        while options.auto_promote && is_learner() {
-            if let Some(Ok(())) = self.within(options.election, self.catch_up()).await
-                && let Err(status) = self.propose_promotion(self.member_id).await
-            {
-                tracing::warn!(error = %status.message, "failed to promote the local member");
-            }
-            self.sleep(options.election).await;
+/// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
+/// so it needs neither the leader's check nor a user's token.
+pub(super) async fn promote_itself(member: &Member) {
+    let options = member.members.options();
+    let is_learner = || member.members.get().member(member.member_id).is_some_and(|own| own.is_learner);
+    while options.auto_promote && is_learner() {
+        if let Some(Ok(())) = member.within(options.election, member.catch_up()).await
+            && let Err(status) = member.propose_promotion(member.member_id).await
+        {
+            tracing::warn!(error = %status.message, "failed to promote the local member");
         }
+        member.sleep(options.election).await;
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use front::grpc::Status;
 use peers::Request;
+use state::cluster::{GRAVEN_HEADER, Version};
+use state::kv::Operation;
 
-use super::StartupCheckError;
-use crate::cluster::{GRAVEN_HEADER, Version};
-use crate::kv::Operation;
+use super::{StartupCheckError, next_leader_tick};
+use crate::Member;
 use crate::logging::events;
-use crate::member::Member;
 
 /// The polling interval, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -30,109 +30,104 @@ impl PeerKinds {
     }
 }
 
-impl Member {
-    /// Fails if this member reports a version lower than the cluster version.
-    pub fn check_version(&self) -> Result<(), StartupCheckError> {
-        let server = self.members.options().version.clone();
-        match self.members.get().version() {
-            Some(cluster) if Version::parse(&server) < Some(cluster) => {
-                Err(StartupCheckError::Version { server, cluster: cluster.to_string() })
+/// Fails if this member reports a version lower than the cluster version.
+pub(crate) fn check_version(member: &Member) -> Result<(), StartupCheckError> {
+    let server = member.members.options().version.clone();
+    match member.members.get().version() {
+        Some(cluster) if Version::parse(&server) < Some(cluster) => {
+            Err(StartupCheckError::Version { server, cluster: cluster.to_string() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Followers poll too: when one becomes leader, its predecessor may no longer respond.
+pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
+    let mut leadership = member.notifier.leadership();
+    loop {
+        if !leadership.borrow_and_update().is_leader {
+            reported_versions(member, peer_kinds).await;
+            learn_version(member).await;
+        } else if let Err(status) = decide_version(member, peer_kinds).await {
+            tracing::warn!(error = %status.message, "failed to update cluster version");
+        }
+        let is_decided = member.members.get().version() > Some(Version::PROVISIONAL);
+        member.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
+    }
+}
+
+/// Copies the leader's cluster version if this member has none. etcdutl's restore keeps the version and gravenutl's
+/// does not, so an etcd leader may have one that is in no log entry.
+async fn learn_version(member: &Member) -> Option<()> {
+    let is_missing = || member.members.get().version().is_none().then_some(());
+    is_missing()?;
+    let response = member.request_peer(member.status.leader(), Request::get("/version"), INTERVAL).await?;
+    let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+    let ver = Version::parse(body["etcdcluster"].as_str()?)?.with_patch();
+    member.with_timeout(member.catch_up()).await.ok()?;
+    is_missing()?;
+    member.propose_and_wait(Operation::ClusterVersionSet, &ClusterVersionSetRequest { ver }, None).await.ok()
+}
+
+async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), Status> {
+    member.catch_up().await?;
+    let ids = || member.members.get().members.iter().map(|record| record.id).collect::<Vec<_>>();
+    let (queried, term) = (ids(), member.lessor.term());
+    let reported = reported_versions(member, peer_kinds).await;
+    // A member that was added meanwhile may have a lower version.
+    let next = member.members.get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
+    let Some(next) = next else { return Ok(()) };
+    events::cluster::version_proposed(member.members.get().version(), next);
+    let request = ClusterVersionSetRequest { ver: next.with_patch() };
+    member.propose_and_wait(Operation::ClusterVersionSet, &request, term).await?;
+    events::cluster::version_accepted(next);
+    Ok(())
+}
+
+pub(super) async fn monitor_downgrade(member: &Member, peer_kinds: &PeerKinds) {
+    loop {
+        next_leader_tick(member, member.members.options().downgrade_check).await;
+        let Some(target) = member.members.get().downgrade.clone() else { continue };
+        let reported = reported_versions(member, peer_kinds).await;
+        if member.members.get().is_downgraded(&reported) {
+            match set_downgrade(member, None).await {
+                Ok(()) => tracing::info!("cluster-version" = target, "the cluster has been downgraded"),
+                Err(status) => tracing::warn!(error = %status.message, "failed to cancel downgrade"),
             }
-            _ => Ok(()),
         }
     }
+}
 
-    /// Followers poll too: when one becomes leader, its predecessor may no longer respond.
-    pub(super) async fn monitor_versions(&self, peer_kinds: &PeerKinds) {
-        let mut leadership = self.peering.notifier.leadership();
-        loop {
-            if !leadership.borrow_and_update().is_leader {
-                self.reported_versions(peer_kinds).await;
-                self.learn_version().await;
-            } else if let Err(status) = self.decide_version(peer_kinds).await {
-                tracing::warn!(error = %status.message, "failed to update cluster version");
-            }
-            let is_decided = self.members.get().version() > Some(Version::PROVISIONAL);
-            self.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
+pub(crate) async fn set_downgrade(member: &Member, target: Option<Version>) -> Result<(), Status> {
+    let ver = target.map(Version::with_patch).unwrap_or_default();
+    let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
+    member.with_timeout(member.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
+}
+
+/// The versions of all members; `None` for one that does not respond.
+async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
+    let options = member.members.options();
+    let responses =
+        member.request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election).await;
+    // A new cluster polls often, and its members are still starting.
+    let warns = member.status.is_leader() && member.members.get().version() > Some(Version::PROVISIONAL);
+    let of_peers = responses.into_iter().map(|(id, response)| {
+        if warns
+            && response.is_none()
+            && let Some(record) = member.members.get().member(id)
+        {
+            events::cluster::version_unknown(record);
         }
-    }
-
-    /// Copies the leader's cluster version if this member has none. etcdutl's restore keeps the version and gravenutl's
-    /// does not, so an etcd leader may have one that is in no log entry.
-    async fn learn_version(&self) -> Option<()> {
-        let is_missing = || self.members.get().version().is_none().then_some(());
-        is_missing()?;
-        let response = self.request_peer(self.status.leader(), Request::get("/version"), INTERVAL).await?;
+        let response = response?;
         let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-        let ver = Version::parse(body["etcdcluster"].as_str()?)?.with_patch();
-        self.with_timeout(self.catch_up()).await.ok()?;
-        is_missing()?;
-        self.propose_and_wait(Operation::ClusterVersionSet, &ClusterVersionSetRequest { ver }, None)
-            .await
-            .ok()
-    }
-
-    async fn decide_version(&self, peer_kinds: &PeerKinds) -> Result<(), Status> {
-        self.catch_up().await?;
-        let ids = || self.members.get().members.iter().map(|member| member.id).collect::<Vec<_>>();
-        let (queried, term) = (ids(), self.lessor.term());
-        let reported = self.reported_versions(peer_kinds).await;
-        // A member that was added meanwhile may have a lower version.
-        let next = self.members.get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
-        let Some(next) = next else { return Ok(()) };
-        events::cluster::version_proposed(self.members.get().version(), next);
-        let request = ClusterVersionSetRequest { ver: next.with_patch() };
-        self.propose_and_wait(Operation::ClusterVersionSet, &request, term).await?;
-        events::cluster::version_accepted(next);
-        Ok(())
-    }
-
-    pub(super) async fn monitor_downgrade(&self, peer_kinds: &PeerKinds) {
-        loop {
-            self.next_leader_tick(self.members.options().downgrade_check).await;
-            let Some(target) = self.members.get().downgrade.clone() else { continue };
-            let reported = self.reported_versions(peer_kinds).await;
-            if self.members.get().is_downgraded(&reported) {
-                match self.set_downgrade(None).await {
-                    Ok(()) => tracing::info!("cluster-version" = target, "the cluster has been downgraded"),
-                    Err(status) => tracing::warn!(error = %status.message, "failed to cancel downgrade"),
-                }
-            }
+        let reported = body["etcdserver"].as_str()?;
+        let version = Version::parse(reported)?;
+        if warns && Some(version) > Version::parse(&options.version) {
+            events::cluster::higher_version_found(&options.version, id, reported);
         }
-    }
-
-    pub(crate) async fn set_downgrade(&self, target: Option<Version>) -> Result<(), Status> {
-        let ver = target.map(Version::with_patch).unwrap_or_default();
-        let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
-        self.with_timeout(self.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
-    }
-
-    /// The versions of all members; `None` for one that does not respond.
-    async fn reported_versions(&self, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
-        let options = self.members.options();
-        let responses = self
-            .request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election)
-            .await;
-        // A new cluster polls often, and its members are still starting.
-        let warns = self.status.is_leader() && self.members.get().version() > Some(Version::PROVISIONAL);
-        let of_peers = responses.into_iter().map(|(id, response)| {
-            if warns
-                && response.is_none()
-                && let Some(member) = self.members.get().member(id)
-            {
-                events::cluster::version_unknown(member);
-            }
-            let response = response?;
-            let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-            let reported = body["etcdserver"].as_str()?;
-            let version = Version::parse(reported)?;
-            if warns && Some(version) > Version::parse(&options.version) {
-                events::cluster::higher_version_found(&options.version, id, reported);
-            }
-            peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
-            self.members.set_release(id, crate::cluster::etcd_release_of(&response));
-            Some(version)
-        });
-        of_peers.chain([Version::parse(&options.version)]).collect()
-    }
+        peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
+        member.members.set_release(id, crate::version::etcd_release_of(&response));
+        Some(version)
+    });
+    of_peers.chain([Version::parse(&options.version)]).collect()
 }

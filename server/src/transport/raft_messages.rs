@@ -9,12 +9,13 @@ use std::time::Instant;
 use engine::{OsFile, Reader, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{Message, Snapshot, SnapshotDelivery, Transport};
+use state::apply::Received;
 use tracing::warn;
 
 use super::snapshot_receive::receive;
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
-use crate::apply::{FailStop, Received};
+use crate::apply::FailStop;
 use crate::logging::events;
 use crate::metrics::Metrics;
 

@@ -8,10 +8,10 @@ use engine::{Applied, Reader};
 use peers::SnapshotHeader;
 use replication::Snapshot;
 use snapshot::{Error, Membership, restore_stream};
+use state::apply::Received;
+use state::cluster;
 
 use super::snapshot_staging::StagingDir;
-use crate::apply::Received;
-use crate::cluster;
 
 /// `own` is the state that the snapshot will replace.
 pub(crate) fn receive(

@@ -11,8 +11,7 @@ use engine::View;
 use peers::{Peers, SnapshotHeader};
 use replication::Snapshot;
 use snapshot::SnapshotWriter;
-
-use crate::cluster::Membership;
+use state::cluster::Membership;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {

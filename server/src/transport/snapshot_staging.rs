@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{OsFile, Store};
 use mutants::fault;
-
-use crate::apply::Received;
+use state::apply::Received;
 
 /// The start of the name of every staged file.
 const PREFIX: &str = "received-";

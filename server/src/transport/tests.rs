@@ -13,11 +13,11 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
+use state::cluster::Membership;
 
 use super::snapshot_receive::receive;
 use super::snapshot_send::prepare;
 use super::snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
-use crate::cluster::Membership;
 
 fn open(path: &Path) -> Store {
     Store::open(Arc::new(OsFile::open(path).unwrap()), engine::Options::default()).unwrap()

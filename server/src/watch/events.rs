@@ -6,8 +6,7 @@ use api::mvccpb::KeyValue;
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ChangeKind, StoredChange, View};
 use prost::Message;
-
-use crate::wire;
+use state::wire;
 
 /// The events of one applied batch, in revision order.
 #[derive(Debug)]

@@ -48,24 +48,19 @@ pub struct Hub {
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
     pub(super) budget: Arc<MemoryBudget>,
-    /// Carries work to the event loops: events for watchers, and also parked reads and other continuations.
-    pub(crate) loop_queue: PostQueue<Post>,
+    loop_queue: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
 }
 
-/// A message from another thread to an event loop. All kinds share one queue, so they arrive in order.
-pub(crate) enum Post {
+/// A message from the apply stage to an event loop. All kinds share one queue, so they arrive in order.
+enum Post {
     Events(Arc<EventBatch>),
     SnapshotInstalled {
         revision: i64,
     },
     /// A permission may have been revoked.
     PermissionsChanged,
-    /// The remaining work of a call. The member owns the queue, so the closure must hold it only weakly.
-    Resume(Box<dyn FnOnce() + Send>),
-    /// A liveness probe. The loop drops it.
-    Probe(Arc<()>),
 }
 
 #[derive(Default)]
@@ -160,7 +155,7 @@ impl Hub {
     }
 
     /// Wakes every stream that has watchers, so that they are authorized again.
-    pub fn rights_changed(&self) {
+    pub fn permissions_changed(&self) {
         self.post_to_watching_loops(|| Post::PermissionsChanged);
     }
 
@@ -191,8 +186,6 @@ impl Hub {
                 let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
                 watching.for_each(|stream| stream.waker.wake());
             }
-            Post::Resume(work) => work(),
-            Post::Probe(probe) => drop(probe),
         });
     }
 

@@ -58,6 +58,5 @@ mod tests;
 mod watcher;
 
 pub use events::EventBatch;
-pub(crate) use hub::Post;
 pub use hub::{HeaderOf, Hub, WatchCounters, WatchOptions};
 pub(crate) use stream::WatchStream;

@@ -16,6 +16,7 @@ pub mod auth;
 pub mod cluster;
 pub mod compaction;
 pub mod data_dir;
+mod deprecated;
 pub mod events;
 pub mod kv;
 pub mod lease;

@@ -8,6 +8,7 @@
 //! | a killed process, or one power cut | [`Disk::fork`]; [`Disk::power_cut`], [`Disk::crash`], [`Disk::durable_image`] |
 //! | a power cut at every sync | [`Disk::recording`], then [`crash_points`] on the journal |
 //! | a power cut that tears several writes of the log | [`wal::Write::start`] on each, then [`wal::Write::wait`] in any order |
+//! | a power cut at every operation on a real directory | [`directory::at_every_operation`] |
 //! | corruption | [`Disk::flip_bits`], [`Disk::put_file`], [`Disk::remove_files`] |
 //! | real files that block, count or fail | [`Hooked`] for the log, [`FailingFile`] for the engine |
 //!
@@ -31,6 +32,7 @@
 mod crash;
 mod database;
 mod device;
+pub mod directory;
 mod disk;
 mod fault;
 mod hooked;

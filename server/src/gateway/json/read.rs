@@ -334,7 +334,7 @@ mod tests {
         let levels = 3000;
         let json = r#"{"success":[{"request_txn":"#.repeat(levels) + "{}" + &"}]}".repeat(levels);
         let bytes = read(json.as_bytes(), request("/etcdserverpb.KV/Txn")).expect("valid");
-        let txn = crate::kv::Txn::decode_request(bytes.into()).map_err(drop).expect("protobuf");
+        let txn = state::kv::Txn::decode_request(bytes.into()).map_err(drop).expect("protobuf");
         assert_eq!(txn.parts().len(), levels + 1);
     }
 

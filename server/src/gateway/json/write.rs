@@ -263,9 +263,9 @@ mod tests {
         let mut bytes = Vec::new();
         for _ in 0..levels {
             let mut op = BytesMut::new();
-            crate::wire::bytes(&mut op, 4, &bytes);
+            state::wire::bytes(&mut op, 4, &bytes);
             let mut txn = BytesMut::new();
-            crate::wire::bytes(&mut txn, 3, &op);
+            state::wire::bytes(&mut txn, 3, &op);
             bytes = txn.to_vec();
         }
         let of = CALLS.iter().find(|call| call.path == "/etcdserverpb.KV/Txn").expect("it is there").response;

@@ -9,14 +9,14 @@ use front::grpc::{self, Status};
 use front::http::{HttpRequest, HttpResponse};
 use peers::{Client, HttpFuture, HttpHandler, Request};
 use serde::{Deserialize, Serialize};
+use state::cluster::members_to_json;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use super::waiting::Candidate;
 use super::{AutoJoin, CANDIDATE_PATH, JOIN_PATH, is_same_set};
-use crate::cluster::members_to_json;
+use crate::Member;
 use crate::logging::error_chain;
-use crate::member::Member;
 
 /// The status which tells a candidate that its id was removed before it could start.
 pub(super) const ID_IS_USED: u16 = 410;
@@ -72,7 +72,7 @@ impl HttpHandler for Admission {
             };
             let admitting = Arc::clone(&member);
             let task = async move { admitter.admit(&admitting, &peer_urls).await };
-            match member.peering.run(task, || {}).await {
+            match member.tasks.run(task, || {}).await {
                 Ok(Ok(())) => HttpResponse::json(members_to_json(&member.members.get().members)),
                 Ok(Err(rejection)) => rejection,
                 Err(_) => unavailable(grpc::STOPPED),

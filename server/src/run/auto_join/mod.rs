@@ -54,9 +54,9 @@ use anyhow::{Context as _, Result};
 use replication::Identity;
 use tracing::{error, warn};
 
+use crate::Member;
 use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation, StartOptions};
 use crate::logging::error_chain;
-use crate::member::Member;
 pub(super) use admission::Admission;
 use kubernetes::Kubernetes;
 use local_state::LocalState;
@@ -110,7 +110,7 @@ impl AutoJoin {
     /// Starts the tasks of a member that is ready.
     pub(super) fn on_ready(self: &Arc<Self>, member: &Arc<Member>) {
         let (this, cluster_id) = (Arc::clone(self), member.cluster_id);
-        member.peering.spawn(async move {
+        member.tasks.spawn(async move {
             // A cluster that was restored or reinstalled has not used the record yet.
             if let Some(record) = &this.record
                 && let Err(error) = record.fill_if_empty(cluster_id).await
@@ -119,7 +119,7 @@ impl AutoJoin {
             }
         });
         if self.stateful_set.is_some() {
-            member.peering.spawn(Arc::clone(self).remove_surplus_while_leader(Arc::clone(member)));
+            member.tasks.spawn(Arc::clone(self).remove_surplus_while_leader(Arc::clone(member)));
         }
     }
 

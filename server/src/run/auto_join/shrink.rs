@@ -11,8 +11,8 @@ use anyhow::{Result, anyhow};
 use tracing::{info, warn};
 
 use super::AutoJoin;
+use crate::Member;
 use crate::logging::error_chain;
-use crate::member::Member;
 
 /// How long a member delays its stop for the removals. The pod's grace period must be longer.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(40);
@@ -32,14 +32,14 @@ impl AutoJoin {
             return;
         }
         let (this, stopping) = (Arc::clone(self), Arc::clone(member));
-        if let Some(Err(error)) = member.peering.wait_for(async move { this.shrink(&stopping).await }) {
+        if let Some(Err(error)) = member.tasks.wait_for(async move { this.shrink(&stopping).await }) {
             warn!(error = error_chain(error.as_ref()), "the member stops, and stays in the cluster");
         }
     }
 
     async fn shrink(&self, member: &Member) -> Result<()> {
         let (started, mut timeout) = (Instant::now(), REPLICAS_TIMEOUT);
-        let is_removed = || member.peering.availability.is_removed();
+        let is_removed = || member.availability.is_removed();
         while !is_removed() {
             let step = async {
                 let count = self.wanted_count().await?;

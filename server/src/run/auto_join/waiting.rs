@@ -10,13 +10,13 @@ use peers::{Client, PageServer, Request};
 use replication::Identity;
 use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
+use state::data_dir::{DataDir, DataDirError, has_wal};
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
 
 use super::admission::{ID_IS_USED, JoinRequest};
 use super::{AutoJoin, CANDIDATE_PATH, JOIN_PATH, is_same_set};
 use crate::config::{Config, InitialMember, StartOptions};
-use crate::data_dir::{DataDir, DataDirError, has_wal};
 use crate::logging::error_chain;
 use crate::run::bootstrap::{self, InitialPeers, Origin, peer_queries};
 use crate::run::hosting::{Hosting, Interrupted};

@@ -18,7 +18,7 @@ pub(in crate::run) fn reject_outdated(
         return Ok(());
     }
     let replies = peer_queries::all(client, urls, "/version", limit, |response| {
-        Some(crate::cluster::etcd_release_of(response))
+        Some(crate::version::etcd_release_of(response))
     });
     let outdated = replies.into_iter().filter_map(|reply| {
         let release = reply.response.ok()??;

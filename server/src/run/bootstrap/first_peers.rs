@@ -11,9 +11,9 @@ use anyhow::{Context as _, Result};
 use api::graven::MemberRecord;
 use replication::{Bootstrap, Identity, InitialMember};
 use serde::{Deserialize, Serialize};
+use state::cluster::encode_member;
 
 use super::peer_queries::members_from_json;
-use crate::cluster::encode_member;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::run) struct InitialPeers {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail, ensure};
 use api::graven::MemberRecord;
 use replication::Identity;
+use state::cluster::Version;
 use tracing::warn;
 
 use super::peer_queries::{self, RemoteCluster, Reply};
 use super::{InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls};
-use crate::cluster::Version;
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
 
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);

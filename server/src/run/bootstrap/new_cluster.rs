@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, ensure};
 use api::graven::MemberRecord;
 use replication::Identity;
+use state::cluster::{cluster_id, member_id};
 use tracing::warn;
 
 use super::{
     InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, peer_queries, reject_duplicate_urls,
 };
-use crate::cluster::{cluster_id, member_id};
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource, StartOptions};
 use crate::run::hosting::{Hosting, Interrupted};
 

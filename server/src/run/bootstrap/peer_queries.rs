@@ -42,7 +42,7 @@ pub(in crate::run) fn remotes(
 
 /// Decodes a member list in etcd's JSON. `None` if it is empty or has an id of 0.
 pub(in crate::run) fn members_from_json(list: &[u8]) -> Option<Vec<MemberRecord>> {
-    crate::cluster::members_from_json(list)
+    state::cluster::members_from_json(list)
         .filter(|all| !all.is_empty() && all.iter().all(|member| member.id != 0))
 }
 

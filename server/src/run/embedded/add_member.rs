@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use api::graven::MemberRecord;
 use front::grpc::{self, Status};
 use replication::Identity;
+use state::data_dir::has_wal;
 
 use super::setup::Setup;
 use super::{EmbeddedError, EmbeddedServer};
-use crate::data_dir::has_wal;
-use crate::member::Member;
+use crate::Member;
 use crate::run::bootstrap::{InitialPeers, Origin};
 
 /// For each membership change, including the time in which the cluster counts as unhealthy after the previous one.
@@ -98,7 +98,7 @@ fn change<F: Future<Output = Result<(), Status>> + Send + 'static>(
     loop {
         let member = server.member()?;
         let (timer, task) = (Arc::clone(&member), task(Arc::clone(&member)));
-        match member.peering.wait_for(async move { timer.with_timeout(task).await }) {
+        match member.tasks.wait_for(async move { timer.with_timeout(task).await }) {
             Some(Ok(())) => return Ok(()),
             Some(Err(status)) if status == grpc::UNHEALTHY && Instant::now() < deadline => {}
             failed => {

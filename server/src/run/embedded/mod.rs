@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::sockets::Audience;
-use crate::member::Member;
+use crate::Member;
 pub use error::EmbeddedError;
 use setup::Setup;
 use supervisor::{Phase, Supervisor};

@@ -5,9 +5,8 @@ use std::error::Error;
 use std::io;
 
 use rustix::io::Errno;
+use state::maintenance;
 use state::storage::StorageError;
-
-use crate::maintenance;
 
 pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(failure), |error| (*error).source()).any(|error| {

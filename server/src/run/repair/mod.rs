@@ -31,13 +31,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use files::{Disk, OsDisk};
+use state::data_dir::{DataDir, has_wal};
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::storage::since_epoch;
 use crate::config::Config;
-use crate::data_dir::{DataDir, has_wal};
 use crate::logging;
 use crate::metrics::Metrics;
 use crate::systemd::{ServiceManager, WatchdogPings};
@@ -184,10 +184,10 @@ mod tests {
     use std::fs;
 
     use api::graven::MemberRecord;
+    use fake_disk::directory::{self, Tree};
     use replication::Identity;
 
     use super::*;
-    use crate::data_dir::power_cuts::{self, Tree};
 
     /// The directory of member 1, in a cluster with one letter for each voter or learner.
     fn among(letters: &str) -> tempfile::TempDir {
@@ -234,7 +234,7 @@ mod tests {
             [(None, "member/wal", "member/damaged/5/wal"), (Some("log"), "log", "log/damaged/5/wal")]
         {
             let tree = |db: &str, log: &str, (other, text): (&str, &str)| {
-                let mut tree = power_cuts::tree(&[
+                let mut tree = directory::tree(&[
                     ("member/GRAVEN", &marker),
                     ("member/peers", &peers),
                     (db, "database"),
@@ -256,9 +256,9 @@ mod tests {
                 }
                 start(disk, root)
             };
-            power_cuts::at_every_operation(&old, repair, |disk, root, is_complete| {
+            directory::at_every_operation(&old, repair, |disk, root, is_complete| {
                 start(disk, root).unwrap();
-                let mut found: Tree = power_cuts::read(root);
+                let mut found: Tree = directory::read(root);
                 found.retain(|name, _| !["member/repair.new", "log/LOCK"].contains(&name.as_str()));
                 assert!(found == new || (found == old && !is_complete), "{found:#?}");
             });

@@ -8,9 +8,9 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Context as _, Result, ensure};
 use api::graven::MemberRecord;
 use replication::Identity;
+use state::cluster::Members;
+use state::data_dir::DataDir;
 
-use crate::cluster::Members;
-use crate::data_dir::DataDir;
 use crate::run::bootstrap::{InitialPeers, Origin};
 
 pub(super) const FILE: &str = "peers";

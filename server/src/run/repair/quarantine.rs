@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use files::Disk;
+use state::data_dir::DataDir;
 
 use crate::config::Storage;
-use crate::data_dir::DataDir;
 
 const ROOT: &str = "damaged";
 

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use ::peers::{Client, Request};
+use state::cluster::members_from_json;
 use tracing::warn;
 
 use super::quarantine::Quarantine;
-use crate::cluster::members_from_json;
 use crate::config::Storage;
 use crate::run::bootstrap::InitialPeers;
 
@@ -171,10 +171,10 @@ mod tests {
 
     use api::graven::MemberRecord;
     use replication::Identity;
+    use state::cluster::encode_member;
     use test_support::wait_until;
 
     use super::*;
-    use crate::cluster::encode_member;
     use crate::run::bootstrap::Origin;
     use crate::run::repair::peers::FILE;
 

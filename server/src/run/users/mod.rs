@@ -17,13 +17,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use front::grpc::{self, Status};
 use prost::Message;
+use state::auth::AuthPolicy;
+use state::kv::Operation;
 use tracing::{error, warn};
 
 use super::hosting::Hosting;
-use crate::auth::AuthPolicy;
+use crate::Member;
 use crate::config::StartOptions;
-use crate::kv::Operation;
-use crate::member::Member;
 use file::DeclaredUser;
 
 const ROOT: &str = "root";
@@ -47,12 +47,12 @@ impl UsersFile {
         let mut failures = 0;
         while let Err(status) = Editor(member).apply(&self.0) {
             failures += 1;
-            if member.peering.availability.is_removed() || hosting.check().is_err() {
+            if member.availability.is_removed() || hosting.check().is_err() {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {
                 error!(error = %status.message, "cannot apply --users-file");
-                if member.rights.policy().enabled {
+                if member.authorizer.policy().enabled {
                     return;
                 }
             }
@@ -89,7 +89,7 @@ impl Editor<'_> {
     fn set_account(&self, DeclaredUser { name, password, .. }: &DeclaredUser) -> Result<(), Status> {
         let (policy, name) = (self.policy(), name.clone());
         let hash =
-            |password: &String| self.0.rights.passwords.hash(password).map(|hash| STANDARD.encode(hash));
+            |password: &String| self.0.authorizer.passwords.hash(password).map(|hash| STANDARD.encode(hash));
         match (policy.user(&name), password) {
             (None, _) => {}
             (Some(known), None) if known.has_no_password() => return Ok(()),
@@ -149,7 +149,7 @@ impl Editor<'_> {
     }
 
     fn policy(&self) -> Arc<AuthPolicy> {
-        self.0.rights.policy()
+        self.0.authorizer.policy()
     }
 
     fn propose(&self, operation: Operation, request: impl Message + 'static) -> Result<(), Status> {
@@ -163,6 +163,6 @@ impl Editor<'_> {
         &self,
         task: impl Future<Output = Result<(), Status>> + Send + 'static,
     ) -> Result<(), Status> {
-        self.0.peering.wait_for(task).unwrap_or(Err(grpc::STOPPED))
+        self.0.tasks.wait_for(task).unwrap_or(Err(grpc::STOPPED))
     }
 }

@@ -34,7 +34,8 @@ use front::grpc::{
 
 use super::admission::Handler;
 use super::router::Router;
-use crate::member::{Member, NOT_PROPOSED};
+use crate::Member;
+use crate::member::NOT_PROPOSED;
 use local_client::{Action, LocalClient};
 
 pub(super) use election::{campaign, leader, observe, proclaim, resign};
@@ -168,9 +169,9 @@ impl<M> MultiStepCall<M> {
     fn run_cleanup(&self) {
         let Some((method, request)) = self.client.take_cleanup() else { return };
         let (context, member) = (self.context.clone(), &self.context.router.member);
-        let cleanup = move |_: &Arc<Member>| {
+        let cleanup = move |member: &Arc<Member>| {
             let (laps, mut buffer) = (CallTimer::default(), BytesMut::new());
-            let call = context.call(method, Instant::now(), &laps, &mut buffer);
+            let call = context.call(method, member.now(), &laps, &mut buffer);
             // Ignore errors: the key is also deleted when its lease expires.
             let _ = context.router.unary(Call { id: CallId::none(), ..call }, request);
         };
@@ -178,7 +179,7 @@ impl<M> MultiStepCall<M> {
             return cleanup(member);
         }
         let (id, lagging) = (self.context.id, Arc::clone(member));
-        member.peering.spawn(async move {
+        member.tasks.spawn(async move {
             lagging.wait_until_available().await;
             lagging.resume_on_loop(id, cleanup);
         });

@@ -15,82 +15,72 @@ use diagnosis::Cluster;
 use front::grpc::{Call, Outcome};
 use peers::Request;
 use prost::Message;
+use state::auth::Access;
 use tokio::task::JoinSet;
 
 use super::admission::Admitted;
-use crate::auth::Access;
-use crate::member::Member;
+use crate::Member;
+pub(super) use facts::own_facts;
 
 /// The path of a member's facts on its peer URLs.
 pub(super) const FACTS_PATH: &str = "/graven/facts";
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Member {
-    pub(crate) fn diagnose(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
-        self.respond_from_task(call.id, async move |member| {
-            let mut members = member.reports().await;
-            if member.rights.recheck(&admitted.caller, Access::Admin, &member.reader).is_err() {
-                members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
-            }
-            let cluster = Cluster::new(members, Vec::new());
-            let (members, findings) = (cluster.members().to_vec(), cluster.diagnose());
-            Ok(DiagnoseResponse { header: Some(member.header_now()), members, findings })
-        })
-    }
-
-    async fn reports(self: &Arc<Self>) -> Vec<MemberReport> {
-        let (membership, mut requests) = (self.members.get(), JoinSet::new());
-        for id in membership.others(self.member_id).map(|peer| peer.id) {
-            let member = Arc::clone(self);
-            requests.spawn(async move { (id, member.facts_of(id).await) });
+pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        let mut members = reports(&member).await;
+        if member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_err() {
+            members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         }
-        let mut own = self.facts().await;
-        let mut responses: HashMap<_, _> = requests.join_all().await.into_iter().collect();
-        // While a frozen leader did not respond, the others may have elected a new one.
-        (own.leader, own.term) = (self.status.leader(), self.status.term());
-        for peer in &mut own.peers {
-            if let Some(Err(Failure::WrongUrl(error))) = responses.get(&peer.id) {
-                peer.url_error.clone_from(error);
-            }
-        }
-        responses.insert(self.member_id, Ok(Some(own)));
-        let reports = membership.members.iter().cloned().map(|record| {
-            let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
-            let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
-                Ok(facts) => (facts, String::new()),
-                Err(Failure::WrongUrl(error) | Failure::Other(error)) => (None, error),
-            };
-            MemberReport {
-                id,
-                name,
-                peer_urls,
-                client_urls,
-                is_learner,
-                facts,
-                error,
-                ..MemberReport::default()
-            }
-        });
-        reports.collect()
-    }
+        let cluster = Cluster::new(members, Vec::new());
+        let (members, findings) = (cluster.members().to_vec(), cluster.diagnose());
+        Ok(DiagnoseResponse { header: Some(member.header_now()), members, findings })
+    })
+}
 
-    /// `None` for etcd and for earlier releases of Graven.
-    async fn facts_of(&self, id: u64) -> Result<Option<MemberFacts>, Failure> {
-        let response = match self.request_peer_or_error(id, Request::get(FACTS_PATH), PEER_TIMEOUT).await {
-            Ok(response) => response,
-            Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
-            Err(error) => return Err(Failure::Other(error.to_string())),
+async fn reports(member: &Arc<Member>) -> Vec<MemberReport> {
+    let (membership, mut requests) = (member.members.get(), JoinSet::new());
+    for id in membership.others(member.member_id).map(|peer| peer.id) {
+        let member = Arc::clone(member);
+        requests.spawn(async move { (id, facts_of(&member, id).await) });
+    }
+    let mut own = own_facts(member).await;
+    let mut responses: HashMap<_, _> = requests.join_all().await.into_iter().collect();
+    // While a frozen leader did not respond, the others may have elected a new one.
+    (own.leader, own.term) = (member.status.leader(), member.status.term());
+    for peer in &mut own.peers {
+        if let Some(Err(Failure::WrongUrl(error))) = responses.get(&peer.id) {
+            peer.url_error.clone_from(error);
+        }
+    }
+    responses.insert(member.member_id, Ok(Some(own)));
+    let reports = membership.members.iter().cloned().map(|record| {
+        let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
+        let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
+            Ok(facts) => (facts, String::new()),
+            Err(Failure::WrongUrl(error) | Failure::Other(error)) => (None, error),
         };
-        match (response.status, MemberFacts::decode(response.body)) {
-            (200, Ok(facts)) if facts.member_id == id => Ok(Some(facts)),
-            (200, Ok(facts)) => {
-                Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))
-            }
-            (404, _) if self.is_connected_to(id) => Ok(None),
-            (412, _) => Err(Failure::WrongUrl("a member of another cluster responds at that URL".to_owned())),
-            (status, _) => Err(Failure::Other(format!("its peer URL responds with HTTP status {status}"))),
+        MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..MemberReport::default() }
+    });
+    reports.collect()
+}
+
+/// `None` for etcd and for earlier releases of Graven.
+async fn facts_of(member: &Member, id: u64) -> Result<Option<MemberFacts>, Failure> {
+    let response = match member.request_peer_or_error(id, Request::get(FACTS_PATH), PEER_TIMEOUT).await {
+        Ok(response) => response,
+        Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
+        Err(error) => return Err(Failure::Other(error.to_string())),
+    };
+    match (response.status, MemberFacts::decode(response.body)) {
+        (200, Ok(facts)) if facts.member_id == id => Ok(Some(facts)),
+        (200, Ok(facts)) => {
+            Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))
         }
+        (404, _) if member.is_connected_to(id) => Ok(None),
+        (412, _) => Err(Failure::WrongUrl("a member of another cluster responds at that URL".to_owned())),
+        (status, _) => Err(Failure::Other(format!("its peer URL responds with HTTP status {status}"))),
     }
 }
 

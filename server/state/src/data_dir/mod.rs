@@ -328,4 +328,6 @@ fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
 }
 
 #[cfg(test)]
+mod power_cut_tests;
+#[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 
 use std::io::Cursor;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -372,18 +373,18 @@ impl From<prost::DecodeError> for ProposalDecodeError {
 
 /// Generates ids for proposals and leases: 2 bytes of the member id, 5 bytes of the start time in milliseconds, and a
 /// 1-byte counter that overflows into the time. Ids are unique in the cluster unless the counter has run ahead of the
-/// time of the next start.
-#[derive(Debug)]
+/// time of the next start. Clones share the counter.
+#[derive(Clone, Debug)]
 pub struct RequestIds {
     prefix: u64,
-    suffix: AtomicU64,
+    suffix: Arc<AtomicU64>,
 }
 
 impl RequestIds {
     /// `since_epoch` is the member's start time.
     pub fn new(member: u64, since_epoch: Duration) -> RequestIds {
         let milliseconds = since_epoch.as_millis() as u64 & (u64::MAX >> 24);
-        RequestIds { prefix: member << 48, suffix: AtomicU64::new(milliseconds << 8) }
+        RequestIds { prefix: member << 48, suffix: Arc::new(AtomicU64::new(milliseconds << 8)) }
     }
 
     /// The next id.

@@ -42,7 +42,7 @@ impl Machine {
     ) -> Result<Machine, Error> {
         let (paths, sizes, last_step) =
             (&shared.paths, Arc::<StoreSizes>::default(), Arc::<LastStep>::default());
-        let maintainer = Maintainer::start(maintenance::Parts {
+        let maintenance = maintenance::Options {
             checkpoints: options.checkpoints,
             auto_defragment: options.auto_defragment,
             scrub: options.scrub_interval.map(|interval| ScrubParts {
@@ -51,11 +51,10 @@ impl Machine {
                 log: wal::Scrub::new(&paths.log, Arc::clone(&options.wal_io), options.wal.watch.clone()),
                 sizes: Arc::clone(&sizes),
             }),
-            clock: Arc::clone(&options.clock),
-            gauge: Arc::default(),
             long_view: LONG_VIEW_THRESHOLD,
-            observer: last_step.clone(),
-        });
+        };
+        let maintainer =
+            Maintainer::spawn(maintenance, Arc::clone(&options.clock), Arc::default(), last_step.clone());
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,

@@ -23,34 +23,29 @@ use crate::events;
 use crate::kv::{CompactionHashes, StoreSizes};
 use crate::lease::Clock;
 
-/// The components of a [`Maintainer`].
-pub struct Parts {
+/// What a [`Maintainer`] does, and when.
+#[doc(hidden)]
+pub struct Options {
     /// When to checkpoint.
     pub checkpoints: CheckpointPolicy,
     /// Whether to defragment automatically.
     pub auto_defragment: bool,
     /// What to scrub, if scrubbing is on.
     pub scrub: Option<ScrubParts>,
-    /// The clock.
-    pub clock: Clock,
-    /// Publishes the memory pressure.
-    pub gauge: Arc<MemoryPressure>,
     /// A view that is held for this long causes a warning.
     pub long_view: Duration,
-    /// Receives reports.
-    pub observer: Arc<dyn Observer>,
 }
 
 /// Runs checkpoints, compaction, defragmentation and scrubbing.
 pub struct Maintainer {
-    keeper: engine::Maintainer,
+    engine: engine::Maintainer,
     writer: BackgroundWriter,
     background: Background,
     /// Started at the next iteration, because the log may not be open before the first.
     scrubber: Option<Box<Scrubber>>,
     clock: Clock,
     observer: Arc<dyn Observer>,
-    gauge: Arc<MemoryPressure>,
+    memory: Arc<MemoryPressure>,
     /// A defragmentation that has ended, until the host takes it.
     defragmented: Option<DefragmentFinished>,
     /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
@@ -71,22 +66,28 @@ pub struct Maintainer {
 
 impl Maintainer {
     /// Starts the writer and background threads.
-    pub fn start(parts: Parts) -> io::Result<Maintainer> {
-        let Parts { checkpoints, auto_defragment, scrub, clock, gauge, long_view, observer } = parts;
+    #[doc(hidden)]
+    pub fn spawn(
+        options: Options,
+        clock: Clock,
+        memory: Arc<MemoryPressure>,
+        observer: Arc<dyn Observer>,
+    ) -> io::Result<Maintainer> {
+        let Options { checkpoints, auto_defragment, scrub, long_view } = options;
         let now = clock();
         let scrubber =
             scrub.map(|parts| Box::new(Scrubber::new(parts, Arc::clone(&clock), Arc::clone(&observer))));
-        let keeper =
+        let engine =
             engine::Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
         let writes = Arc::clone(&observer);
         let writer = BackgroundWriter::start(
             "graven-writer",
-            keeper.rate(),
+            engine.rate(),
             || priority::lower(priority::WRITER),
             move |event| writes.writer(event),
         )?;
         Ok(Maintainer {
-            keeper,
+            engine,
             writer,
             background: Background::start()?,
             scrubber,
@@ -95,7 +96,7 @@ impl Maintainer {
             long_views: LongViews::new(long_view, now),
             clock,
             observer,
-            gauge,
+            memory,
             compacting_since: None,
             log_durable: u64::MAX,
             held_checkpoint: None,
@@ -108,17 +109,17 @@ impl Maintainer {
 
     /// Requests a defragmentation. A request during a run is served by that run.
     pub fn defragment(&mut self) {
-        self.keeper.defragment();
+        self.engine.defragment();
     }
 
     /// Whether a defragmentation is requested or running.
     pub fn is_defragmenting(&self) -> bool {
-        self.keeper.is_defragmenting()
+        self.engine.is_defragmenting()
     }
 
     /// Stops a defragmentation, and returns how long it ran.
     pub fn stop_defragmenting(&mut self) -> Option<Duration> {
-        self.keeper.stop_defragmenting((self.clock)())
+        self.engine.stop_defragmenting((self.clock)())
     }
 
     /// The defragmentation that has ended since the last call, if any.
@@ -164,7 +165,7 @@ impl Maintainer {
     /// While checkpoints fail for lack of space: the bytes until memory is full, less an eighth for entries in flight.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
         let left = || (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes) as u64;
-        self.keeper.is_out_of_space().then(left)
+        self.engine.is_out_of_space().then(left)
     }
 
     /// One iteration, of about a millisecond at most.
@@ -193,7 +194,7 @@ impl Maintainer {
         };
         #[cfg(feature = "testing")]
         let given = self.inline.give(given, store)?;
-        let mut turn = self.keeper.step(store, given, &mut || (self.clock)())?;
+        let mut turn = self.engine.step(store, given, &mut || (self.clock)())?;
         self.observer.stepped(&turn);
         if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
         {
@@ -202,7 +203,7 @@ impl Maintainer {
         turn.write = turn.write.or_else(|| self.release_checkpoint());
         #[cfg(feature = "testing")]
         let turn = self.inline.take(turn);
-        if self.gauge.set(turn.memory) {
+        if self.memory.set(turn.memory) {
             self.observer.event(Event::MemoryLoad);
         }
         if self.long_views.is_due(now) {
@@ -234,11 +235,11 @@ impl Maintainer {
         if let Some(checkpoint) = self.release_checkpoint() {
             self.writer.begin(checkpoint);
         }
-        let mut outcome = self.keeper.finish(store, self.writer.wait(), (self.clock)())?;
+        let mut outcome = self.engine.finish(store, self.writer.wait(), (self.clock)())?;
         store.publish();
-        if let Some(checkpoint) = self.keeper.begin_checkpoint(store, (self.clock)()) {
+        if let Some(checkpoint) = self.engine.begin_checkpoint(store, (self.clock)()) {
             let written = checkpoint.run(&mut |_| ());
-            outcome = self.keeper.finish(store, Some(written), (self.clock)())?;
+            outcome = self.engine.finish(store, Some(written), (self.clock)())?;
         }
         match outcome {
             Some(BackgroundWriteOutcome::NoSpace { error, .. }) => {

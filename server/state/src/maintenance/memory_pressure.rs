@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn rejects_requests_that_free_memory_last() {
-        let gauge = MemoryPressure::default();
+        let pressure = MemoryPressure::default();
         let cases = [
             (engine::MemoryPressure::Normal, false, false),
             (engine::MemoryPressure::Pressed, false, false),
@@ -46,9 +46,9 @@ mod tests {
             (engine::MemoryPressure::Overfull, true, true),
         ];
         for (load, takes, frees) in cases {
-            gauge.set(load);
+            pressure.set(load);
             assert_eq!(
-                (gauge.rejects(MemoryEffect::Grows), gauge.rejects(MemoryEffect::Frees)),
+                (pressure.rejects(MemoryEffect::Grows), pressure.rejects(MemoryEffect::Frees)),
                 (takes, frees),
                 "{load:?}"
             );

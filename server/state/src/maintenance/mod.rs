@@ -30,11 +30,12 @@ pub mod priority;
 mod scrub;
 mod scrub_rate;
 
+pub use crate::deprecated::Parts;
 pub use engine::CheckpointPolicy;
 pub use error::Error;
 pub use events::{Event, Events};
 pub use long_views::LONG_VIEW_THRESHOLD;
-pub use maintainer::{Maintainer, Parts};
+pub use maintainer::{Maintainer, Options};
 pub use memory_pressure::MemoryEffect;
 pub use memory_pressure::MemoryPressure;
 pub use observer::Observer;

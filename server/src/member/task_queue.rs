@@ -1,84 +1,45 @@
-//! Runs async tasks for the member, and holds its connection to the peers.
+//! Runs async tasks for the member.
 //!
 //! A task is work that waits for several things in sequence: a membership change, a forwarded lease renewal, a hash
 //! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::{self, CallId, Frame, Outcome, Status, Timeout};
-use peers::Peers;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Member;
-use super::availability::Availability;
-use super::environment::{BoxFuture, Environment, ServerEnvironment};
-use super::health_history::HealthHistory;
-use super::peer_requests::ForwardLimiter;
-use super::read_threads::ReadThreads;
-use crate::apply::TaskNotifier;
-use crate::descriptors;
+use super::environment::BoxFuture;
+use crate::Member;
 
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type Task = BoxFuture<()>;
 
-/// The peer transport, and the queue of tasks for the cluster thread.
-pub struct Peering {
-    /// Tells tasks the results of their proposals, and changes of leadership.
-    pub(crate) notifier: Arc<TaskNotifier>,
-    pub(super) peers: Arc<OnceLock<Peers>>,
-    pub(crate) environment: Box<dyn Environment>,
-    /// When a disk stall last caused a leader transfer.
-    pub(super) last_stall_transfer: Mutex<Option<Instant>>,
-    pub(crate) availability: Availability,
-    pub(crate) health: HealthHistory,
-    pub(super) forwarding: ForwardLimiter,
-    pub(super) read_threads: ReadThreads,
-    pub(crate) space: usage::SpaceWorker,
+/// The queue of tasks for the cluster thread.
+pub(crate) struct TaskQueue {
     /// The calls for which a task runs. A message cancels the task.
     calls: Arc<Mutex<HashMap<CallId, oneshot::Sender<()>>>>,
-    tasks: mpsc::UnboundedSender<Task>,
-    queued: Mutex<Option<mpsc::UnboundedReceiver<Task>>>,
+    sender: mpsc::UnboundedSender<Task>,
+    receiver: Mutex<Option<mpsc::UnboundedReceiver<Task>>>,
 }
 
-impl Peering {
-    /// `notifier` must be the state machine's. Peers are unreachable until [`Peering::connect`].
-    pub fn new(notifier: Arc<TaskNotifier>) -> Peering {
-        let (tasks, queued) = mpsc::unbounded_channel();
-        let peers = Arc::default();
-        Peering {
-            notifier,
-            environment: Box::new(ServerEnvironment(Arc::clone(&peers))),
-            peers,
-            last_stall_transfer: Mutex::default(),
-            availability: Availability::default(),
-            health: HealthHistory::default(),
-            read_threads: ReadThreads::default(),
-            space: usage::SpaceWorker::default(),
-            calls: Arc::default(),
-            // No member forwards to a follower, so a follower has these descriptors to spare.
-            forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
-            tasks,
-            queued: Mutex::new(Some(queued)),
-        }
+impl TaskQueue {
+    pub(super) fn new() -> TaskQueue {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        TaskQueue { calls: Arc::default(), sender, receiver: Mutex::new(Some(receiver)) }
     }
 
-    /// Sets the transport. Call it once.
-    pub fn connect(&self, peers: Peers) {
-        assert!(self.peers.set(peers).is_ok(), "a member has one transport");
-    }
-
-    pub(crate) fn take_tasks(&self) -> mpsc::UnboundedReceiver<Task> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one thread runs them")
+    pub(crate) fn take_receiver(&self) -> mpsc::UnboundedReceiver<Task> {
+        self.receiver.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one thread runs them")
     }
 
     /// Starts a task. It is dropped when the member stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let _ = self.tasks.send(Box::pin(task));
+        let _ = self.sender.send(Box::pin(task));
     }
 
     /// Starts a task that is canceled if the call is [abandoned](Member::abandon).
@@ -132,7 +93,7 @@ impl Peering {
 impl Member {
     /// The call's client has left. Cancels its task, and its proposal unless raft already has it.
     pub(crate) fn abandon(&self, call: CallId) {
-        if let Some(task) = self.peering.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call) {
+        if let Some(task) = self.tasks.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(&call) {
             // The task may just have finished.
             let _ = task.send(());
         }
@@ -149,7 +110,7 @@ impl Member {
         task: impl FnOnce(Arc<Member>) -> F,
     ) -> Outcome {
         let (task, completions) = (task(Arc::clone(self)), self.completions.clone());
-        self.peering.spawn_for_call(call, async move {
+        self.tasks.spawn_for_call(call, async move {
             let response = task.await.map(|message| Frame::encode(&message, &mut BytesMut::new()));
             completions.complete(call, response);
         });

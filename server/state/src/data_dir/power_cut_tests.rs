@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::directory;
 use files::{Disk, FORMAT};
 
-use super::{DataDir, power_cuts};
+use super::DataDir;
 
 fn marker_text(format: u32) -> String {
     format!("graven data directory\nformat {format}\n")
@@ -16,16 +17,16 @@ fn an_atomic_write_survives_a_power_cut_at_any_point() {
     let (old, new) = ("old".repeat(300), "new".repeat(200));
     for before in [&[][..], &[("file", old.as_str())], &[("file", old.as_str()), ("file.new", old.as_str())]]
     {
-        let before = power_cuts::tree(before);
+        let before = directory::tree(before);
         let write = |disk: Arc<dyn Disk>, root: &Path| {
             Ok(files::write_atomic_on(&*disk, &root.join("file"), 0o600, new.as_bytes())?)
         };
-        power_cuts::at_every_operation(&before, write, |disk, root, is_complete| {
-            let found = power_cuts::read(root).remove("file");
+        directory::at_every_operation(&before, write, |disk, root, is_complete| {
+            let found = directory::read(root).remove("file");
             let is_old = found.as_ref() == before.get("file");
             assert!(found.as_ref() == Some(&new) || (is_old && !is_complete), "{found:?}");
             write(disk, root).unwrap();
-            assert_eq!(power_cuts::read(root), power_cuts::tree(&[("file", &new)]));
+            assert_eq!(directory::read(root), directory::tree(&[("file", &new)]));
         });
     }
 }
@@ -44,8 +45,8 @@ fn a_new_directory_survives_a_power_cut_at_any_point() {
         let create = |disk, root: &Path| {
             start(disk, &root.join("data/one"), wal_dir.map(|dir| root.join(dir)).as_deref())
         };
-        power_cuts::at_every_operation(&power_cuts::tree(&[]), create, |disk, root, is_complete| {
-            let marker = || power_cuts::read(root).remove("data/one/member/GRAVEN");
+        directory::at_every_operation(&directory::tree(&[]), create, |disk, root, is_complete| {
+            let marker = || directory::read(root).remove("data/one/member/GRAVEN");
             let has_wal_dir = || root.join(wal_dir.unwrap_or("data/one/member/wal")).is_dir();
             assert!(marker().is_none_or(|text| text == whole));
             assert!(!is_complete || (marker().is_some() && has_wal_dir()));
@@ -59,17 +60,17 @@ fn a_new_directory_survives_a_power_cut_at_any_point() {
 fn a_migration_survives_a_power_cut_at_any_point() {
     let (earlier, whole) = (marker_text(1), marker_text(FORMAT));
     let state = [("member/db", "data"), ("member/wal/0000000000000001.wal", "entries")];
-    let old = power_cuts::tree(&[state[0], state[1], ("GRAVEN", &earlier)]);
-    let new = power_cuts::tree(&[state[0], state[1], ("GRAVEN", &whole), ("member/GRAVEN", &whole)]);
+    let old = directory::tree(&[state[0], state[1], ("GRAVEN", &earlier)]);
+    let new = directory::tree(&[state[0], state[1], ("GRAVEN", &whole), ("member/GRAVEN", &whole)]);
     let migrate = |disk, root: &Path| start(disk, root, None);
-    power_cuts::at_every_operation(&old, migrate, |disk, root, is_complete| {
-        let found = power_cuts::read(root);
+    directory::at_every_operation(&old, migrate, |disk, root, is_complete| {
+        let found = directory::read(root);
         assert!(!is_complete || found == new, "{found:?}");
         // An earlier release reads only its own marker.
         assert!(
             found["GRAVEN"] == whole || (found["GRAVEN"] == earlier && !found.contains_key("member/GRAVEN"))
         );
         migrate(disk, root).unwrap();
-        assert_eq!(power_cuts::read(root), new);
+        assert_eq!(directory::read(root), new);
     });
 }

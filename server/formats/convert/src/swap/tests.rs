@@ -5,10 +5,10 @@ use std::fs::OpenOptions;
 use std::path::Path;
 use std::sync::Arc;
 
-use convert::{Directories, Swap};
+use fake_disk::directory::{Tree, at_every_operation, read, tree};
 use files::Disk;
 
-use super::power_cuts::{Tree, at_every_operation, read, tree};
+use super::{Directories, Swap};
 
 const OLD_SEGMENTS: [&str; 2] =
     ["0000000000000000-0000000000000000.wal", "0000000000000001-0000000000000009.wal"];

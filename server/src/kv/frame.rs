@@ -2,10 +2,9 @@
 
 use bytes::BytesMut;
 use front::grpc::Frame;
-pub(crate) use state::wire::*;
 
 /// Frames the message that `body` appends. If `body` fails, the arena is cleared.
-pub(crate) fn build<E>(
+pub(crate) fn build_frame<E>(
     buffer: &mut BytesMut,
     body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
 ) -> Result<Frame, E> {

@@ -3,6 +3,7 @@
 //! The code under test also reads and locks files, so it runs in a real directory while its changes are recorded as a
 //! journal of the fake disk. Each state that a power cut can leave of that journal becomes a real directory again. A name
 //! in the journal is a relative path, and a directory's name ends with `/`.
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "only tests run this")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -12,23 +13,25 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fake_disk::{DATABASE, Image, Note, Op, crash_points};
 use files::{Disk, OsDisk};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
+
+use crate::{DATABASE, Image, Note, Op, crash_points};
 
 const SEED: u64 = 1;
 const MAX_STATES_PER_CUT: usize = 1024;
 
 /// Contents by relative path.
-pub(crate) type Tree = BTreeMap<String, String>;
+pub type Tree = BTreeMap<String, String>;
 
-pub(crate) fn tree(files: &[(&str, &str)]) -> Tree {
+/// A tree of these names and contents.
+pub fn tree(files: &[(&str, &str)]) -> Tree {
     files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
 }
 
 /// The files below `dir`.
-pub(crate) fn read(dir: &Path) -> Tree {
+pub fn read(dir: &Path) -> Tree {
     let mut found = Tree::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         let (name, path) = (entry.file_name().into_string().unwrap(), entry.path());
@@ -43,7 +46,7 @@ pub(crate) fn read(dir: &Path) -> Tree {
 
 /// Runs `work` on the files `before`. For each of its operations, kills it there and runs it again. Calls `verify` on
 /// each state that a power cut can leave of these runs, and tells it whether `work` had returned.
-pub(crate) fn at_every_operation(
+pub fn at_every_operation(
     before: &Tree,
     work: impl Fn(Arc<dyn Disk>, &Path) -> anyhow::Result<()>,
     verify: impl Fn(Arc<dyn Disk>, &Path, bool),
@@ -132,7 +135,10 @@ impl State {
 impl Recorder {
     /// A directory with these durable entries, and its image.
     fn with(entries: &Tree) -> (Arc<Recorder>, Image) {
-        let (root, mut state, mut image) = (test_support::memory_dir(), State::default(), Image::default());
+        // In memory if possible, because a test makes thousands of these small directories.
+        let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let mut state = State::default();
+        let mut image = Image::default();
         for (name, text) in entries {
             let path = root.path().join(name);
             if name.ends_with('/') { fs::create_dir(&path) } else { fs::write(&path, text) }.unwrap();

@@ -1,0 +1,40 @@
+//! Connects apply to the watch hub.
+
+use std::sync::Arc;
+
+use engine::Change;
+
+use crate::watch::{EventBatch, Hub};
+
+/// Receives the applied changes. In a member this is the watch hub.
+pub(crate) trait ChangeSink: Send {
+    /// Receives all changes of a batch, in revision order and never empty. Readers already see them; callers have no
+    /// response yet. Changes left in the list are dropped.
+    fn publish(&self, changes: &mut Vec<Change>);
+
+    /// A snapshot has replaced the state, and readers already see it. The changes up to `revision` are in its history,
+    /// and in no batch.
+    fn installed(&self, revision: i64);
+
+    /// A permission may have been revoked, so watchers must be authorized again.
+    fn permissions_changed(&self) {}
+}
+
+impl ChangeSink for Arc<Hub> {
+    fn publish(&self, changes: &mut Vec<Change>) {
+        if !self.has_watchers() {
+            return;
+        }
+        if let Some(batch) = EventBatch::new(changes.drain(..)) {
+            Hub::publish(self, batch);
+        }
+    }
+
+    fn installed(&self, revision: i64) {
+        Hub::installed(self, revision);
+    }
+
+    fn permissions_changed(&self) {
+        Hub::permissions_changed(self);
+    }
+}

@@ -1,0 +1,112 @@
+//! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Reader;
+use front::grpc::MemoryBudget;
+use front::loops::Completions;
+use replication::Identity;
+use state::alarm::Alarms;
+use state::cluster::{ClusterOptions, Members};
+use state::compaction::AutoCompactionResult;
+use state::kv::{CompactionHashes, Quota, StoreSizes};
+use state::lease::{Clock, Lessor};
+use state::maintenance::{self, Events, MemoryPressure};
+
+use super::TaskNotifier;
+use crate::auth::Authorizer;
+use crate::maintenance::{DefragmentRequests, Maintainer};
+use crate::metrics::Metrics;
+
+/// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
+pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
+
+/// The handles that exist before the member, or that a test replaces.
+pub(crate) struct Dependencies {
+    pub(crate) identity: Identity,
+    pub(crate) authorizer: Arc<Authorizer>,
+    /// The sizes that `quota` reads.
+    pub(crate) sizes: Arc<StoreSizes>,
+    pub(crate) quota: Quota,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) clock: Clock,
+    pub(crate) fail_stop: FailStop,
+}
+
+/// The state machine publishes through these, and handlers and tasks read them.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
+    /// Reads the published state.
+    pub(crate) reader: Reader,
+    pub(crate) lessor: Arc<Lessor>,
+    pub(crate) members: Members,
+    pub(crate) alarms: Alarms,
+    pub(crate) authorizer: Arc<Authorizer>,
+    /// Tells tasks the results of their proposals, and changes of leadership.
+    pub(crate) notifier: Arc<TaskNotifier>,
+    /// Hashes computed at compactions, for `HashKV`.
+    pub(crate) hashes: Arc<CompactionHashes>,
+    /// The result of this member's last auto-compaction.
+    pub(crate) compactions: Arc<AutoCompactionResult>,
+    pub(crate) defragments: Arc<DefragmentRequests>,
+    pub(crate) sizes: Arc<StoreSizes>,
+    /// Apply reports added data to it, but never rejects a request because of it.
+    pub(crate) quota: Arc<Quota>,
+    /// The memory of applied data that waits for a checkpoint.
+    pub(crate) memory: Arc<MemoryPressure>,
+    /// The memory of responses. The event loops count their unsent bytes in it.
+    pub(crate) budget: Arc<MemoryBudget>,
+    /// Delivers responses to the event loops.
+    pub(crate) completions: Completions,
+    pub(crate) metrics: Arc<Metrics>,
+    /// For leases, maintenance and metrics. No applied state depends on it.
+    pub(crate) clock: Clock,
+    /// It is dropped last: an embedded member counts its clones to learn that nothing reads the database any more.
+    pub(crate) fail_stop: FailStop,
+}
+
+impl Handles {
+    pub(crate) fn new(
+        reader: Reader,
+        dependencies: Dependencies,
+        completions: Completions,
+        election: Duration,
+        membership: ClusterOptions,
+    ) -> Handles {
+        let Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop } = dependencies;
+        Handles {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+            reader,
+            lessor: Arc::new(Lessor::new(Arc::clone(&clock), election)),
+            members: Members::new(membership),
+            alarms: Alarms::default(),
+            authorizer,
+            notifier: Arc::default(),
+            hashes: Arc::default(),
+            compactions: Arc::default(),
+            defragments: Arc::new(DefragmentRequests::new(completions.clone())),
+            sizes,
+            quota: Arc::new(quota),
+            memory: Arc::default(),
+            budget: Arc::clone(metrics.front().budget()),
+            completions,
+            metrics,
+            clock,
+            fail_stop,
+        }
+    }
+
+    /// Starts the writer and background threads.
+    pub(crate) fn start_maintainer(
+        &self,
+        options: maintenance::Options,
+        events: Events,
+    ) -> io::Result<Maintainer> {
+        Maintainer::spawn(options, &self.clock, &self.metrics, &self.memory, &self.defragments, events)
+    }
+}

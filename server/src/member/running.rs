@@ -1,0 +1,148 @@
+//! The state of a running member.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use api::etcdserverpb::ResponseHeader;
+use front::grpc::{self, Status, Timeout};
+use front::loops::LoopInbox;
+use replication::{Driver, Proposer, Reads};
+use state::apply::corruption_status;
+use state::kv::{Failure, RequestIds};
+
+use super::availability::Availability;
+use super::environment::Environment;
+use super::health_history::HealthHistory;
+use super::peer_requests::ForwardLimiter;
+use super::read_threads::ReadThreads;
+use super::task_queue::TaskQueue;
+use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
+use crate::apply::{Applier, Handles, Waiter};
+use crate::descriptors;
+use crate::watch::Hub;
+
+/// What handlers and tasks use. It dereferences to the [`Handles`] that it shares with the state machine.
+pub(crate) struct Member {
+    pub(crate) limits: RequestLimits,
+    /// Generates ids for proposals and leases.
+    pub(crate) ids: RequestIds,
+    pub(crate) proposer: Proposer<Waiter>,
+    /// Makes ReadIndex requests.
+    pub(crate) reads: Reads,
+    pub(crate) status: replication::Status,
+    pub(crate) log_disk: LogDisk,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) environment: Box<dyn Environment>,
+    pub(crate) tasks: TaskQueue,
+    pub(crate) continuations: Continuations,
+    pub(super) read_threads: ReadThreads,
+    /// Reads keys for `du`.
+    pub(crate) space: usage::SpaceWorker,
+    pub(crate) snapshots: SnapshotSlots,
+    pub(super) forwarding: ForwardLimiter,
+    pub(crate) availability: Availability,
+    pub(crate) health: HealthHistory,
+    /// When a disk stall last caused a leader transfer.
+    pub(super) last_stall_transfer: Mutex<Option<Instant>>,
+    /// The last field, for the sake of [`Handles::fail_stop`].
+    handles: Handles,
+}
+
+/// A member's access to raft, whether threads or the simulation step it.
+pub(crate) struct RaftHandles {
+    pub(crate) proposer: Proposer<Waiter>,
+    pub(crate) reads: Reads,
+    pub(crate) status: replication::Status,
+    /// The monitor in the options of the log.
+    pub(crate) log_writes: wal::SyncMonitor,
+}
+
+impl RaftHandles {
+    pub(crate) fn of(driver: &Driver<Applier>, log_writes: wal::SyncMonitor) -> RaftHandles {
+        RaftHandles {
+            proposer: driver.proposer().clone(),
+            reads: driver.reads().clone(),
+            status: driver.status().clone(),
+            log_writes,
+        }
+    }
+}
+
+impl Deref for Member {
+    type Target = Handles;
+
+    #[inline]
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
+}
+
+impl Member {
+    pub(crate) fn new(
+        handles: Handles,
+        raft: RaftHandles,
+        hub: Arc<Hub>,
+        inbox: &LoopInbox,
+        limits: RequestLimits,
+        environment: Box<dyn Environment>,
+    ) -> Member {
+        Member {
+            limits,
+            ids: RequestIds::new(handles.member_id, environment.unix_time()),
+            proposer: raft.proposer,
+            reads: raft.reads,
+            status: raft.status,
+            log_disk: LogDisk::new(raft.log_writes, Arc::clone(&handles.clock)),
+            hub,
+            environment,
+            tasks: TaskQueue::new(),
+            continuations: Continuations::new(inbox),
+            read_threads: ReadThreads::default(),
+            space: usage::SpaceWorker::default(),
+            snapshots: SnapshotSlots::default(),
+            // No member forwards to a follower, so a follower has these descriptors to spare.
+            forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
+            availability: Availability::default(),
+            health: HealthHistory::default(),
+            last_stall_transfer: Mutex::default(),
+            handles,
+        }
+    }
+
+    pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.cluster_id,
+            member_id: self.member_id,
+            revision,
+            raft_term: self.status.term(),
+        }
+    }
+
+    pub(crate) fn header_now(&self) -> ResponseHeader {
+        self.header(self.reader.view().revision())
+    }
+
+    /// Converts a failure to the client's error. Corrupt storage stops the member.
+    pub(crate) fn status_of(&self, failure: Failure) -> Status {
+        match failure {
+            Failure::Rejected(status) => status,
+            Failure::Storage(error) => {
+                (self.fail_stop)(&error);
+                corruption_status(&error)
+            }
+        }
+    }
+
+    /// Ends the threads that were started on demand. Call it after the event loops have stopped.
+    pub(crate) fn join_threads(&self) {
+        self.join_read_threads();
+        self.space.join();
+        self.authorizer.passwords.join_threads();
+    }
+
+    /// The timeout of a call that waits for the log or for other members.
+    pub(crate) fn request_timeout(&self) -> Timeout {
+        Timeout { limit: self.limits.request_timeout, late: grpc::TIMEOUT }
+    }
+}
