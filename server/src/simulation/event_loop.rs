@@ -15,8 +15,8 @@ use front::testing::FakeStreamClient;
 
 use super::rpc_checks::SentRpc;
 use super::world::World;
+use crate::Member;
 use crate::config::HttpOptions;
-use crate::member::Member;
 use crate::services::Router;
 
 /// What a client sees if its member is down, or is killed before it responds.
@@ -126,7 +126,7 @@ fn with_proposal_ids<T>(member: &Member, work: impl FnOnce() -> T) -> (T, Range<
 }
 
 fn router(member: &Arc<Member>) -> Router {
-    Router::new(Arc::clone(member), HttpOptions::default())
+    Router::for_member(Arc::clone(member), HttpOptions::default())
 }
 
 impl World {

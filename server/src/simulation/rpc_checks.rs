@@ -8,12 +8,12 @@ use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
 use bytes::Bytes;
 use front::grpc::Method;
 use prost::Message;
+use state::kv::{Operation, Proposal};
 
 use super::model::{Change, Model};
 use super::oracle::Oracle;
 use super::plan::Millis;
 use super::request::{ROOT, Request};
-use crate::kv::{Operation, Proposal};
 
 /// What a client's entry must do.
 #[derive(Clone, Debug)]

@@ -42,7 +42,10 @@ async fn a_forwarded_promotion_carries_the_token_to_the_leader() -> Result<()> {
     _ = final_outcome(async || client.auth().user_grant_role(grant.clone()).await).await?;
     _ = final_outcome(async || client.auth().auth_enable(AuthEnableRequest {}).await).await?;
     let root = eventually("a login", async || client.login("root", "secret").await).await?;
-    expect_error("member not found", async || root.cluster().member_promote(MemberPromoteRequest { id: 7 }).await).await
+    expect_error("member not found", async || {
+        root.cluster().member_promote(MemberPromoteRequest { id: 7 }).await
+    })
+    .await
 }
 
 mod timed {
