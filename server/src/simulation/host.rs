@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use replication::{Bootstrap, Status};
+use state::lease::Clock;
 
 use super::database::DATABASE;
 use super::disk_faults::Disk;
@@ -15,7 +16,6 @@ use super::plan::{ELECTION, Fault, Kind, Millis, TICK};
 use super::process::Process;
 use super::stages::Schedule;
 use super::world::{Event, World};
-use crate::lease::Clock;
 use crate::metrics::Metrics;
 use crate::version::ETCD_VERSION;
 
@@ -213,6 +213,7 @@ impl World {
 
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
         self.interrupt_writes(id);
+        self.close_connections(id);
         let host = self.hosts.get_mut(&id).unwrap();
         host.schedules.iter_mut().for_each(|schedule| schedule.busy_until = 0);
         host.disk.crash(&mut self.rng);

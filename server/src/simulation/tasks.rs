@@ -1,8 +1,8 @@
 //! Runs a member's production tasks in simulated time, and carries their HTTP requests to its peers.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -10,16 +10,23 @@ use api::membershippb::Attributes;
 use front::http::{HttpRequest, HttpResponse};
 use peers::{HttpHandler as _, Request, Response};
 use rand::RngExt as _;
+use state::lease::Clock;
+use tokio::runtime::{self, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use super::plan::Settings;
 use super::process::Port;
 use super::world::{Event, World};
+use crate::Member;
 use crate::config::AutoCompaction;
-use crate::lease::Clock;
-use crate::member::{BoxFuture, Environment, Member};
+use crate::member::{BoxFuture, Environment};
 use crate::services::PeerHttpHandler;
 use crate::tasks::{LocalTasks, run_cluster_tasks};
+
+/// The context for code that uses tokio's timers instead of the member's `Environment`. Nothing drives this runtime, so
+/// those timers never expire, and real time cannot change a run.
+static STOPPED_RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| runtime::Builder::new_current_thread().enable_time().build().unwrap());
 
 /// A request or a response on its way between two members.
 pub(super) struct PeerCall<T> {
@@ -30,12 +37,18 @@ pub(super) struct PeerCall<T> {
 
 pub(super) struct SimulatedEnvironment {
     pub(super) clock: Clock,
+    /// The time of `clock` that counts as 1970.
+    pub(super) epoch: Instant,
     pub(super) port: Port,
 }
 
 impl Environment for SimulatedEnvironment {
     fn now(&self) -> Instant {
         (self.clock)()
+    }
+
+    fn unix_time(&self) -> Duration {
+        self.now() - self.epoch
     }
 
     /// Needs no waker, because each tick polls all tasks.
@@ -90,7 +103,7 @@ impl Tasks {
                 now,
             ),
             next_step: now,
-            spawned: member.peering.take_tasks(),
+            spawned: member.tasks.take_receiver(),
             running: vec![Box::pin(async move { run_cluster_tasks(&own, attributes).await })],
             woken: Arc::new(Woken(AtomicBool::new(true))),
         }
@@ -111,6 +124,7 @@ impl Tasks {
             self.next_step = now + self.local.step(member, now);
         }
         while self.woken.0.swap(false, Ordering::Relaxed) {
+            let _timers = STOPPED_RUNTIME.enter();
             let waker = Waker::from(Arc::clone(&self.woken));
             let context = &mut Context::from_waker(&waker);
             while let Poll::Ready(Some(task)) = self.spawned.poll_recv(context) {
@@ -142,9 +156,10 @@ fn from_http(response: HttpResponse) -> Response {
     head.body(response.body).unwrap().into()
 }
 
-fn falsify_hash(response: &mut Response) {
+fn falsify_hash(response: &mut Response, only_at: Option<i64>) {
     if let Ok(mut body) = serde_json::from_slice::<serde_json::Value>(&response.body)
         && let Some(hash) = body["hash"].as_u64()
+        && only_at.is_none_or(|revision| body["hash_revision"] == revision)
     {
         body["hash"] = (hash ^ 1).into();
         response.body = body.to_string().into();
@@ -167,13 +182,20 @@ impl World {
         }
     }
 
+    /// Sends a request to a member's peer endpoints, over a link that no partition cuts.
+    pub(super) fn request_as_peer(&mut self, to: u64, contents: Request) -> oneshot::Receiver<Response> {
+        let (reply, response) = oneshot::channel();
+        self.deliver_request(to, PeerCall { to, contents, reply });
+        response
+    }
+
     pub(super) fn deliver_request(&mut self, from: u64, call: PeerCall<Request>) {
         let to = self.listener_at(call.to);
         let process = self.hosts.get(&to).and_then(|host| host.process.as_ref());
         let Some(process) = process.filter(|_| !self.is_cut(from, to)) else { return };
-        let (page, port) =
-            (PeerHttpHandler::new(&process.member).page(to_http(call.contents)), process.shared.port.clone());
-        process.member.peering.spawn(async move {
+        let page = PeerHttpHandler::for_member(&process.member).page(to_http(call.contents));
+        let port = process.shared.port.clone();
+        process.member.tasks.spawn(async move {
             let contents = from_http(page.await);
             port.outbox().responses.push(PeerCall { to: from, contents, reply: call.reply });
         });
@@ -182,7 +204,7 @@ impl World {
 
     pub(super) fn deliver_response(&mut self, from: u64, mut call: PeerCall<Response>) {
         if self.oracle.diverged == Some(from) {
-            falsify_hash(&mut call.contents);
+            falsify_hash(&mut call.contents, self.oracle.diverged_revision);
         }
         if !self.is_cut(from, call.to) && call.reply.send(call.contents).is_ok() {
             self.wake(call.to);

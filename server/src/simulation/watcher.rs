@@ -2,30 +2,24 @@
 //! was compacted. No progress notification may be ahead of the events.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use api::mvccpb::Event;
 use bytes::Bytes;
-use engine::Reader;
-use front::loops::{LoopId, Loops};
+use front::loops::LoopId;
 use front::testing::FakeStreamClient;
 use prost::Message as _;
+use state::lease::Clock;
 
 use super::model::{Change, Model};
 use super::request::{KEYS, Key};
-use crate::apply::EventSink;
-use crate::lease::Clock;
-use crate::member::HubSink;
-use crate::watch::{Hub, WatchOptions, WatchStream};
+use crate::watch::{Hub, WatchStream};
 
 pub(super) struct Watcher {
     stream: Option<(WatchStream, FakeStreamClient)>,
-    pub(super) hub: Arc<Hub>,
+    hub: Arc<Hub>,
     clock: Clock,
     first_key: Key,
     filter: Option<FilterType>,
@@ -36,16 +30,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(reader: Reader, clock: Clock) -> Watcher {
-        let loops = Loops::prepare(1);
-        let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
-        let options = WatchOptions { progress_interval: Duration::from_secs(1), fragment_bytes: 1 << 20 };
-        let hub = Arc::new(Hub::new(reader, loops.inbox(), header, options));
+    pub(super) fn new(hub: Arc<Hub>, clock: Clock) -> Watcher {
         Watcher { stream: None, hub, clock, first_key: 0, filter: None, next: 0, is_stalled: false }
-    }
-
-    pub(super) fn sink(&self) -> Box<dyn EventSink> {
-        Box::new(HubSink(Arc::clone(&self.hub)))
     }
 
     /// The key range and the filter vary with the revision.
@@ -83,7 +69,7 @@ impl Watcher {
     fn wanted_at(&self, revision: i64, model: &Model) -> Vec<Change> {
         let is_wanted = |(key, value): &&Change| {
             let hidden_by = if value.is_some() { FilterType::Noput } else { FilterType::Nodelete };
-            *key >= self.first_key && self.filter != Some(hidden_by)
+            key[0] >= self.first_key && self.filter != Some(hidden_by)
         };
         model.changes_at(revision).iter().filter(is_wanted).cloned().collect()
     }
@@ -148,7 +134,7 @@ impl Watcher {
 fn check_prev_kv(event: &Event, model: &Model) {
     let (revision, (key, value)) = (revision_of(event), change_of(event));
     let (reported, before) =
-        (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(key, revision - 1));
+        (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(&key, revision - 1));
     assert!(
         reported == before || (reported.is_none() && revision <= model.compacted),
         "the past of {event:?}"
@@ -163,5 +149,5 @@ fn revision_of(event: &Event) -> i64 {
 
 fn change_of(event: &Event) -> Change {
     let kv = event.kv.as_ref().unwrap();
-    (kv.key[0], (event.r#type == 0).then(|| kv.value.clone()))
+    (kv.key.clone(), (event.r#type == 0).then(|| kv.value.clone()))
 }
