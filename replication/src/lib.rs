@@ -13,6 +13,7 @@
 //! | topic | where |
 //! |---|---|
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
+//! | what holds after every step | `raft_core/invariants.rs` |
 //! | proposals | `queue/`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
 //! | forwarding to the leader | `raft_core/forward.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
@@ -72,7 +73,12 @@ mod state_machine;
 mod status;
 mod stepper;
 mod storage;
+#[cfg(not(test))]
+mod sync;
 mod transport;
+
+#[cfg(test)]
+use driver::tests::scheduler as sync;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use consistency::{LogRange, check_entry};

@@ -223,15 +223,15 @@ impl Node {
     }
 
     /// Whether this member should campaign without waiting: it is the only voter and has applied all committed entries.
-    pub fn could_campaign_alone(&self) -> bool {
+    pub fn can_campaign_as_sole_voter(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let caught_up = log.applied == log.committed && log.persisted == log.last_index();
         caught_up && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
     }
 
-    /// Campaigns if `could_campaign_alone`.
-    pub fn campaign_if_alone(&mut self) {
-        if self.could_campaign_alone() {
+    /// Campaigns if `can_campaign_as_sole_voter`.
+    pub fn campaign_if_sole_voter(&mut self) {
+        if self.can_campaign_as_sole_voter() {
             let campaigned = self.raw.campaign();
             debug_assert!(campaigned.is_ok(), "raft accepts every local message");
             self.after_input();
@@ -330,7 +330,7 @@ impl Node {
     }
 
     /// Whether this is a single-member cluster, without learners.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_only_member(&self) -> bool {
         self.is_sole_voter() && self.membership.learners.is_empty()
     }
 

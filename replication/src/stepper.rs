@@ -85,7 +85,7 @@ impl<S: ReplicatedState> Stepper<S> {
         Ok(self.step_raft()? || !self.is_idle() || self.core.has_apply_job())
     }
 
-    /// Steps raft alone, with the queued inputs and the results of the other stages. Returns whether it has more to do
+    /// Steps only raft, with the queued inputs and the results of the other stages. Returns whether it has more to do
     /// without them.
     pub fn step_raft(&mut self) -> Result<bool, Error> {
         self.step_core(false)

@@ -3,12 +3,13 @@
 //! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
 
 mod pool;
+#[cfg(test)]
+pub(crate) mod tests;
 mod ticker;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use self::pool::{Pool, WORKERS};
 use self::ticker::Ticker;
@@ -21,7 +22,11 @@ use crate::startup::{Log, LogOpener};
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
 use crate::stepper::Stepper;
+use crate::sync::{self, JoinHandle};
 use crate::transport::Transport;
+
+/// With fewer cores, a handoff to another thread costs more than it gains.
+const SPARE_CORES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
@@ -64,21 +69,29 @@ pub fn start_with<S: ReplicatedState>(
     state: S,
     transport: Box<dyn Transport<S::View>>,
 ) -> Result<Driver<S>, Error> {
-    let Stepper { core, proposer, reads, peers, status, .. } = Stepper::new(&config, log, state, transport)?;
-    let stop = Arc::<OnceLock<Stop>>::default();
-    let (timer_stop, timer_status) = (Arc::clone(&stop), status.clone());
-    let thread = spawn("replication".to_owned(), move || {
-        let pool = Arc::new(Pool::new(core));
-        let mut timer = Timer { pool, workers: Vec::new(), stop: timer_stop, status: timer_status };
-        if let Err(error) = timer.start_workers() {
-            timer.pool.halt(&mut timer.pool.lock(), error);
-        }
-        timer.run(config.tick, &config.fail_stop)
-    })?;
-    Ok(Driver { proposer, reads, peers, status, stop, thread: Some(thread) })
+    let mut stepper = Stepper::new(&config, log, state, transport)?;
+    stepper.core.shares_thread = std::thread::available_parallelism().map_or(1, usize::from) < SPARE_CORES;
+    stepper.core.storage.set_write_depth(wal::WriteDepth::Adaptive);
+    Driver::spawn(config, stepper)
 }
 
 impl<S: ReplicatedState> Driver<S> {
+    fn spawn(config: Config, stepper: Stepper<S>) -> Result<Driver<S>, Error> {
+        let Stepper { core, proposer, reads, peers, status, .. } = stepper;
+        let stop = Arc::<OnceLock<Stop>>::default();
+        let timer_stop = Arc::clone(&stop);
+        let thread = spawn("replication".to_owned(), move || {
+            let status = core.status.clone();
+            let pool = Arc::new(Pool::new(core));
+            let mut timer = Timer { pool, workers: Vec::new(), stop: timer_stop, status };
+            if let Err(error) = timer.start_workers() {
+                timer.pool.halt(&mut timer.pool.lock(), error);
+            }
+            timer.run(config.tick, &config.fail_stop)
+        })?;
+        Ok(Driver { proposer, reads, peers, status, stop, thread: Some(thread) })
+    }
+
     /// The handle for submitting proposals.
     pub fn proposer(&self) -> &Proposer<S::Ticket> {
         &self.proposer
@@ -152,7 +165,7 @@ impl<S: ReplicatedState> Timer<S> {
             tracing::error!(%error, "storage failed; this member stops");
             // A write may hang forever, so wait only for the state machine.
             while !matches!(error, Error::DriverEnded) && !report_failure(&pool, error) {
-                thread::park_timeout(tick);
+                sync::park_timeout(tick);
             }
             fail_stop(error);
         }
@@ -175,7 +188,7 @@ impl<S: ReplicatedState> Timer<S> {
             let mut slot = pool.lock();
             slot.is_halted |= stop == Some(Stop::Immediate);
             slot.core.iter_mut().for_each(|core| core.is_stopping = stop.is_some());
-            pool.step(&mut slot, clock.poll(Instant::now(), &self.status));
+            pool.step(&mut slot, clock.poll(sync::now(), &self.status));
             if slot.is_halted {
                 return slot.failure.take().map_or(Ok(()), Err);
             }
@@ -186,7 +199,7 @@ impl<S: ReplicatedState> Timer<S> {
             }
             pool.leave(slot, false);
             let wakes = pool.queue.arm_timer(clock.due - pool.started);
-            thread::park_timeout(wakes.saturating_sub(pool.started.elapsed()));
+            sync::park_timeout(wakes.saturating_sub(pool.elapsed()));
         }
     }
 
@@ -221,6 +234,6 @@ fn spawn<R: Send + 'static>(
     name: String,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> Result<JoinHandle<R>, Error> {
-    let thread = thread::Builder::new().name(name).spawn(run);
+    let thread = sync::spawn(name, run);
     thread.map_err(|error| Error::Config(format!("cannot start a thread of the driver: {error}")))
 }

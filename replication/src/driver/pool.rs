@@ -3,10 +3,16 @@
 //! No thread owns raft. A worker locks it, steps it, takes a job, and runs the job after it has unlocked. Inputs that
 //! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
 //! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
+//!
+//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It runs jobs in the same way, but
+//! chooses them differently: the library's caller takes any job until its proposal is published, and an event loop takes
+//! only the write and the apply of one small proposal.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, Thread};
+use std::sync::{Arc, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
+
+use mutants::fault;
 
 use crate::apply_stage::ApplyStage;
 use crate::error::Error;
@@ -15,11 +21,10 @@ use crate::queue::{Hold, InlineRunner, Inputs, Queue};
 use crate::raft_core::RaftCore;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::storage::job::LogWrite;
+use crate::sync::{self, Mutex, MutexGuard, Thread};
 
 /// One for each write in flight, one for apply, and one that is always free for raft.
 pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 2;
-/// With fewer cores, a hand-over to another thread costs more than it gains.
-const SPARE_CORES: usize = 4;
 /// Work that no caller waits for may wait for a write of this duration.
 const SHORT_WRITE: Duration = Duration::from_micros(500);
 
@@ -91,20 +96,32 @@ impl<S: ReplicatedState> Slot<S> {
         let request = core.request();
         let has_job =
             core.storage.has_job() || core.can_install() || (!postpones_apply && core.has_apply_job());
+        fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
 }
 
 impl<S: ReplicatedState> Pool<S> {
     /// Call it on the driver's thread.
-    pub(super) fn new(mut core: RaftCore<S>) -> Pool<S> {
-        core.shares_thread = thread::available_parallelism().map_or(1, usize::from) < SPARE_CORES;
-        core.storage.set_write_depth(wal::WriteDepth::Adaptive);
-        let (queue, is_detached) = (Arc::clone(&core.queue), core.state.is_detached());
-        let taken = Inputs::default();
-        let slot =
-            Slot { core: Some(core), taken, is_halted: false, failure: None, is_apply_postponed: false };
-        Pool { slot: Mutex::new(slot), queue, started: Instant::now(), timer: thread::current(), is_detached }
+    pub(super) fn new(core: RaftCore<S>) -> Pool<S> {
+        Pool {
+            queue: Arc::clone(&core.queue),
+            started: sync::now(),
+            timer: sync::current(),
+            is_detached: core.state.is_detached(),
+            slot: Mutex::new(Slot {
+                core: Some(core),
+                taken: Inputs::default(),
+                is_halted: false,
+                failure: None,
+                is_apply_postponed: false,
+            }),
+        }
+    }
+
+    /// The time since the start.
+    pub(super) fn elapsed(&self) -> Duration {
+        sync::now() - self.started
     }
 
     /// After a panic the member is halted, and the core is only dropped.
@@ -139,7 +156,8 @@ impl<S: ReplicatedState> Pool<S> {
     pub(super) fn step(&self, slot: &mut Slot<S>, ticked: bool) {
         self.with_core(slot, |core, taken| {
             self.queue.take(taken);
-            core.step(taken, self.started.elapsed(), ticked)
+            fault!(DriverFault::ReversesBatches, taken.proposals.make_contiguous().reverse());
+            core.step(taken, self.elapsed(), ticked)
         });
     }
 
@@ -147,23 +165,24 @@ impl<S: ReplicatedState> Pool<S> {
     pub(super) fn leave(&self, slot: MutexGuard<'_, Slot<S>>, postpones_apply: bool) {
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
+        fault!(DriverFault::SkipsWakeup, return);
         wakeup.send();
     }
 
-    /// Runs the jobs outside the lock, and returns with the lock and their results.
+    /// Runs the jobs outside the lock, steps raft with their results, and returns with the lock.
     fn run<'p>(&'p self, mut slot: MutexGuard<'p, Slot<S>>, mut jobs: Jobs<S>) -> MutexGuard<'p, Slot<S>> {
         if !self.is_detached {
             jobs.apply();
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
-            if jobs.is_empty() {
-                return slot;
-            }
         }
-        self.leave(slot, jobs.postpones_apply);
-        jobs.run();
-        self.queue.enter();
-        let mut slot = self.lock();
-        self.complete(&mut slot, jobs);
+        if !jobs.is_empty() {
+            self.leave(slot, jobs.postpones_apply);
+            jobs.run();
+            self.queue.enter();
+            slot = self.lock();
+            self.complete(&mut slot, jobs);
+        }
+        self.step(&mut slot, false);
         slot
     }
 
@@ -173,8 +192,10 @@ impl<S: ReplicatedState> Pool<S> {
             write.map_or(Ok(()), |write| core.complete_write(write))
         });
         let Some(core) = &mut slot.core else { return };
+        fault!(DriverFault::LosesStateMachine, apply = None);
         // A halted member still returns its state machine.
         apply.into_iter().for_each(|stage| core.state.put_back(stage));
+        fault!(DriverFault::SkipsTimerWakeup, return);
         if slot.is_halted || core.is_stopping {
             self.timer.unpark();
         }
@@ -184,17 +205,18 @@ impl<S: ReplicatedState> Pool<S> {
     pub(super) fn work(&self, worker: usize) {
         let _guard = HaltOnPanic(self);
         self.queue.enter();
-        let mut slot = self.lock();
         loop {
+            let mut slot = self.lock();
             self.step(&mut slot, false);
-            let mut is_postponed = slot.is_apply_postponed;
-            let Some(jobs) = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed)) else {
-                return;
-            };
-            slot.is_apply_postponed = is_postponed;
-            if !jobs.is_empty() {
+            loop {
+                let mut is_postponed = slot.is_apply_postponed;
+                let jobs = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed));
+                let Some(jobs) = jobs else { return };
+                slot.is_apply_postponed = is_postponed;
+                if jobs.is_empty() {
+                    break;
+                }
                 slot = self.run(slot, jobs);
-                continue;
             }
             if slot.core.as_ref().is_some_and(|core| core.is_stopping) {
                 self.timer.unpark();
@@ -208,7 +230,6 @@ impl<S: ReplicatedState> Pool<S> {
                     return;
                 }
             }
-            slot = self.lock();
         }
     }
 
@@ -216,6 +237,7 @@ impl<S: ReplicatedState> Pool<S> {
     fn try_lock(&self) -> Option<MutexGuard<'_, Slot<S>>> {
         let slot = self.slot.try_lock().ok();
         if slot.is_none() {
+            fault!(DriverFault::CallerStaysActive, return None);
             self.queue.leave(None).send();
         }
         slot
@@ -235,7 +257,7 @@ fn take_jobs<S: ReplicatedState>(core: &mut RaftCore<S>, is_postponed: &mut bool
     let Some(demand) = core.apply_demand().filter(|demand| demand.is_short) else {
         return Ok(Jobs::new(Some(write), None));
     };
-    if core.shares_thread && core.is_alone() && write.start() {
+    if core.shares_thread && core.is_only_member() && write.start() {
         return Ok(Jobs::new(Some(write), core.take_apply(None)?));
     }
     let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);
@@ -255,20 +277,17 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         // A destructor may propose while its thread unwinds.
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };
-        let mut last_index = None;
-        loop {
-            Pool::step(self, &mut slot, false);
-            let jobs = self.with_core(&mut slot, |core, _| {
-                let is_published =
-                    core.status.applied() >= *last_index.get_or_insert(core.status.last_index());
-                // Apply is never postponed, because this thread may leave after the write.
-                if is_published { Ok(Jobs::new(None, None)) } else { take_jobs(core, &mut true) }
-            });
-            match jobs.filter(|jobs| !jobs.is_empty()) {
-                Some(jobs) => slot = self.run(slot, jobs),
-                None => return self.leave(slot, false),
-            }
+        Pool::step(self, &mut slot, false);
+        let last_index = slot.core.as_ref().map_or(0, |core| core.status.last_index());
+        let next_jobs = |core: &mut RaftCore<S>, _: &mut _| {
+            // Apply is never postponed, because this thread may leave after the write.
+            (core.status.applied() < last_index).then(|| take_jobs(core, &mut true)).transpose()
+        };
+        while let Some(jobs) = self.with_core(&mut slot, next_jobs).flatten().filter(|jobs| !jobs.is_empty())
+        {
+            slot = self.run(slot, jobs);
         }
+        self.leave(slot, false);
     }
 
     fn complete_proposal(&self) -> bool {
@@ -277,28 +296,26 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
             self.queue.take(taken);
             let is_allowed =
                 taken.single_small_proposal().is_some_and(|bytes| core.can_complete_inline(bytes));
-            core.step(taken, self.started.elapsed(), false)?;
-            let write = if is_allowed { core.take_write()? } else { None };
-            core.is_apply_reserved |= write.is_some();
-            Ok(write)
+            core.step(taken, self.elapsed(), false)?;
+            if is_allowed { core.take_write() } else { Ok(None) }
         });
         let Some(write) = write.flatten() else {
             self.leave(slot, false);
             return false;
         };
         let index = write.last_index.unwrap_or_default();
-        slot = self.run(slot, Jobs::new(Some(write), None));
-        Pool::step(self, &mut slot, false);
-        let apply = self.with_core(&mut slot, |core, _| {
-            core.is_apply_reserved = false;
-            core.status.record_inline_iteration();
-            core.take_apply(Some(index))
+        slot = self.run(slot, Jobs { write: Some(write), apply: None, postpones_apply: true });
+        // If a worker has taken the stage meanwhile, for maintenance, it also applies the entry.
+        let stage = self.with_core(&mut slot, |core, _| core.take_apply(Some(index))).flatten();
+        slot = self.run(slot, Jobs::new(None, stage));
+        let is_complete = self.with_core(&mut slot, |core, _| {
+            let is_published = index > 0 && core.status.applied() >= index;
+            if is_published {
+                core.status.record_inline_iteration();
+            }
+            Ok(is_published)
         });
-        if let Some(stage) = apply.flatten() {
-            slot = self.run(slot, Jobs::new(None, Some(stage)));
-            Pool::step(self, &mut slot, false);
-        }
         self.leave(slot, false);
-        true
+        is_complete == Some(true)
     }
 }

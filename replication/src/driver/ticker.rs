@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::node::logger;
 use crate::status::Status;
+use crate::sync;
 
 /// Schedules ticks. Missed ones are skipped, or a stalled member would see a false election timeout.
 pub(super) struct Ticker {
@@ -13,7 +14,7 @@ pub(super) struct Ticker {
 
 impl Ticker {
     pub(super) fn new(interval: Duration) -> Ticker {
-        Ticker { interval, due: Instant::now() + interval }
+        Ticker { interval, due: sync::now() + interval }
     }
 
     /// Whether a tick is due. Returns at most one tick per call.

@@ -129,7 +129,7 @@ impl Node {
         let is_idle = self.check_idle();
         let bytes =
             if is_idle && !self.has_entries_for_peer() { limits.idle_bytes() } else { limits.catch_up_bytes };
-        let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
+        let entries = if self.is_only_member() { 0 } else { limits.catch_up_entries };
         let indexes = self.followers.iter().filter_map(|(id, follower)| self.retention_index(*id, follower));
         let slowest = indexes.fold(applied, u64::min);
         if !self.awaits_first_responses() {

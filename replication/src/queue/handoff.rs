@@ -7,14 +7,13 @@
 //!
 //! Raft can ask for some inputs to be *held*: they wake no thread, because another step follows soon and takes them as
 //! one batch. If that step is not certain, the hold has a deadline, which the timer thread keeps.
-//!
-//! This file uses only the primitives in `sync`, so that `tests/replication/interleavings.rs` can compile it against a
-//! test scheduler.
 
 use std::mem;
 use std::time::Duration;
 
-use super::sync::{Mutex, MutexGuard, Thread, current, park};
+use mutants::fault;
+
+use crate::sync::{Mutex, MutexGuard, Thread, current, park};
 
 pub(crate) trait Input: Default {
     /// Which inputs are held.
@@ -85,6 +84,7 @@ impl<G: Input, C> Shared<G, C> {
 
     /// Makes sure that the next step takes place in time. If no worker is idle, one is about to enter.
     fn schedule(&mut self) -> Wakeup {
+        fault!(DriverFault::MissesDeadline, self.timer = None);
         Wakeup(match self.due() {
             _ if self.active > 0 => None,
             Due::Now => self.idle.pop().map(|(_, thread)| thread).inspect(|_| self.active += 1),

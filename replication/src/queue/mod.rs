@@ -6,7 +6,6 @@
 pub(crate) mod handoff;
 pub(crate) mod peer_inbox;
 pub(crate) mod proposer;
-mod sync;
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -138,7 +137,7 @@ impl From<SpaceEffect> for Admission {
 pub(crate) trait InlineRunner: Send + Sync {
     /// Steps raft once, and runs no job.
     fn step(&self);
-    /// Writes and applies the only proposal if the member is idle and alone, and returns whether it did.
+    /// Writes and applies the only proposal if the member is idle and has no peers. Returns whether it did.
     fn complete_proposal(&self) -> bool;
     /// Runs jobs like a worker, until the queued proposals are published or other threads have all their jobs.
     fn work_until_published(&self);

@@ -33,7 +33,7 @@ pub(super) struct ApplyQueue<T> {
     pub(super) needs_publish: bool,
     pub(super) needs_maintenance: bool,
     /// What the running batch publishes.
-    publishing: Option<Position>,
+    pub(super) publishing: Option<Position>,
     /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
     /// Ticks since a batch last ended. Every tick asks for one.
@@ -123,7 +123,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let write = self.storage.only_write().filter(|write| write.bytes >= min_bytes)?;
         let first = write.entries.first()?;
         let is_next = first.index == self.apply.next_index() && first.term == self.node.term();
-        let is_allowed = self.node.is_alone() && self.node.applied_in_term() && !self.storage.is_blocked();
+        let is_allowed =
+            self.node.is_only_member() && self.node.applied_in_term() && !self.storage.is_blocked();
         let is_invisible =
             || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
         (is_next && is_allowed && is_invisible()).then_some((first.index, write.entries.len()))
@@ -139,8 +140,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Whether `take_apply` would return the stage.
     pub(crate) fn has_apply_job(&self) -> bool {
         let maintains = self.apply.needs_maintenance && !self.is_stopping && !self.is_ahead_of_commit();
-        let is_free = !self.state.is_borrowed() && !self.is_apply_reserved;
-        is_free && (maintains || self.has_apply_work() || self.early_entries().is_some())
+        !self.state.is_borrowed() && (maintains || self.has_apply_work() || self.early_entries().is_some())
     }
 
     /// `None` if `take_apply` would return nothing.
@@ -324,7 +324,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         // The member just removed may have served any entry that was committed then.
         let is_newest = self.applied.index >= self.commit_at_change;
         let is_permitted =
-            self.node.is_alone() && self.node.applied_in_term() && is_newest && !self.is_finished;
+            self.node.is_only_member() && self.node.applied_in_term() && is_newest && !self.is_finished;
         if is_permitted != self.local_reads.permitted() {
             self.local_reads.permit(is_permitted);
         }

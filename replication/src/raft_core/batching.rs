@@ -60,7 +60,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             || !self.outgoing.is_empty()
             || (self.reads.needs_request() && self.leadership.leader != 0)
             || (self.can_propose_conf_change() && !self.awaits_log)
-            || self.node.could_campaign_alone()
+            || self.node.can_campaign_as_sole_voter()
             || self.can_release_held_message()
     }
 }

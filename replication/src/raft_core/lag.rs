@@ -1,7 +1,12 @@
 //! Detects that this member cannot keep up with its leader, and rejects its callers so that they use another member.
 //!
-//! A member lags once it has taken two election timeouts to apply an entry that it knows to be committed, not counting
-//! up to ten more that long batches take. If it has no space for such an entry, it lags at once.
+//! A member lags if it has not applied an entry two election timeouts after it learned that the entry is committed. Time
+//! spent in long batches of the apply stage does not count, up to a limit of ten election timeouts. A member that has no
+//! space for a committed entry lags at once.
+//!
+//! For example, with an election timeout of 1 s, a follower learns that entry 100 is committed. If it applies only short
+//! batches and has not reached that entry 2 s later, it lags. If one large transaction takes 5 s meanwhile, it lags after
+//! about 7 s. If its apply stage hangs, it lags after 12 s.
 
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;

@@ -4,12 +4,14 @@
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
 //! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
 //! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
+//! Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
 mod cancel;
 mod deferred;
 mod forward;
+mod invariants;
 mod lag;
 mod leader_transfer;
 mod messages;
@@ -133,8 +135,6 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     last_leader_tick: u64,
     /// There are few cores, so the only voter writes and applies on one thread.
     pub(crate) shares_thread: bool,
-    /// A caller that writes its own entry will also apply it.
-    pub(crate) is_apply_reserved: bool,
     /// No further input comes, and no maintenance runs.
     pub(crate) is_stopping: bool,
     is_finished: bool,
@@ -226,7 +226,6 @@ impl<S: ReplicatedState> RaftCore<S> {
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
             shares_thread: false,
-            is_apply_reserved: false,
             is_stopping: false,
             is_finished: false,
             needs_trim: false,
@@ -265,7 +264,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.awaits_log = false;
         self.receive(&mut inputs.inbox)?;
         self.accept_requests(inputs);
-        self.node.campaign_if_alone();
+        self.node.campaign_if_sole_voter();
         self.propose(inputs);
         self.handle_ready();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
@@ -283,6 +282,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
         }
         self.status.cells().reads_pending.store(self.reads.len() as u64, Ordering::Relaxed);
+        self.assert_invariants(inputs);
         Ok(())
     }
 
@@ -335,19 +335,18 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.status.cells().applied.store(self.applied.index, Ordering::Release);
     }
 
-    pub(crate) fn is_alone(&self) -> bool {
-        self.node.is_alone()
+    pub(crate) fn is_only_member(&self) -> bool {
+        self.node.is_only_member()
     }
 
     /// Whether a caller that writes and applies one entry of this size would wait only for its own write.
     pub(crate) fn can_complete_inline(&self, bytes: usize) -> bool {
-        self.node.is_alone()
+        self.node.is_only_member()
             && self.waiting.is_empty()
             && self.changes.is_empty()
             && self.relay.bytes() == 0
             && self.storage.is_idle()
             && !self.state.is_borrowed()
-            && !self.is_apply_reserved
             && self.apply.len() == 0
             && self.space.has_space(&self.storage, bytes)
     }
@@ -355,7 +354,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Whether only an input, a deadline or maintenance can bring more work.
     pub(crate) fn is_idle(&self) -> bool {
         let is_log_idle = !self.storage.has_job() && !self.storage.has_jobs_in_flight();
-        let is_apply_idle = !self.state.is_borrowed() && !self.is_apply_reserved && !self.has_apply_work();
+        let is_apply_idle = !self.state.is_borrowed() && !self.has_apply_work();
         is_log_idle && is_apply_idle && !self.can_install() && self.request().due != Due::Now
     }
 
@@ -394,7 +393,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn update_status(&mut self) {
         let cells = self.status.cells();
         // Update once more after the last follower is gone.
-        let has_followers = self.node.is_leader() && !self.node.is_alone();
+        let has_followers = self.node.is_leader() && !self.node.is_only_member();
         if mem::replace(&mut self.had_followers, has_followers) || has_followers {
             self.status.peers_cell().splice(.., self.node.peers());
             cells.successor.store(self.node.successor().unwrap_or(0), Ordering::Release);

@@ -26,7 +26,6 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !self.storage.has_job()
             && !self.storage.has_jobs_in_flight()
             && !self.state.is_borrowed()
-            && !self.is_apply_reserved
             && !self.has_apply_work()
             && !self.node.has_ready()
     }

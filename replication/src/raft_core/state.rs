@@ -1,4 +1,8 @@
 //! The core's access to the state machine, which a worker may have borrowed.
+//!
+//! The server and the library implement `Apply::detach`, so raft goes on while they apply entries. The method is
+//! optional, and without it raft must call the state machine itself, which it cannot do while a worker has it. So such a
+//! state machine is *attached*: it runs under raft's lock, and gets only entries that are durable on this member.
 
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! 2. The driver keeps queued reads in `pending`. It starts one request at a time, for all reads queued before then.
 //! 3. The node's `tracker` runs the request. A leader confirms its leadership with one round of heartbeats and returns its
 //!    commit index. A follower sends `MsgReadIndex` to the leader, which does the same for it. Among three voters, that
-//!    follower and the leader are a quorum already, so the leader responds at once.
+//!    follower and the leader are a quorum already, so the leader responds at once. `Node::confirms_leadership` in
+//!    `node/inbound.rs` decides this, before the tracker sees the request.
 //! 4. The reads complete once that index is applied and published here.
 
 pub(crate) mod gate;

@@ -278,7 +278,7 @@ impl Cluster {
     fn take_output(&mut self, at: usize) {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return };
-        node.campaign_if_alone();
+        node.campaign_if_sole_voter();
         if let Some(mut output) = node.ready() {
             self.network.append(&mut output.send);
             member.outputs.push_back(output);

@@ -131,7 +131,7 @@ impl LogOpener {
         }
         let applied = state.last_applied();
         let mut replay = Replay::new(state);
-        let on_batch = &mut |passage| replay.on_batch(passage);
+        let on_batch = &mut |batch| replay.on_batch(batch);
         let (wal, recovered) = wal::Wal::open_streaming(
             &config.wal_dir,
             Arc::clone(&io),

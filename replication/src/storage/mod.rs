@@ -246,6 +246,12 @@ impl Storage {
         !self.is_blocked() && (is_full || self.batches.has_queued())
     }
 
+    /// Whether the started batches are the log's writes in flight. A job that has the whole log writes at most one.
+    pub(crate) fn agrees_with_wal(&self) -> bool {
+        let started = self.batches.started;
+        self.wal.as_ref().map_or(started <= 1, |wal| started == wal.writes_in_flight())
+    }
+
     /// The batch being written, if no other is.
     pub(crate) fn only_write(&self) -> Option<&Batch> {
         self.batches.only_started()

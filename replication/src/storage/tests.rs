@@ -9,8 +9,12 @@ use super::*;
 use crate::entry::{Entry, EntryKind};
 
 fn small_segments() -> wal::Options {
-    let (upkeep, fill) = (wal::Maintenance::Inline, wal::Fill::Allocate);
-    wal::Options { segment_bytes: 8192, upkeep, fill, ..wal::Options::default() }
+    wal::Options {
+        segment_bytes: 8192,
+        upkeep: wal::Maintenance::Inline,
+        fill: wal::Fill::Allocate,
+        ..wal::Options::default()
+    }
 }
 
 fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {

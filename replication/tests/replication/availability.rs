@@ -15,7 +15,8 @@ use replication::{
     RejectReason, SpaceEffect,
 };
 
-use crate::peers::{self, Member, append, entry, message, proposal};
+use crate::member::Member;
+use crate::peers::{self, append, entry, message, proposal};
 use crate::support::{self, Callers, FREES, Recorder, Response};
 
 const SEGMENT: usize = 256 << 10;

@@ -1,85 +1,101 @@
 //! A corrupt log accepts no proposals until it has restarted.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use replication::{MembershipChange, MembershipKind, ReadGate, RejectReason, SpaceEffect};
+use fake_disk::Disk;
+use replication::MessageKind::{AppendResponse, Heartbeat};
+use replication::{Error, MembershipKind, RejectReason, SpaceEffect};
 
-use crate::support::{self, Callers, Recorder, Response, proposals};
+use crate::member::Member;
+use crate::peers::{self, append, message};
+use crate::support::{self, Callers, Recorder, Response};
+
+impl Member {
+    fn report_corruption(&mut self) {
+        self.stepper.state().is_log_corrupt = true;
+        self.run_ticks(1).unwrap();
+    }
+
+    /// Reports that the state is stored, after which the log restarts.
+    fn report_checkpoint(&mut self) {
+        self.stepper.state().is_stored = true;
+        self.run_ticks(1).unwrap();
+        assert!(!self.stepper.state().is_log_corrupt, "the log has restarted");
+    }
+
+    fn add_learner(&mut self) -> Response {
+        let callers = Callers::new();
+        let change = support::change(MembershipKind::AddLearner, 7);
+        self.stepper.proposer.propose_membership(change, callers.ticket(0)).unwrap();
+        self.run_until_idle().unwrap();
+        callers.responses.try_recv().unwrap().1
+    }
+}
 
 #[test]
 fn a_single_member_rejects_proposals_and_membership_changes() {
-    let dir = tempfile::tempdir().unwrap();
-    let (state, journal) = Recorder::new();
-    let health = Arc::clone(&state.health);
-    let mut config = support::config(dir.path(), 1);
-    config.tick = Duration::from_millis(10);
-    let driver = support::start(config, state).unwrap();
-    let callers = Callers::new();
-    callers.propose(&driver, 0, "before");
-    callers.applied();
-    let changes = journal.lock().unwrap().changes.len();
-    health.report_corruption();
+    let mut member =
+        Member::open(&support::fake_disk_config(1), Arc::new(Disk::default()), Recorder::default());
+    member.put("before", SpaceEffect::Needs).unwrap();
+    member.report_corruption();
     for effect in [SpaceEffect::Needs, SpaceEffect::Frees] {
-        driver.proposer().propose(Bytes::from("during"), callers.ticket(0), effect).unwrap();
-        assert_eq!(callers.next().1, Response::Rejected(RejectReason::LogDamaged));
+        assert_eq!(member.put("during", effect), Err(RejectReason::LogDamaged));
     }
-    let change =
-        MembershipChange { id: 1, kind: MembershipKind::AddLearner, member_id: 7, context: Bytes::new() };
-    driver.proposer().propose_membership(change.clone(), callers.ticket(0)).unwrap();
-    assert_eq!(callers.next().1, Response::Rejected(RejectReason::LogDamaged));
-    assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads still work");
-    health.report_stored();
-    callers.propose(&driver, 0, "after");
-    callers.applied();
-    assert_eq!(proposals(&journal), ["before", "after"]);
-    assert_eq!(journal.lock().unwrap().changes.len(), changes);
+    assert_eq!(member.add_learner(), Response::Rejected(RejectReason::LogDamaged));
+    assert!(member.can_read_now());
 
-    // The same change now succeeds.
-    driver.proposer().propose_membership(change, callers.ticket(0)).unwrap();
-    callers.applied();
-    driver.stop().unwrap();
-    assert!(journal.lock().unwrap().failed.is_none());
+    member.report_checkpoint();
+    member.put("after", SpaceEffect::Needs).unwrap();
+    assert_eq!(member.proposals(), ["before", "after"]);
+    assert_eq!(member.stepper.state().journal.lock().unwrap().changes.len(), 1, "only the bootstrap");
+    assert!(matches!(member.add_learner(), Response::Applied(_)));
+}
+
+/// Its response has the old index, so the leader sends the entry again.
+#[test]
+fn a_follower_drops_entries_until_its_log_has_restarted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut follower =
+        Member::open(&peers::config(dir.path()), Arc::new(Disk::default()), Recorder::default());
+    let acknowledged_index = |follower: &mut Member| {
+        let [response] = follower.step_with([append(4)]).try_into().unwrap();
+        assert_eq!(response.kind, AppendResponse);
+        response.index
+    };
+    follower.step_with([message(Heartbeat)]);
+    follower.report_corruption();
+    assert_eq!(acknowledged_index(&mut follower), 3);
+    assert_eq!(follower.stepper.status.messages_dropped(), 1);
+    follower.report_checkpoint();
+    assert_eq!(acknowledged_index(&mut follower), 4);
 }
 
 /// The error names the file and offset, and the log is left unchanged. A restored copy opens and has every entry.
 #[test]
 fn a_member_killed_before_the_log_restarts_does_not_start_and_locates_the_corruption() {
-    let dir = tempfile::tempdir().unwrap();
-    let (state, _) = Recorder::new();
-    let health = Arc::clone(&state.health);
-    let mut config = support::config(dir.path(), 1);
-    config.tick = Duration::from_millis(10);
-    let driver = support::start(config, state).unwrap();
-    let callers = Callers::new();
-    for what in ["one", "two", "three"] {
-        callers.propose(&driver, 0, what);
-        callers.applied();
+    const SEGMENT: &str = "0000000000000001.wal";
+    let disk = Disk::default();
+    let open = |seed| {
+        Member::try_open(&support::fake_disk_config(seed), Arc::new(disk.clone()), Recorder::default())
+    };
+    let mut member = open(1).unwrap();
+    for data in ["one", "two", "three"] {
+        member.put(data, SpaceEffect::Needs).unwrap();
     }
-    // The scrubber reports the corruption. The test corrupts the file only after the driver has stopped writing.
-    health.report_corruption();
-    drop(driver);
-    let segment = dir.path().join("wal/0000000000000001.wal");
-    let intact = std::fs::read(&segment).unwrap();
-    let at = intact.windows(3).position(|bytes| bytes == b"two").unwrap();
-    let mut corrupted = intact.clone();
-    corrupted[at] ^= 0x10;
-    std::fs::write(&segment, &corrupted).unwrap();
+    let at = disk.bytes(SEGMENT).windows(3).position(|bytes| bytes == b"two").unwrap();
+    disk.flip_bits(SEGMENT, at, 0x10);
+    member.report_corruption();
+    drop(member);
+    let corrupted = disk.bytes(SEGMENT);
 
-    let found = support::start(support::config(dir.path(), 2), Recorder::new().0).err().unwrap();
-    let replication::Error::Wal(wal::Error::Damaged(damage)) = &found else { panic!("{found}") };
-    assert_eq!(damage.path, segment);
-    assert!(damage.offset as usize <= at && at - damage.offset as usize <= 512, "{at}: {damage}");
-    let message = found.to_string();
-    assert!(
-        message.contains(segment.to_str().unwrap()) && message.contains(&damage.offset.to_string()),
-        "{message}"
-    );
-    assert!(std::fs::read(&segment).unwrap() == corrupted, "a rejected log was changed");
+    let error = open(2).err().unwrap();
+    let Error::Wal(wal::Error::Damaged(corruption)) = &error else { panic!("{error}") };
+    assert_eq!(corruption.path, support::fake_disk_config(2).wal_dir.join(SEGMENT));
+    assert!((at.saturating_sub(512)..=at).contains(&(corruption.offset as usize)), "{at}: {corruption}");
+    let text = error.to_string();
+    assert!(text.contains(SEGMENT) && text.contains(&corruption.offset.to_string()), "{text}");
+    assert!(disk.bytes(SEGMENT) == corrupted, "a rejected log was changed");
 
-    std::fs::write(&segment, intact).unwrap();
-    let (state, journal) = Recorder::new();
-    support::start(support::config(dir.path(), 3), state).unwrap().stop().unwrap();
-    assert_eq!(proposals(&journal), ["one", "two", "three"]);
+    disk.flip_bits(SEGMENT, at, 0x10);
+    assert_eq!(open(3).unwrap().proposals(), ["one", "two", "three"]);
 }

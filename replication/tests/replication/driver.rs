@@ -1,11 +1,8 @@
 //! The driver with a real log in a temporary directory.
 
 use std::collections::HashSet;
-
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 use std::thread;
-use std::time::Instant;
 
 use bytes::Bytes;
 use replication::{Driver, Error, MembershipKind, Position, ReadGate, RejectReason, SpaceEffect};
@@ -84,58 +81,6 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
     assert_eq!(positions.len(), all.len(), "one entry per proposal");
     let wal = status.wal().unwrap();
     assert!(wal.entries > CALLERS * EACH && wal.batches < CALLERS * EACH, "entries share writes: {wal:?}");
-}
-
-#[test]
-fn a_single_caller_runs_its_proposal_inline() {
-    let dir = tempfile::tempdir().unwrap();
-    let (state, journal) = Recorder::new();
-    let driver = start(config(dir.path(), 60), state).unwrap();
-    let callers = Callers::new();
-    let (mut inline, mut count, started) = (0, 0, Instant::now());
-    // A proposal runs inline only if the driver is parked, so continue until one has.
-    while count < 300 || inline == 0 {
-        assert!(started.elapsed() < TIMEOUT, "no proposal runs inline");
-        let caller = count;
-        count += 1;
-        let ticket = callers.ticket(caller);
-        let proposal = Bytes::from(format!("proposal {caller}"));
-        driver.proposer().propose_without_wake(proposal, ticket, SpaceEffect::Needs).unwrap();
-        if driver.proposer().run_inline_or_wake(true) {
-            inline += 1;
-            assert_eq!(
-                callers.responses.try_recv().map(|(caller, _)| caller),
-                Ok(caller),
-                "the response is ready on return"
-            );
-        } else {
-            assert_eq!(callers.applied().0, caller);
-        }
-    }
-    assert_eq!(driver.status().inline_iterations(), inline);
-    assert!(!driver.proposer().run_inline_or_wake(true), "no proposal is waiting");
-    driver.stop().unwrap();
-    let expected: Vec<String> = (0..count).map(|caller| format!("proposal {caller}")).collect();
-    assert_eq!(proposals(&journal), expected);
-}
-
-#[test]
-fn a_caller_does_the_work_for_a_large_proposal() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut state, journal) = Recorder::new();
-    state.applies_early = true;
-    let driver = start(config(dir.path(), 62), state).unwrap();
-    let (callers, proposal, started) = (Callers::new(), vec![b'x'; 64 << 10], Instant::now());
-    // A worker may take over any one of them, so continue until the caller has published one itself.
-    let mut count = 0;
-    while journal.lock().unwrap().publisher != Some(thread::current().id()) {
-        assert!(started.elapsed() < TIMEOUT && count < 1000, "workers publish every proposal");
-        driver.proposer().propose_and_work(&proposal[..], callers.ticket(count), SpaceEffect::Needs).unwrap();
-        assert_eq!(callers.applied().0, count);
-        count += 1;
-    }
-    driver.stop().unwrap();
-    assert_eq!(proposals(&journal).len() as u64, count);
 }
 
 /// The response would wait for them.
@@ -469,8 +414,8 @@ fn released_entries_are_neither_replayed_nor_needed() {
         config.limits.batch_bytes = 8 << 10;
         config
     };
-    let (state, _) = Recorder::new();
-    state.releases.store(true, Ordering::Relaxed);
+    let mut state = Recorder::default();
+    state.releases = true;
     let driver = start(small(50), state).unwrap();
     let callers = Callers::new();
     for caller in 0..100 {

@@ -1,4 +1,4 @@
-//! Tests of the public API, with a real log in a temporary directory.
+//! Tests of the public API, with a real log in a temporary directory or on the fake disk.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,7 +6,7 @@ mod availability;
 mod corruption;
 mod driver;
 mod early_apply;
-mod interleavings;
+mod member;
 mod peers;
 mod replay;
 mod space;

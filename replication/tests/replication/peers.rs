@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::Bytes;
 use fake_disk::Hooked;
@@ -12,30 +11,12 @@ use replication::MessageKind::{
     Vote, VoteResponse,
 };
 use replication::{
-    Bootstrap, Config, Entry, EntryKind, InitialMember, LogOpener, Membership, MembershipKind, Message,
-    MessageKind, Position, ReadGate, Snapshot, Stepper, Transport,
+    Bootstrap, Config, Entry, EntryKind, InitialMember, Membership, MembershipKind, Message, MessageKind,
+    Position, ReadGate, Snapshot,
 };
 
-use crate::support::{self, Callers, Recorder, State};
-
-struct ChannelTransport(Sender<Message>);
-
-impl Transport<State> for ChannelTransport {
-    fn send(&mut self, messages: Vec<Message>) {
-        messages.into_iter().for_each(|message| self.0.send(message).unwrap());
-    }
-
-    fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
-        panic!("the entries that {to} lacks are kept");
-    }
-
-    fn members(&mut self, _: &[u64]) {}
-}
-
-pub(crate) struct Member {
-    pub(crate) stepper: Stepper<Recorder>,
-    pub(crate) sent: Receiver<Message>,
-}
+use crate::member::Member;
+use crate::support::{self, Callers, Recorder};
 
 pub(crate) fn config(dir: &Path) -> Config {
     let mut config = support::config(dir, 1);
@@ -70,21 +51,6 @@ fn kinds_and_indexes(messages: &[Message]) -> Vec<(MessageKind, u64)> {
 }
 
 impl Member {
-    pub(crate) fn open(config: &Config, io: Arc<dyn wal::Io>, mut state: Recorder) -> Member {
-        let log = LogOpener::begin(config, io, state.at).unwrap().replay(&mut state).unwrap();
-        let (sender, sent) = channel();
-        let mut member = Member {
-            stepper: Stepper::new(config, log, state, Box::new(ChannelTransport(sender))).unwrap(),
-            sent,
-        };
-        member.step_with([]);
-        member
-    }
-
-    pub(crate) fn start(config: &Config) -> Member {
-        Member::open(config, support::io(), Recorder::default())
-    }
-
     fn leader(config: &Config) -> Member {
         let mut member = Member::start(config);
         member.win_election();
@@ -96,13 +62,6 @@ impl Member {
         self.step_with([Message { term: 1, ..message(TimeoutNow) }]);
         self.step_with([message(VoteResponse)]);
         self.step_with([2, 3].map(|from| Message { from, index: 4, ..message(AppendResponse) }));
-    }
-
-    /// Delivers messages, and returns those that the member sends.
-    pub(crate) fn step_with(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
-        assert_eq!(self.stepper.peers.deliver(messages.into_iter().collect()), 0);
-        while self.stepper.step().unwrap() {}
-        self.sent.try_iter().collect()
     }
 }
 

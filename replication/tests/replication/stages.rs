@@ -8,7 +8,8 @@ use replication::MessageKind::{
 };
 use replication::{LogWrite, Message, MessageKind, ReadGate, RejectReason, SpaceEffect};
 
-use crate::peers::{Member, append, config, entry, message, proposal};
+use crate::member::Member;
+use crate::peers::{append, config, entry, message, proposal};
 use crate::support::{self, Callers, Response};
 
 const ELECTION_TICKS: usize = 10;

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::hash::{Hash as _, Hasher as _};
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use replication::{
@@ -17,7 +17,10 @@ use replication::{
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
 
 /// Only a failing test waits this long.
-pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// No tick comes during a test, so no timeout depends on the speed of the machine.
+pub(crate) const LONG_TICK: Duration = Duration::from_secs(3600);
 
 pub(crate) type State = Vec<(Position, Bytes)>;
 
@@ -42,51 +45,6 @@ pub(crate) struct Journal {
     pub(crate) changes: Vec<(Position, MembershipChange)>,
     pub(crate) leaderships: Vec<Leadership>,
     pub(crate) progress: Vec<Progress>,
-    /// The thread that last responded to a caller.
-    pub(crate) publisher: Option<std::thread::ThreadId>,
-    pub(crate) failed: Option<String>,
-    pub(crate) responses_after_failure: usize,
-}
-
-/// Lets a test report log corruption to a member.
-#[derive(Debug, Default)]
-pub(crate) struct LogHealth {
-    state: Mutex<HealthState>,
-    changed: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct HealthState {
-    corrupt: bool,
-    /// The state is stored up to the applied index.
-    stored: bool,
-    /// Maintenance runs since the last change. The second shows that raft has the result of the first.
-    runs: u32,
-    restarted: bool,
-}
-
-impl LogHealth {
-    fn update(&self, change: impl FnOnce(&mut HealthState)) {
-        let mut state = self.state.lock().unwrap();
-        change(&mut state);
-        state.runs = 0;
-        let waited =
-            self.changed.wait_timeout_while(state, TIMEOUT, |state| state.runs < 2 && !state.restarted);
-        assert!(!waited.unwrap().1.timed_out(), "the driver never runs maintenance");
-    }
-
-    /// Reports corruption, and waits until the driver has seen it.
-    pub(crate) fn report_corruption(&self) {
-        self.update(|state| state.corrupt = true);
-    }
-
-    /// Reports the state as stored, and waits until the log has restarted.
-    pub(crate) fn report_stored(&self) {
-        self.update(|state| state.stored = true);
-        let state = self.state.lock().unwrap();
-        let waited = self.changed.wait_timeout_while(state, TIMEOUT, |state| !state.restarted).unwrap();
-        assert!(!waited.1.timed_out(), "the log does not restart");
-    }
 }
 
 /// Prefix of proposals with immediately visible effects.
@@ -105,10 +63,12 @@ pub(crate) struct Recorder {
     pub(crate) conf_state: Vec<u8>,
     pub(crate) journal: Arc<Mutex<Journal>>,
     /// Whether applied entries may be released.
-    pub(crate) releases: Arc<AtomicBool>,
+    pub(crate) releases: bool,
     /// Whether the disk is too full to store the state.
-    pub(crate) short_of_space: Arc<AtomicBool>,
-    pub(crate) health: Arc<LogHealth>,
+    pub(crate) is_short_of_space: bool,
+    /// Until the log restarts: it is corrupt, and the state is stored up to the applied index.
+    pub(crate) is_log_corrupt: bool,
+    pub(crate) is_stored: bool,
     /// Whether proposals are applied early, except those that start with `VISIBLE`.
     pub(crate) applies_early: bool,
     pub(crate) is_memory_full: bool,
@@ -194,11 +154,7 @@ impl Apply for Recorder {
         assert_eq!(progress.applied, self.at.index);
         assert!(progress.applied <= progress.commit);
         journal.progress.push(progress);
-        if journal.failed.is_some() {
-            journal.responses_after_failure += self.waiting.len();
-        }
         for (ticket, response) in self.waiting.drain(..) {
-            journal.publisher = Some(std::thread::current().id());
             // The caller may be gone.
             let _ = ticket.response.send((ticket.caller, response));
         }
@@ -247,13 +203,13 @@ impl Snapshots for Recorder {
 
 impl Maintain for Recorder {
     fn run_maintenance(&mut self) -> Maintenance {
-        let mut state = self.health.state.lock().unwrap();
-        state.runs += 1;
-        self.health.changed.notify_all();
-        let released = self.releases.load(Ordering::Relaxed).then_some(self.at.index);
-        let release_before = if state.stored { Some(self.at.index + 1) } else { released };
-        let short_of_space = self.short_of_space.load(Ordering::Relaxed);
-        Maintenance { release_before, short_of_space, log_damaged: state.corrupt, ..Maintenance::default() }
+        let released = self.releases.then_some(self.at.index);
+        Maintenance {
+            release_before: if self.is_stored { Some(self.at.index + 1) } else { released },
+            short_of_space: self.is_short_of_space,
+            log_damaged: self.is_log_corrupt,
+            ..Maintenance::default()
+        }
     }
 
     fn log_durable(&mut self, index: u64) {
@@ -265,22 +221,36 @@ impl Maintain for Recorder {
     }
 
     fn log_restarted(&mut self) {
-        *self.health.state.lock().unwrap() = HealthState { restarted: true, ..HealthState::default() };
-        self.health.changed.notify_all();
+        self.is_log_corrupt = false;
+        self.is_stored = false;
     }
 
-    fn storage_failed(&mut self, error: &Error) {
-        self.journal.lock().unwrap().failed = Some(error.to_string());
-    }
+    fn storage_failed(&mut self, _: &Error) {}
+}
+
+fn single_member_config(wal_dir: PathBuf, seed: u64) -> Config {
+    let members = vec![InitialMember { id: IDENTITY.member_id, context: Bytes::from_static(b"me") }];
+    let mut config = Config::new(IDENTITY, Bootstrap::New(members), wal_dir, seed, Arc::new(|_| {}));
+    config.wal.fill = wal::Fill::Allocate;
+    config
 }
 
 /// A single-member cluster with its log in `dir`.
 pub(crate) fn config(dir: &Path, seed: u64) -> Config {
     fs::create_dir_all(dir.join("wal")).unwrap();
-    let members = vec![InitialMember { id: IDENTITY.member_id, context: Bytes::from_static(b"me") }];
-    let fail_stop = Arc::new(|_: &Error| {});
-    let mut config = Config::new(IDENTITY, Bootstrap::New(members), dir.join("wal"), seed, fail_stop);
-    (config.wal.segment_bytes, config.wal.fill) = (8 << 20, wal::Fill::Allocate);
+    let mut config = single_member_config(dir.join("wal"), seed);
+    config.wal.segment_bytes = 8 << 20;
+    config
+}
+
+/// A single-member cluster with small segments. The log has no thread, so its operations have a fixed order.
+pub(crate) fn fake_disk_config(seed: u64) -> Config {
+    let mut config = single_member_config("wal".into(), seed);
+    config.tick = LONG_TICK;
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.wal.segment_bytes = 256 << 10;
+    config.limits.proposal_bytes = 8 << 10;
+    config.limits.batch_bytes = 8 << 10;
     config
 }
 
@@ -289,7 +259,7 @@ pub(crate) fn io() -> Arc<dyn wal::Io> {
 }
 
 pub(crate) fn start(config: Config, state: Recorder) -> Result<Driver<Recorder>, Error> {
-    replication::start(config, io(), state, Box::new(NoPeers))
+    replication::start(Config { tick: LONG_TICK, ..config }, io(), state, Box::new(NoPeers))
 }
 
 #[track_caller]
@@ -297,7 +267,7 @@ pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) {
     let started = std::time::Instant::now();
     while !condition() {
         assert!(started.elapsed() < TIMEOUT, "timed out");
-        std::thread::sleep(std::time::Duration::from_millis(1));
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

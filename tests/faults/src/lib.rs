@@ -4,12 +4,14 @@
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
 
 mod backup;
+mod driver;
 mod engine;
 mod historical;
 mod replay;
 mod wal;
 
 pub use backup::BackupFault;
+pub use driver::DriverFault;
 pub use engine::EngineFault;
 pub use historical::{MUTANTS, Mutant};
 #[cfg(feature = "planting")]
@@ -51,7 +53,14 @@ macro_rules! fault_sets {
     };
 }
 
-fault_sets!(Historical(Mutant), Engine(EngineFault), Replay(ReplayFault), Wal(WalFault), Backup(BackupFault));
+fault_sets!(
+    Historical(Mutant),
+    Engine(EngineFault),
+    Replay(ReplayFault),
+    Wal(WalFault),
+    Backup(BackupFault),
+    Driver(DriverFault)
+);
 
 /// Whether the fault is planted in this thread. Production code uses [`fault!`] instead.
 #[inline(always)]

@@ -12,6 +12,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{PUBLISH_INTERVAL_BYTES, Replay};
 use crate::config::{Bootstrap, Config, Identity, InitialMember};
+use crate::driver::tests::scheduler;
 use crate::entry::{EntryKind, Position, to_wal};
 use crate::error::Error;
 use crate::format_v1::{BatchV1, writer};
@@ -454,9 +455,9 @@ fn start(seed: u64, end: End) -> Result<(), String> {
     let opener = LogOpener::begin(&config, io(), initial).map_err(|error| error.to_string())?;
     let opened_log = opener.replay(&mut state).map_err(|error| error.to_string())?;
     check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
-    let driver = crate::start_with(config, opened_log, state, Box::new(NoPeers));
-    let driver = driver.map_err(|error| error.to_string())?;
-    let last = driver.stop().map_err(|error| error.to_string())?.at;
+    let config = Config { tick: scheduler::TICK, ..config };
+    let start_and_stop = || crate::start_with(config, opened_log, state, Box::new(NoPeers))?.stop();
+    let last = scheduler::run(seed, start_and_stop)?.map_err(|error| error.to_string())?.at;
 
     let mut expected = calls(&log[initial.index as usize..]);
     // The new leader's empty entry.

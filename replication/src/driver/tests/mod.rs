@@ -1,0 +1,165 @@
+//! The real driver, with its pool, queue, core and log, under seeded thread schedules.
+//!
+//! Only the threads and the clock (`scheduler.rs`), the disk and the network (`cluster.rs`) and the state machine
+//! (`history.rs`) are replaced. In every run of `scenario.rs`, no wake-up is lost and nothing deadlocks, each request gets
+//! one response, each caller's proposals stay in order, and nothing is published before it is durable.
+//!
+//! A failure names its seed. `GRAVEN_SIM_FIRST` and `GRAVEN_SIM_SEEDS` select the seeds:
+//!
+//! ```text
+//! GRAVEN_SIM_SEEDS=100000 cargo test -p graven-replication --lib driver::tests::schedules -- --nocapture
+//! ```
+
+mod cluster;
+mod history;
+mod scenario;
+pub(crate) mod scheduler;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mutants::{DriverFault, Fault, Mutant, plant_fault};
+
+use self::cluster::{Caller, Cluster, Route, Setup};
+use self::scenario::{FIRST_ID, Scenario};
+use crate::simulation::check;
+
+const SINGLE_MEMBER_SEEDS: u64 = 2000;
+const THREE_MEMBER_SEEDS: u64 = 300;
+
+/// Runs the selected seeds. Returns how many runs took each rare path, unless the selection is too small to tell.
+fn explore(members: usize, default_seeds: u64) -> Option<BTreeMap<&'static str, u64>> {
+    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
+    let first = number("GRAVEN_SIM_FIRST").unwrap_or(0);
+    let count = number("GRAVEN_SIM_SEEDS").unwrap_or(default_seeds);
+    let mut runs_by_path = BTreeMap::new();
+    for seed in first..first + count {
+        let scenario = Scenario::random(seed, members);
+        match scenario.run(seed) {
+            Ok(paths) => paths.into_iter().for_each(|path| *runs_by_path.entry(path).or_default() += 1),
+            Err(why) => panic!("GRAVEN_SIM_FIRST={seed} GRAVEN_SIM_SEEDS=1: {why}\n{scenario:?}"),
+        }
+    }
+    println!("seeds {first} to {}: {runs_by_path:#?}", first + count - 1);
+    (count >= default_seeds).then_some(runs_by_path)
+}
+
+#[test]
+fn schedules_of_a_single_member() {
+    let paths = explore(1, SINGLE_MEMBER_SEEDS);
+    assert!(paths.is_none_or(|paths| paths.len() == 8), "every rare path is taken");
+}
+
+#[test]
+fn schedules_of_three_members() {
+    if let Some(paths) = explore(3, THREE_MEMBER_SEEDS) {
+        assert!(paths.contains_key("several writes are in flight") && paths.contains_key("a write fails"));
+        assert!(!paths.contains_key("an event loop completes a proposal"), "it would wait for the peers");
+        assert!(!paths.contains_key("an entry is applied early"), "another leader could replace it");
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let run = |seed| Scenario::random(seed, 1).run(seed);
+    assert!((0..50).all(|seed| run(seed) == run(seed)));
+}
+
+/// The tests above pass with the same seeds, so only the fault can cause a failure.
+#[test]
+fn planted_faults_are_found() {
+    let faults: [(Fault, usize); 9] = [
+        (DriverFault::SkipsWakeup.into(), 1),
+        (DriverFault::OverlooksJob.into(), 1),
+        (DriverFault::CallerStaysActive.into(), 1),
+        (DriverFault::MissesDeadline.into(), 3),
+        (DriverFault::SkipsTimerWakeup.into(), 1),
+        (DriverFault::LosesStateMachine.into(), 1),
+        (DriverFault::ReversesBatches.into(), 1),
+        (Mutant::AnsweredBeforeDurable.into(), 1),
+        (Mutant::LogNotSynced.into(), 3),
+    ];
+    let mut missed = Vec::new();
+    for (fault, members) in faults {
+        plant_fault(Some(fault));
+        let seeds = if members == 1 { SINGLE_MEMBER_SEEDS } else { THREE_MEMBER_SEEDS };
+        match (0..seeds).find_map(|seed| Some((seed, Scenario::random(seed, members).run(seed).err()?))) {
+            Some((seed, why)) => println!("found {fault:?} with seed {seed}: {why:.100}"),
+            None => missed.push(fault),
+        }
+    }
+    plant_fault(None);
+    assert_eq!(missed, []);
+}
+
+/// Runs `test` on an idle single member, under several schedules.
+fn with_idle_member(test: fn(&Cluster, &Caller) -> Result<(), String>) {
+    let setup = Setup {
+        members: 1,
+        write_depth: 1,
+        write_latency: Duration::ZERO,
+        has_async_writes: true,
+        shares_thread: true,
+        applies_early: true,
+        is_detached: true,
+    };
+    for seed in 0..20 {
+        let run = move || {
+            let cluster = Cluster::start(setup);
+            scheduler::wait_until_idle();
+            test(&cluster, &cluster.caller(0))
+        };
+        scheduler::run(seed, run).flatten().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+fn has_inline_response(caller: &Caller, id: u8) -> bool {
+    caller
+        .history
+        .events()
+        .responses
+        .get(&id)
+        .is_some_and(|response| response.is_inline && response.result.is_ok())
+}
+
+#[test]
+fn an_event_loop_completes_a_small_proposal_on_an_idle_member() {
+    with_idle_member(|cluster, caller| {
+        for (id, (bytes, is_inline)) in (FIRST_ID..).zip([(40, true), (5000, true), (17_000, false)]) {
+            check!(caller.propose(id, bytes, Route::EventLoop) == Ok(is_inline), "{bytes} bytes");
+            check!(has_inline_response(caller, id) == is_inline, "the response for {bytes} bytes");
+            scheduler::wait_until_idle();
+        }
+        check!(cluster.drivers[0].status().inline_iterations() == 2, "both are counted");
+        check!(!caller.proposer.run_inline_or_wake(true), "no proposal is waiting");
+        Ok(())
+    });
+}
+
+/// If the next segment is not ready, a write near the end of the current one may have to wait for it.
+#[test]
+fn an_event_loop_leaves_a_write_to_a_worker_unless_it_certainly_has_space() {
+    with_idle_member(|cluster, caller| {
+        let mut inline = Vec::new();
+        for id in FIRST_ID..FIRST_ID + 20 {
+            inline.push(caller.propose(id, 5000, Route::EventLoop) == Ok(true));
+            scheduler::wait_until_idle();
+            check!(caller.history.events().responses[&id].result.is_ok(), "proposal {id} is rejected");
+            cluster.history.disks[0].configure(|disk| disk.full = true);
+        }
+        check!(inline[0] && !inline[19] && inline.iter().rev().is_sorted(), "{inline:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_caller_of_the_library_completes_a_proposal_of_any_size_on_an_idle_member() {
+    with_idle_member(|_, caller| {
+        for (id, bytes) in (FIRST_ID..).zip([40, 5000, 17_000]) {
+            check!(caller.propose(id, bytes, Route::Library).is_ok(), "{bytes} bytes are rejected");
+            check!(has_inline_response(caller, id), "a worker has published {bytes} bytes");
+            scheduler::wait_until_idle();
+        }
+        Ok(())
+    });
+}

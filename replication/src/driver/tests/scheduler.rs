@@ -1,0 +1,129 @@
+//! Replaces `sync.rs` in unit tests: all threads are coroutines of one real thread, and a seed decides which one runs.
+//!
+//! The clock is virtual. A short timeout, such as the deadline of a batch, ends by itself. The wait for the next tick
+//! ends only when a test calls [`tick`], so a tick cannot hide a lost wake-up.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use shuttle::scheduler::{Schedule, Scheduler, Task, TaskId};
+pub(crate) use shuttle::sync::{Mutex, MutexGuard};
+pub(crate) use shuttle::thread::{JoinHandle, Thread, current, park};
+
+/// The `Config::tick` of every driver that runs here.
+pub(crate) const TICK: Duration = Duration::from_secs(3600);
+/// A longer run is a livelock.
+const MAX_SWITCHES: usize = 200_000;
+
+thread_local! {
+    static NOW: Cell<Instant> = Cell::new(Instant::now());
+    static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
+    static WAITING_FOR_IDLE: Cell<Option<TaskId>> = const { Cell::new(None) };
+}
+
+/// Runs `main` and the threads that it starts. The error describes a deadlock, a livelock or a panic.
+pub(crate) fn run<R: Send + 'static>(
+    seed: u64,
+    main: impl FnOnce() -> R + Send + 'static,
+) -> Result<R, String> {
+    WAITING_FOR_TICK.take();
+    WAITING_FOR_IDLE.take();
+    let mut config = shuttle::Config::new();
+    config.stack_size = 1 << 20;
+    config.max_steps = shuttle::MaxSteps::FailAfter(MAX_SWITCHES);
+    config.failure_persistence = shuttle::FailurePersistence::None;
+    let scheduler =
+        WeightedScheduler { random: ChaCha8Rng::seed_from_u64(seed), weights: Vec::new(), has_run: false };
+    let main = std::sync::Mutex::new(Some(main));
+    let result = Arc::new(std::sync::Mutex::new(None));
+    let shared_result = Arc::clone(&result);
+    let run_once = move || {
+        let main = main.lock().unwrap().take().expect("the scheduler has one execution");
+        let returned = main();
+        *shared_result.lock().unwrap() = Some(returned);
+    };
+    // Shuttle reports every failure as a panic.
+    catch_unwind(AssertUnwindSafe(|| shuttle::Runner::new(scheduler, config).run(run_once)))
+        .map_err(|panic| panic.downcast_ref::<String>().cloned().unwrap_or("a thread panicked".to_owned()))?;
+    Ok(result.lock().unwrap().take().expect("`main` has returned"))
+}
+
+pub(crate) fn spawn<R: Send + 'static>(
+    name: String,
+    run: impl FnOnce() -> R + Send + 'static,
+) -> io::Result<JoinHandle<R>> {
+    shuttle::thread::Builder::new().name(name).spawn(run)
+}
+
+pub(crate) fn now() -> Instant {
+    NOW.get()
+}
+
+pub(crate) fn park_timeout(timeout: Duration) {
+    if timeout < TICK / 2 {
+        return sleep(timeout);
+    }
+    WAITING_FOR_TICK.with_borrow_mut(|threads| threads.push(current()));
+    park();
+    WAITING_FOR_TICK.with_borrow_mut(|threads| threads.retain(|thread| thread.id() != current().id()));
+}
+
+/// Lets other threads run, and then advances the clock to the end of the sleep.
+pub(super) fn sleep(duration: Duration) {
+    let end = now() + duration;
+    shuttle::thread::yield_now();
+    NOW.set(end.max(now()));
+}
+
+/// Advances the clock by one tick.
+pub(super) fn tick() {
+    NOW.set(now() + TICK);
+    WAITING_FOR_TICK.take().iter().for_each(Thread::unpark);
+}
+
+/// Returns when every other thread is blocked or has ended. Only one thread may use it.
+pub(super) fn wait_until_idle() {
+    WAITING_FOR_IDLE.set(Some(shuttle::current::me()));
+    shuttle::thread::yield_now();
+    WAITING_FOR_IDLE.set(None);
+}
+
+/// Picks threads at random. Their weights differ widely and change rarely, so one thread often stalls while others get
+/// far ahead, which equal chances would almost never produce.
+struct WeightedScheduler {
+    random: ChaCha8Rng,
+    weights: Vec<u32>,
+    has_run: bool,
+}
+
+impl Scheduler for WeightedScheduler {
+    fn new_execution(&mut self) -> Option<Schedule> {
+        (!std::mem::replace(&mut self.has_run, true)).then(|| Schedule::new(0))
+    }
+
+    /// `tasks` includes the parked threads, which may wake without a reason.
+    fn next_task(&mut self, tasks: &[&Task], current: Option<TaskId>, _: bool) -> Option<TaskId> {
+        let WeightedScheduler { random, weights, .. } = self;
+        let draw_weight = |random: &mut ChaCha8Rng| 1 << random.random_range(0..8);
+        let threads = tasks.iter().map(|task| usize::from(task.id()) + 1).max()?;
+        weights.resize_with(threads.max(weights.len()), || draw_weight(random));
+        if let Some(current) = current.filter(|_| random.random_ratio(1, 16)) {
+            weights[usize::from(current)] = draw_weight(random);
+        }
+        let waiter = WAITING_FOR_IDLE.get();
+        let wakes_spuriously = random.random_ratio(1, 512);
+        let is_candidate = |task: &&&Task| (task.runnable() || wakes_spuriously) && Some(task.id()) != waiter;
+        let candidates: Vec<TaskId> = tasks.iter().filter(is_candidate).map(|task| task.id()).collect();
+        candidates.choose_weighted(random, |task| weights[usize::from(*task)]).ok().copied().or(waiter)
+    }
+
+    fn next_u64(&mut self) -> u64 {
+        self.random.random()
+    }
+}

@@ -1,0 +1,20 @@
+//! The locks, the threads and the clock of the driver and its queue.
+//!
+//! Unit tests replace this module with `driver/tests/scheduler.rs`, which runs the same code under seeded schedules.
+
+use std::io;
+pub(crate) use std::sync::{Mutex, MutexGuard};
+pub(crate) use std::thread::{JoinHandle, Thread, current, park, park_timeout};
+use std::time::Instant;
+
+pub(crate) fn spawn<R: Send + 'static>(
+    name: String,
+    run: impl FnOnce() -> R + Send + 'static,
+) -> io::Result<JoinHandle<R>> {
+    std::thread::Builder::new().name(name).spawn(run)
+}
+
+#[inline]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}

@@ -1,0 +1,21 @@
+//! Bugs that the schedules of the raft driver (`replication/src/driver/tests`) must find.
+
+/// A bug in the threads that step raft and run its jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DriverFault {
+    /// A thread unlocks raft, and does not wake the worker that it has chosen to go on.
+    SkipsWakeup,
+    /// A thread unlocks raft, and does not ask for a worker although a job is waiting.
+    OverlooksJob,
+    /// A caller that finds raft locked returns, but still counts as active.
+    CallerStaysActive,
+    /// The timer is not woken for a deadline before its next tick.
+    MissesDeadline,
+    /// The timer is not woken when a job ends on a member that stops or has failed.
+    SkipsTimerWakeup,
+    /// The state machine is dropped if its job ends after the member has halted.
+    LosesStateMachine,
+    /// A step takes the queued batches of proposals in reverse order.
+    ReversesBatches,
+}
