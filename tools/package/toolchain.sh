@@ -1,4 +1,5 @@
-# Sets up cargo for an architecture. Scripts source this file from the top of the repository, and define `fail`.
+# Installs tools, and sets up cargo for an architecture. Scripts source this file from the top of the repository, and
+# define `fail`.
 
 PROGRAMS=(graven gravenctl gravenutl graven-disk graven-bench)
 native_arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
@@ -10,6 +11,20 @@ need() { # COMMAND DEBIAN_PACKAGE...: installs the packages if the command is mi
 	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || fail "missing: $1 (on Debian: ${*:2})"
 	apt-get update -q >/dev/null
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${@:2}" >/dev/null
+}
+
+need_conda() { # PACKAGE=VERSION...: installs the packages from conda-forge, once, and puts them on the PATH
+	local package prefix
+	for package in "$@"; do
+		prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/conda/${package/=/-}")
+		if [ ! -f "$prefix.installed" ]; then
+			command -v micromamba >/dev/null || fail "missing: micromamba, which installs $package"
+			rm -rf "$prefix"
+			micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "$package" >&2
+			touch "$prefix.installed"
+		fi
+		PATH=$prefix/bin:$PATH
+	done
 }
 
 # Sets `machine` (as uname names it), `binutils` (the prefix of gcc and strip) and `built` (where profiles are built).
