@@ -1,0 +1,51 @@
+# The tests that take too long for the gate, and the check that needs the network. A job may run for six hours, so each
+# part has its own.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    name: ${{ matrix.command }}
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - .ci/deny advisories
+          - tests/campaigns storage
+          - tests/campaigns library
+          - tests/campaigns simulation
+          - tests/campaigns http2
+          - tests/campaigns compat
+          # The parts of `tests/campaigns cluster`.
+          - tests/cluster/run faults
+          - tests/cluster/run mixed
+          - tests/cluster/run migration
+          - tests/cluster/run takeover
+          - tests/cluster/run upgrade
+          - tests/cluster/run drills
+          - tests/kubernetes/run
+          - tests/release/run
+    runs-on: ubuntu-24.04
+    timeout-minutes: 355
+    container:
+      image: rust:bookworm
+      # As in gate.yml.
+      options: --privileged --init --shm-size=8g
+    env:
+      GRAVEN_CORES: 4
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The test of upgrades builds an earlier release.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+      - run: .ci/run tools
+      - run: ${{ matrix.command }}
