@@ -1,9 +1,11 @@
 //! Rules about the structure of the workspace, checked against its manifests and sources.
 
 mod crates;
+mod exports;
 mod modules;
 mod orphans;
 mod sources;
+mod test_rules;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,6 +17,10 @@ fn root() -> PathBuf {
 fn read(path: impl AsRef<Path>) -> String {
     let path = root().join(path);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+fn relative(path: &Path) -> String {
+    path.strip_prefix(root()).expect("below the root").display().to_string()
 }
 
 /// Writes a file of a made-up package.
@@ -86,6 +92,16 @@ fn production_sources(dir: &Path) -> Vec<(PathBuf, String)> {
     let is_test = |path: &Path| test_modules.iter().any(|module| path.with_extension("").starts_with(module));
     let production = sources.iter().filter(|(_, path)| !is_test(path));
     production.map(|(text, path)| (path.clone(), without_tests(text).to_owned())).collect()
+}
+
+/// The sources below a directory of the workspace, whole.
+fn with_tests(dir: &str) -> Vec<(PathBuf, String)> {
+    rust_files(&root().join(dir)).into_iter().map(|path| (path.clone(), read(path))).collect()
+}
+
+/// The sources of the product, without their tests.
+fn product() -> Vec<(PathBuf, String)> {
+    product_members().iter().flat_map(|member| production_sources(&root().join(member).join("src"))).collect()
 }
 
 /// The directory of the modules that a file declares.

@@ -1,12 +1,8 @@
 //! Things that may appear only in certain files.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use crate::{code_lines, product_members, production_sources, read, root, rust_files, words};
-
-fn relative(path: &Path) -> String {
-    path.strip_prefix(root()).expect("below the root").display().to_string()
-}
+use crate::{code_lines, product, product_members, production_sources, relative, root, with_tests, words};
 
 /// The files among `sources` that have a matching line of code.
 fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> Vec<String> {
@@ -15,14 +11,6 @@ fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> 
         .filter(|(_, text)| code_lines(text).any(&matches))
         .map(|(path, _)| relative(path))
         .collect()
-}
-
-fn with_tests(dir: &str) -> Vec<(PathBuf, String)> {
-    rust_files(&root().join(dir)).into_iter().map(|path| (path.clone(), read(path))).collect()
-}
-
-fn product() -> Vec<(PathBuf, String)> {
-    product_members().iter().flat_map(|member| production_sources(&root().join(member).join("src"))).collect()
 }
 
 const NO_FILES: [&str; 0] = [];
@@ -79,11 +67,4 @@ fn unsafe_code_is_in_three_files() {
 fn faults_are_planted_only_by_the_macro() {
     let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
     assert_eq!(files_with(&product(), is_woven), ["tests/faults/src/lib.rs"]);
-}
-
-#[test]
-fn deprecated_aliases_are_in_one_file_a_crate() {
-    let mut files = files_with(&product(), |line| line.contains("#[deprecated"));
-    files.retain(|file| !file.ends_with("/src/deprecated.rs"));
-    assert_eq!(files, NO_FILES);
 }
