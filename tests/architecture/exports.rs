@@ -7,13 +7,8 @@ use crate::{code_lines, product, relative, root, words};
 
 const NO_FILES: [&str; 0] = [];
 
-/// The files that have a reason to contain nothing but re-exports.
-const ONLY_REEXPORTING: [&str; 2] = [
-    // The tests under shuttle put their own file in its place.
-    "replication/src/queue/sync.rs",
-    // The library's users cannot name the crate that defines these items, and this file documents them.
-    "server/library/src/server.rs",
-];
+/// The library's users cannot name the crate that defines these items, and this file has their documentation.
+const ONLY_REEXPORTING: [&str; 1] = ["server/library/src/server.rs"];
 
 fn is_deprecated(path: &Path) -> bool {
     relative(path).split('/').any(|part| part == "deprecated" || part == "deprecated.rs")
