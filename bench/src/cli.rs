@@ -14,7 +14,7 @@ use crate::{compare, local_cluster, preset, report, server, storage};
 #[command(
     name = "graven-bench",
     version,
-    about = "Loads etcd-compatible servers, and measures Graven's storage."
+    about = "Generates load on etcd-compatible servers, and measures Graven's storage."
 )]
 struct Cli {
     #[command(subcommand)]

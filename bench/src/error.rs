@@ -22,7 +22,7 @@ pub(crate) enum Error {
     #[error(transparent)]
     Measure(#[from] measure::Error),
     /// Ctrl-C, after the partial results were shown.
-    #[error("interrupted; shown is what was measured until then")]
+    #[error("interrupted; the results are partial")]
     Interrupted,
     #[error("the log failed: {0}")]
     Wal(#[from] wal::Error),

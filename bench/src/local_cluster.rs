@@ -45,14 +45,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     for member in &cluster.members {
         note(format_args!("{}: {}, process {}", member.name, member.target.name(0), member.pid()));
     }
-    note(format_args!("Ctrl-C ends them and removes {}", dir.path().display()));
+    note(format_args!("Ctrl-C stops the members and removes {}", dir.path().display()));
     print_line(cluster.members.iter().map(|member| member.target.name(0)).collect::<Vec<_>>().join(","));
     while stop.sleep(POLL_INTERVAL).is_ok() {
         cluster.members.retain_mut(|member| {
-            member.ended().inspect(|exit| note(format_args!("{} ended with {exit}", member.name))).is_none()
+            member.ended().inspect(|exit| note(format_args!("{} exited with {exit}", member.name))).is_none()
         });
         if cluster.members.is_empty() {
-            return Err(Error::ServerLost("all members have ended".to_owned()));
+            return Err(Error::ServerLost("all members have exited".to_owned()));
         }
     }
     Ok(())

@@ -31,7 +31,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let text = read_text(path)?;
     if serde_json::from_str::<storage::Report>(&text).is_ok() {
         return Err(rejected(
-            "is of `storage`, whose table is printed when it ends; give one of a load, of compare, perf or datascale"
+            "is a report of `storage`, which cannot be shown again: give a report of a load, compare, perf or \
+             datascale"
                 .to_owned(),
         ));
     }
@@ -41,11 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(compare::KIND) => show(&saved.parse::<compare::Document>()?, arguments),
         Some(preset::PERF | preset::DATASCALE) => show(&saved.parse::<preset::Document>()?, arguments),
         Some(kind) => Err(rejected(format!(
-            "is a report of {kind:?}, which can't be shown again: give one of a load, of compare, perf or datascale"
+            "is a report of {kind:?}, which cannot be shown again: give a report of a load, compare, perf or datascale"
         ))),
-        None => {
-            Err(rejected("does not say of what it is a report: give one that graven-bench wrote".to_owned()))
-        }
+        None => Err(rejected("has no field `kind`: give a report that graven-bench wrote".to_owned())),
     }
 }
 

@@ -152,7 +152,7 @@ fn commit() -> Section {
         .with(Figure::new("A neighbor takes 40 % of it", two).caption("p99; rings mark the knees."))
         .with(
             Figure::new("p99 stays below 10 ms even beside a neighbor", curves)
-                .caption("Each further nine takes the same room."),
+                .caption("The percentile axis is logarithmic."),
         )
 }
 

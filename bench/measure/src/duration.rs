@@ -11,7 +11,7 @@ const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A message that tells the user what to enter.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     match parse_duration_or_zero(text)? {
-        Duration::ZERO => Err("give a duration greater than zero, as 300us, 10ms or 5m".to_owned()),
+        Duration::ZERO => Err("give a duration greater than zero, such as 300us, 10ms or 5m".to_owned()),
         time => Ok(time),
     }
 }
@@ -22,10 +22,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// A message that tells the user what to enter.
 pub fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
     let nanos = text::parse_duration(text.as_bytes())
-        .map_err(|_| "give a number and a unit, as 300us, 10ms or 5m".to_owned())?;
+        .map_err(|_| "give a number and a unit, such as 300us, 10ms or 5m".to_owned())?;
     let time = u64::try_from(nanos).map(Duration::from_nanos);
-    let time = time.map_err(|_| "give a duration greater than zero, as 300us, 10ms or 5m".to_owned())?;
-    if time > MAX_DURATION { Err("give a week at most".to_owned()) } else { Ok(time) }
+    let time = time.map_err(|_| "give a duration greater than zero, such as 300us, 10ms or 5m".to_owned())?;
+    if time > MAX_DURATION { Err("give at most one week".to_owned()) } else { Ok(time) }
 }
 
 #[cfg(test)]

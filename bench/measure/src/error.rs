@@ -10,7 +10,7 @@ pub enum Error {
     #[error("{0}")]
     Usage(String),
     /// Ctrl-C or another stop signal.
-    #[error("interrupted; everything that was written is removed")]
+    #[error("interrupted; all temporary files were removed")]
     Interrupted,
     /// A file operation failed during the measurement.
     #[error("cannot {what} {}: {source}", path.display())]

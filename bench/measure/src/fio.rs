@@ -48,7 +48,7 @@ pub fn durable_writes(dir: &Path, bytes: u64, duration: Duration) -> Result<Prob
     let latency = |share: &str| write["clat_ns"]["percentile"][share].as_f64().map(|nanos| nanos / 1e3);
     match (write["iops"].as_f64(), latency("50.000000"), latency("99.000000")) {
         (Some(per_second), Some(p50_us), Some(p99_us)) => Ok(Probe { per_second, p50_us, p99_us }),
-        _ => Err(Error::Wrong("fio's report does not have the figures".to_owned())),
+        _ => Err(Error::Wrong("fio's report lacks the expected results".to_owned())),
     }
 }
 
@@ -101,7 +101,7 @@ pub fn steady(dir: &Path, bytes: u64, load: &SteadyLoad, duration: Duration) -> 
         (Some(p999), Some(longest)) => {
             Ok(TailLatency { p999_us: p999.min(longest) / 1e3, longest_us: longest / 1e3 })
         }
-        _ => Err(Error::Wrong("fio's report does not have the longest waits".to_owned())),
+        _ => Err(Error::Wrong("fio's report lacks the tail latencies".to_owned())),
     }
 }
 
@@ -122,7 +122,7 @@ pub fn report(command: &mut Command) -> Result<Value> {
         return Err(Error::Wrong(format!("fio failed: {}", why.lines().next().unwrap_or_default())));
     }
     serde_json::from_slice(&output.stdout)
-        .map_err(|error| Error::Wrong(format!("fio's report is no JSON: {error}")))
+        .map_err(|error| Error::Wrong(format!("fio's report is not valid JSON: {error}")))
 }
 
 #[cfg(test)]

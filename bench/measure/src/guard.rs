@@ -18,14 +18,11 @@ const RESERVE_BYTES: u64 = 64 << 20;
 /// Checks that `dir` is a writable directory, and not on an in-memory file system unless `allow_tmpfs` is set.
 pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     let found = fs::metadata(dir).map_err(|error| {
-        usage(
-            dir,
-            &format!("cannot be used: {error}: give a directory that is there, on the disk to measure"),
-        )
+        usage(dir, &format!("cannot be used: {error}: give an existing directory on the disk to measure"))
     })?;
     if found.file_type().is_block_device() {
-        let what = "is a block device, and writing to it would destroy what is on it: mount a file system that lies on \
-                    it, and give a directory there";
+        let what = "is a block device, and writing to it would destroy its data: mount its file system, and give a \
+             directory there";
         return Err(usage(dir, what));
     }
     if !found.is_dir() {
@@ -34,12 +31,12 @@ pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     // `access` honors root's privileges, and fails on a read-only mount even for root.
     rustix::fs::access(dir, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
         let error = io::Error::from(error);
-        usage(dir, &format!("cannot be written to: {error}: give a directory that can"))
+        usage(dir, &format!("cannot be written to: {error}: give a writable directory"))
     })?;
     match in_memory(dir) {
         Some(name) if !allow_tmpfs => {
             let what =
-                format!("lies on a {name}, which is memory: give a directory on a disk, or --allow-tmpfs");
+                format!("is on a {name}, which is in memory: give a directory on a disk, or --allow-tmpfs");
             Err(usage(dir, &what))
         }
         _ => Ok(()),
@@ -55,7 +52,7 @@ pub fn check_no_member(dir: &Path) -> Result<()> {
         Some(data) => {
             let beside = data.parent().unwrap_or(data).display();
             let what = format!(
-                "is in the data directory of a member, {}: give a directory beside it, as one in {beside}",
+                "is in the data directory of a member, {}: give a directory outside it, for example in {beside}",
                 data.display()
             );
             Err(usage(dir, &what))

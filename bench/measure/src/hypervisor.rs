@@ -44,7 +44,7 @@ pub fn virtualization(root: &Root) -> Option<String> {
         (_, Some(kind)) => Some(kind),
         _ if is_virtual => Some(match texts.into_iter().flatten().next() {
             Some(vendor) => format!("a hypervisor ({vendor})"),
-            None => "a hypervisor that does not say its name".to_owned(),
+            None => "an unknown hypervisor".to_owned(),
         }),
         _ => by_device_tree(root),
     }

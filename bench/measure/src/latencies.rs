@@ -126,12 +126,12 @@ impl Latencies {
 
     /// Decodes the output of [`Latencies::to_hdr`] or of another implementation, or returns an error message.
     pub fn from_hdr(text: &str) -> Result<Latencies, String> {
-        let bytes = STANDARD.decode(text).map_err(|error| format!("no base64: {error}"))?;
+        let bytes = STANDARD.decode(text).map_err(|error| format!("invalid base64: {error}"))?;
         let read: Histogram<u64> = HdrDeserializer::new()
             .deserialize(&mut &*bytes)
-            .map_err(|error| format!("no histogram: {error}"))?;
+            .map_err(|error| format!("invalid histogram: {error}"))?;
         let mut latencies = Latencies::new();
-        latencies.histogram.add(&read).map_err(|_| "latencies beyond an hour".to_owned())?;
+        latencies.histogram.add(&read).map_err(|_| "latencies of more than an hour".to_owned())?;
         Ok(latencies)
     }
 }
@@ -157,7 +157,9 @@ impl<'de> Deserialize<'de> for Latencies {
         let latencies = Latencies::from_hdr(&written.hdr).map_err(serde::de::Error::custom)?;
         if latencies.count() != written.summary.count {
             let (count, held) = (written.summary.count, latencies.count());
-            return Err(serde::de::Error::custom(format!("count says {count}, hdr holds {held}")));
+            return Err(serde::de::Error::custom(format!(
+                "count is {count}, but the histogram has {held} values"
+            )));
         }
         Ok(latencies)
     }

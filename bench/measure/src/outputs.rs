@@ -33,7 +33,7 @@ pub fn check_outputs_beside<'a>(
         if inputs.contains(&canonical) && canonical.is_file() {
             let path = path.display();
             return Err(Error::Usage(format!(
-                "{option} {path}: is the report that is read, and would be lost; give another file"
+                "{option} {path}: is the input report and would be overwritten; give another file"
             )));
         }
         // Several outputs may share a device or a pipe.
@@ -139,7 +139,7 @@ mod tests {
         for name in [&file, &link] {
             let message = check(name).unwrap_err().to_string();
             assert!(
-                message.contains("is the report that is read") && message.contains("give another file"),
+                message.contains("is the input report") && message.contains("give another file"),
                 "{message}"
             );
         }

@@ -52,7 +52,7 @@ impl Format {
         let name = path.display().to_string();
         match serde_json::from_str::<Head>(&text) {
             Ok(head) if head.format == *program && head.version > *version => Err(Error::Usage(format!(
-                "{name} has version {} of the format, and this program knows up to {version}: use a newer {program}",
+                "{name} has format version {}, and this program reads up to {version}: use a newer {program}",
                 head.version
             ))),
             Ok(head) if head.format == *program => Ok(SavedReport { name, text, kind: head.kind }),

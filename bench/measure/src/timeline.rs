@@ -222,7 +222,7 @@ impl<'de> Deserialize<'de> for Timeline {
         let interval = Duration::try_from_secs_f64(interval_seconds)
             .ok()
             .filter(|interval| !interval.is_zero())
-            .ok_or_else(|| serde::de::Error::custom("interval_seconds is no length"))?;
+            .ok_or_else(|| serde::de::Error::custom("interval_seconds is not a valid duration"))?;
         let ReadIntervals { total, closed } = intervals;
         Ok(Timeline { total, closed, ..Timeline::by(interval) })
     }

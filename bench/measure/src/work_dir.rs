@@ -121,7 +121,7 @@ impl Drop for ScratchDir {
 
 /// The bytes available in `dir`. `u64::MAX` on an in-memory file system without a size limit.
 pub fn free_bytes(dir: &Path) -> Result<u64> {
-    let found = statvfs(dir).map_err(|error| Error::io("ask for the space in", dir)(error.into()))?;
+    let found = statvfs(dir).map_err(|error| Error::io("get the free space of", dir)(error.into()))?;
     if found.f_blocks == 0 && in_memory(dir).is_some() {
         return Ok(u64::MAX);
     }
@@ -139,7 +139,7 @@ pub(crate) fn in_memory(dir: &Path) -> Option<&'static str> {
 fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
     let DirOwner { program, option } = owner;
     let Ok(mark) = File::open(path.join(MARKER_FILE)) else {
-        return Err(usage(path, &format!("was not made by {program}: move it away or give {option}")));
+        return Err(usage(path, &format!("was not created by {program}: move it away or give {option}")));
     };
     lock(&mark)
         .map_err(|_| usage(path, &format!("is in use by another {program}: wait or give {option}")))?;
@@ -179,7 +179,7 @@ mod tests {
         fs::create_dir(&foreign).unwrap();
         fs::write(foreign.join("precious"), "content").unwrap();
         let rejected = WorkDir::create(parent.path(), DIR_OWNER).err().unwrap().to_string();
-        assert!(rejected.contains("was not made by graven-test"), "{rejected}");
+        assert!(rejected.contains("was not created by graven-test"), "{rejected}");
         assert!(foreign.join("precious").exists());
     }
 

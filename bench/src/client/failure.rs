@@ -86,7 +86,7 @@ impl fmt::Display for Failure {
             }
             Failure::Http(status) => write!(f, "HTTP status {status}"),
             Failure::Reset(code) => write!(f, "stream reset with {}", reset_name(*code)),
-            Failure::Invalid(reason) => write!(f, "invalid answer: {reason}"),
+            Failure::Invalid(reason) => write!(f, "invalid response: {reason}"),
             Failure::Lost(reason) => write!(f, "connection lost: {reason}"),
         }
     }

@@ -32,17 +32,16 @@ pub(crate) fn call_unary<A: Message + Default>(
         if let Some(event) = events.iter().next() {
             match event.outcome {
                 Outcome::Response(bytes) => {
-                    return A::decode(bytes)
-                        .map_err(|_| Failure::Invalid("it is not the message it should be"));
+                    return A::decode(bytes).map_err(|_| Failure::Invalid("the message is malformed"));
                 }
                 Outcome::Failed(failure) => return Err(failure.clone()),
                 Outcome::Message(_) | Outcome::Ended => {
-                    return Err(Failure::Invalid("not the answer to a single call"));
+                    return Err(Failure::Invalid("not a unary response"));
                 }
             }
         }
     }
-    Err(Failure::Lost(format!("no answer within {CONNECT_TIMEOUT:?}").into()))
+    Err(Failure::Lost(format!("no response within {CONNECT_TIMEOUT:?}").into()))
 }
 
 /// Authenticates if there are credentials, and checks that all endpoints are etcd members of one cluster. Returns the
@@ -67,7 +66,8 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
         let cluster = response.header.map_or(0, |header| header.cluster_id);
         let (known, _) = first.get_or_insert((cluster, response.version));
         if *known != cluster {
-            let what = format!("it belongs to another cluster than {}; give members of one", target.name(0));
+            let what =
+                format!("it belongs to another cluster than {}; give members of one cluster", target.name(0));
             return Err(endpoint_error(target, connection, &what));
         }
         // Clusters started with the same flags have the same id, but their members' client URLs differ.
@@ -76,7 +76,7 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
             && *first_members.get_or_insert_with(|| members.clone()) != members
         {
             let first = target.name(0);
-            let what = format!("its cluster has other members than that of {first}; give members of one");
+            let what = format!("its member list differs from that of {first}; give members of one cluster");
             return Err(endpoint_error(target, connection, &what));
         }
     }
@@ -100,7 +100,9 @@ fn members(client: &mut Client, connection: usize) -> Option<Vec<(u64, Vec<Strin
 /// A server without `Authenticate` may still be etcd-compatible.
 fn login_advice(failure: &Failure) -> String {
     if failure.is_unimplemented() {
-        return format!("{failure}; it has no authentication, or is no etcd: leave --user out");
+        return format!(
+            "{failure}; the server does not support authentication, or is not etcd: leave --user out"
+        );
     }
     advice(failure)
 }
@@ -120,9 +122,9 @@ fn advice(failure: &Failure) -> String {
         Failure::Status { message, .. } if message.contains("user name is empty") => {
             "; it requires authentication: give --user NAME:PASSWORD"
         }
-        failure if failure.is_unimplemented() => "; it is no etcd: give the client port of one",
+        failure if failure.is_unimplemented() => "; the server is not etcd: give the client port of an etcd",
         Failure::Http(_) | Failure::Invalid(_) | Failure::Reset(_) => {
-            "; it does not respond like an etcd: give the client port of one"
+            "; the server does not respond like etcd: give the client port of an etcd"
         }
         _ => "",
     };

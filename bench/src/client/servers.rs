@@ -47,7 +47,7 @@ impl Servers {
         let plain = endpoints.iter().any(|endpoint| endpoint.tls == Some(false));
         let secure = endpoints.iter().any(|endpoint| endpoint.tls == Some(true)) || files.any();
         if plain && secure {
-            let what = "http:// is without TLS, but an https:// endpoint or a flag asks for it; leave one of them out";
+            let what = "an http:// endpoint conflicts with an https:// endpoint or a TLS flag; leave one of them out";
             return Err(Error::Usage(what.to_owned()));
         }
         let tls = if secure { Some(files.config()?) } else { None };
@@ -61,7 +61,7 @@ impl Servers {
             Some((name, password)) if !name.is_empty() => {
                 Ok(Some(Credentials { name: name.to_owned(), password: password.to_owned() }))
             }
-            _ => Err(Error::Usage("--user wants NAME:PASSWORD".to_owned())),
+            _ => Err(Error::Usage("--user must be NAME:PASSWORD".to_owned())),
         }
     }
 }

@@ -27,7 +27,7 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Endpoint> {
         let wrong = || {
-            let what = "is no endpoint; write HOST:PORT, http://HOST:PORT or https://HOST:PORT";
+            let what = "is not an endpoint; write HOST:PORT, http://HOST:PORT or https://HOST:PORT";
             Error::Usage(format!("--endpoints {text:?} {what}"))
         };
         let (tls, address) = match text.split_once("://") {
@@ -108,7 +108,7 @@ impl Target {
         };
         let addresses = (endpoint.host.as_str(), endpoint.port).to_socket_addrs().map_err(failed)?;
         let addresses: Vec<SocketAddr> = addresses.collect();
-        let mut last = std::io::Error::other("its name has no address");
+        let mut last = std::io::Error::other("the host name does not resolve to an address");
         for address in addresses {
             match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => {

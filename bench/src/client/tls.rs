@@ -28,7 +28,9 @@ impl TlsFiles {
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>> {
         let TlsFiles { cacert, cert, key, skip_verify } = self.clone();
         if cert.is_some() != key.is_some() {
-            return Err(Error::Usage("--cert and --key go together; give both or neither".to_owned()));
+            return Err(Error::Usage(
+                "--cert and --key must be used together; give both or neither".to_owned(),
+            ));
         }
         let settings = tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false };
         settings.config().map(Arc::new).map_err(|error| {

@@ -211,12 +211,13 @@ impl Arguments {
         let (latencies, dirs) = (self.sync_latency.len(), self.member_dirs.len());
         if latencies > 1 && latencies != members {
             return Err(format!(
-                "--sync-latency has {latencies} times and --members is {members}; give one, or one for each"
+                "--sync-latency has {latencies} values and --members is {members}; give one value, or one for each \
+                 member"
             ));
         }
         if dirs > 0 && dirs != members {
             return Err(format!(
-                "--member-dirs has {dirs} and --members is {members}; give one directory for each"
+                "--member-dirs has {dirs} entries and --members is {members}; give one directory for each member"
             ));
         }
         if let Some(leader) = self.leader.filter(|leader| *leader > self.members) {

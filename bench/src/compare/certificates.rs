@@ -18,7 +18,7 @@ pub(super) const KEY: &str = "key.pem";
 
 /// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
 pub(super) fn make(dir: &Path) -> Result<TlsFiles> {
-    let failed = |error: rcgen::Error| Error::Runtime(format!("cannot make certificates: {error}"));
+    let failed = |error: rcgen::Error| Error::Runtime(format!("cannot generate certificates: {error}"));
     let (ca, certificate, key) = pems().map_err(failed)?;
     let write = |name: &str, text: String| {
         let path = dir.join(name);

@@ -46,7 +46,9 @@ impl Command {
             return wrong("is empty; give the command that starts the server");
         }
         if let Some(found) = NO_FSYNC_FLAGS.iter().find(|flag| line.contains(**flag)) {
-            return wrong(&format!("{found} makes puts that a power cut loses; compare servers that sync"));
+            return wrong(&format!(
+                "with {found}, a power cut loses acknowledged puts; compare servers that sync"
+            ));
         }
         let lacks = |placeholder| !line.contains(placeholder) && !line.contains("{flags}");
         if lacks("{dir}") {
@@ -57,11 +59,11 @@ impl Command {
         }
         if let Some(other) = unknown_placeholder(line) {
             let known = PLACEHOLDERS.map(|placeholder| format!("{{{placeholder}}}")).join(", ");
-            return wrong(&format!("{{{other}}} is no placeholder; there are {known}"));
+            return wrong(&format!("{{{other}}} is not a placeholder; the placeholders are {known}"));
         }
         if uses_tls(line) && !line.contains("{cert}") {
             return wrong(
-                "listens at https:// and has no {cert}: give it the certificate that is made for it, as in --cert-file {cert} \
+                "listens at https:// and has no {cert}: pass it the generated certificate, as in --cert-file {cert} \
                  --key-file {key}",
             );
         }
@@ -109,7 +111,8 @@ pub(super) fn check_dir(flag: &str, dir: &Path) -> Result<()> {
     match dir.to_str() {
         Some(text) if text.chars().all(plain) => Ok(()),
         _ => Err(Error::Usage(format!(
-            "{flag} {}: is put into command lines as {{dir}}; give one of letters, digits and /._-+@,= only",
+            "{flag} {}: the path replaces {{dir}} in shell commands, so it may contain only letters, digits and \
+             /._-+@,=",
             dir.display()
         ))),
     }
@@ -211,7 +214,7 @@ mod tests {
         assert!(rejected("").contains("is empty"));
         assert!(rejected("etcd --listen {endpoint}").contains("has no {dir}"));
         assert!(rejected("etcd --data-dir {dir}").contains("neither {client-port}"));
-        assert!(rejected("etcd {dir} {endpoint} {data}").contains("{data} is no placeholder"));
+        assert!(rejected("etcd {dir} {endpoint} {data}").contains("{data} is not a placeholder"));
         for durable in ["--unsafe-no-fsync", "--unsafe-no-fsync=true"] {
             assert!(rejected(&format!("etcd {durable} {{dir}} {{endpoint}}")).contains("power cut"));
         }

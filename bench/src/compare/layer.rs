@@ -58,10 +58,13 @@ impl Layer {
         let begun = Instant::now();
         while !layer.path.join(CONTROL_FILE).exists() {
             if let Ok(Some(status)) = layer.child.try_wait() {
-                return Err(rejected(format!("ended before it mounted ({status}): {}", layer.last_error())));
+                return Err(rejected(format!(
+                    "exited before it mounted the disk ({status}): {}",
+                    layer.last_error()
+                )));
             }
             if begun.elapsed() > TIMEOUT {
-                return Err(rejected(format!("has not mounted {} s after its start", TIMEOUT.as_secs())));
+                return Err(rejected(format!("did not mount the disk within {} s", TIMEOUT.as_secs())));
             }
             stop.sleep(POLL_INTERVAL)?;
         }

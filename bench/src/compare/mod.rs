@@ -115,7 +115,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     match (measured, complaint) {
         (Err(error), _) if error.is_interruption() => Err(Error::Interrupted),
         (Err(Error::ServerLost(text)), _) => {
-            Err(Error::ServerLost(format!("{text}; shown are the turns before")))
+            Err(Error::ServerLost(format!("{text}; the results cover only the finished turns")))
         }
         (Err(error), _) => Err(error),
         (Ok(()), Some((parity::Verdict::DoesNotSync, text))) => Err(Error::Runtime(text)),
@@ -168,7 +168,8 @@ fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Re
         + 2.0;
     let names: Vec<&str> = commands.iter().map(|command| command.name.as_str()).collect();
     note(format_args!(
-        "comparing {} in {}, one at a time: writes what they write under load ({} free), in at least {}",
+        "comparing {} in {}, one at a time; the amount written depends on the servers ({} free); this takes at least \
+         {}",
         names.join(", "),
         paths.join(", "),
         units::bytes(free),
@@ -214,7 +215,7 @@ fn measure_all(
                 }
                 retries += 1;
                 rounds.progress.note(&format!(
-                    "round {}, {}: the disk's own durable writes went from {}/s to {}/s; measured again",
+                    "round {}, {}: the disk's baseline changed from {} to {} durable writes/s; repeating the turn",
                     round + 1,
                     commands[number].name,
                     units::rounded(probes.0),

@@ -17,13 +17,13 @@ pub(super) fn page(document: &Document) -> Page {
     let disks = if document.member_sync_us.is_empty() { "one disk" } else { "a disk for each member" };
     let mut client = match settings.rate {
         Some(rate) => format!("one thread, open loop at {} requests/s", units::number(rate)),
-        None => format!("one thread, {} clients a connection", settings.clients_per_connection),
+        None => format!("one thread, {} clients per connection", settings.clients_per_connection),
     };
     if let Some(members) = &settings.clients_at {
         client.push_str(&format!(", members: {members}"));
     }
     let subtitle = format!(
-        "{members}{} rounds in turns on {disks}, {} of each load after a warm-up of {}; medians",
+        "{members}{} rounds in turns on {disks}, {} per load after a warm-up of {}; medians",
         settings.rounds,
         units::seconds(settings.duration_seconds),
         units::seconds(settings.warm_up_seconds)
@@ -38,7 +38,7 @@ pub(super) fn page(document: &Document) -> Page {
         });
     }
     sections.push(cost(document));
-    sections.push(Section::new("figures", "All figures").with(table::loads(document)));
+    sections.push(Section::new("figures", "All results").with(table::loads(document)));
     sections.push(conditions(document));
     Page {
         title: names.join(" and "),
@@ -55,7 +55,7 @@ pub(super) fn page(document: &Document) -> Page {
                     settings.value_bytes
                 ),
             ),
-            Fact::new("client", client).why("it shares the processors with the server"),
+            Fact::new("client", client).why("the load generator competes with the server for CPU"),
         ],
         sections,
         footer: format!("graven-bench {} compare", document.program),
@@ -99,7 +99,7 @@ fn disturbed(document: &Document) -> Option<String> {
         return None;
     }
     Some(format!(
-        "not comparable: {} never had a quiet turn; measure again when nothing else uses the disk, or with more --rounds",
+        "not comparable: {} had no stable turn; measure again when nothing else uses the disk, or with more --rounds",
         names.join(" and ")
     ))
 }
@@ -174,7 +174,7 @@ fn section(document: &Document, name: &str) -> Section {
     let tails = Bars { unit: "us".to_owned(), bars: tails, scale: Scale::Log, ..Bars::default() };
     let mut section = Section::new(name, format!("Load: {name}"))
         .with(
-            Figure::new("Requests a second, by server and number of clients", rates)
+            Figure::new("Requests per second, by server and number of clients", rates)
                 .caption("Medians; whiskers from the slowest to the fastest round."),
         )
         .with(
@@ -194,7 +194,7 @@ fn section(document: &Document, name: &str) -> Section {
         let knee = Knee { unit: "requests/s".to_owned(), series, ..Knee::default() };
         section = section.with(
             Figure::new("Throughput against latency", knee)
-                .caption("One point a number of clients; to the right and down is better."),
+                .caption("One point for each number of clients. Lower right is better."),
         );
     }
     let max = mine().map(|(_, load)| load.clients).max();
@@ -258,24 +258,24 @@ fn cost(document: &Document) -> Section {
         table::each(document).filter_map(bar).collect()
     };
     let of = |unit: &str, bars| Bars { unit: unit.to_owned(), bars, ..Bars::default() };
-    let mut section = Section::new("cost", "What it costs the server").with(
+    let mut section = Section::new("cost", "Resource usage of the server").with(
         Figure::new(
-            "CPU seconds of the server for a million requests",
+            "Server CPU seconds per million requests",
             of("s", bars(|load| Some(load.cpu_per_million))),
         )
         .caption("User and system time of all its processes."),
     );
     let switches = bars(|load| load.context_switches);
     if !switches.is_empty() {
-        section = section
-            .with(Figure::new("Context switches of all threads for each request", of("switches", switches)));
+        section =
+            section.with(Figure::new("Context switches per request, all threads", of("switches", switches)));
     }
     let written = bars(|load| load.written_bytes);
     if !written.is_empty() {
-        section = section.with(Figure::new("Bytes written for each put", of("B", written)));
+        section = section.with(Figure::new("Bytes written per put", of("B", written)));
     }
     section.with(Figure::new(
-        "Anonymous memory behind each load, MiB",
+        "Anonymous memory after each load, MiB",
         of("MiB", bars(|load| Some(load.rss_anon_bytes / f64::from(1 << 20)))),
     ))
 }

@@ -79,7 +79,7 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
     };
     if let Some(seen) = seen {
         let others: Vec<f64> = counted.iter().map(|(puts, _, rest)| which(rest) as f64 / puts).collect();
-        let how = format!("{seen:.2} {what} the device for each put of a single client, others' subtracted");
+        let how = format!("{seen:.2} {what} the device per put of a single client, without background I/O");
         if seen >= MIN_OPS_PER_PUT && interquartile_range(&others) <= MAX_BACKGROUND_SPREAD {
             return found(Verdict::Syncs, how);
         }
@@ -96,17 +96,17 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
         // The device may have been less busy during the puts than during the probes, so latency proves nothing here.
         _ if seen.is_some() => found(
             Verdict::Unknown,
-            "others use the device too much to tell whose operations they are".to_owned(),
+            "there is too much background I/O on the device to count the server's operations".to_owned(),
         ),
         Some(put_us) if put_us < fastest_us * MIN_LATENCY_RATIO => found(
             Verdict::DoesNotSync,
             format!(
-                "a put of a single client takes {put_us:.0} us, a durable write here at best {fastest_us:.0} us"
+                "a put of a single client takes {put_us:.0} us, but a durable write takes at least {fastest_us:.0} us"
             ),
         ),
         _ => found(
             Verdict::Unknown,
-            "the folder is on no block device whose syncs could be counted".to_owned(),
+            "the directory is not on a block device whose syncs can be counted".to_owned(),
         ),
     }
 }
@@ -119,11 +119,12 @@ pub(super) fn durability_warning(servers: &[(&str, &Durability)]) -> Option<(Ver
         (!those.is_empty()).then(|| those.join(", "))
     };
     if let Some(names) = named(Verdict::DoesNotSync) {
-        let what = "answers puts before they are durable: figures beside servers that sync mean nothing";
+        let what =
+            "acknowledges puts before they are durable, so it cannot be compared with servers that sync";
         return Some((Verdict::DoesNotSync, format!("{names}: {what}")));
     }
     let names = named(Verdict::Unknown)?;
-    let what = "durability parity unknown: whether every put is synced could not be found out";
+    let what = "durability unknown: could not determine whether every put is synced";
     Some((Verdict::Unknown, format!("{names}: {what}")))
 }
 
@@ -189,7 +190,7 @@ mod tests {
         ];
         let found = judge(&noisy, WriteCache::Volatile, 100.0);
         assert_eq!(found.verdict, Verdict::Unknown);
-        assert!(found.how.contains("others"), "{}", found.how);
+        assert!(found.how.contains("too much background I/O"), "{}", found.how);
         // Latency is not used either, because probes and puts see a busy device at different times.
         assert_eq!(judge(&noisy, WriteCache::Volatile, 10_000.0).verdict, Verdict::Unknown);
     }

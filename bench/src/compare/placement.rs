@@ -37,7 +37,7 @@ impl FromStr for ClientsAt {
                 .map(|number| number.parse::<usize>().ok()?.checked_sub(1))
                 .collect::<Option<_>>()
                 .map(ClientsAt::Members)
-                .ok_or("give leader, followers, all, or numbers of members, as 1,2"),
+                .ok_or("give leader, followers, all, or member numbers such as 1,2"),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Rounds<'_> {
     pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, String)> {
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
-        self.progress.stage(&stage("parity and fill"));
+        self.progress.stage(&stage("durability check and fill"));
         let probes = self.disks.probe(self.arguments.probe, self.stop)?;
         let certificates = self.disks.scratch_dir(0, "certificates")?;
         let mut server = self.start(command, certificates.path())?;
@@ -275,7 +275,7 @@ fn check_reserve(free: u64) -> Result<()> {
     if free < RESERVE_BYTES {
         let (free, min) = (units::bytes(free), units::bytes(RESERVE_BYTES));
         return Err(Error::Usage(format!(
-            "too little space: {free} are free and a load begins with {min} at least; choose another --dir, or a shorter \
+            "too little space: {free} are free and a load needs at least {min}; choose another --dir, or a shorter \
              --duration"
         )));
     }

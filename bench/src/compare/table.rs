@@ -12,10 +12,10 @@ const SWITCHES: &str = "context switches per request";
 pub(super) fn loads(document: &Document) -> Table {
     let mut columns = vec![("load", Align::Left), ("server", Align::Left)];
     let right = [
-        "quiet turns",
+        "stable turns",
         "requests/s",
-        "least",
-        "most",
+        "min",
+        "max",
         "ratio",
         "p50",
         "p99",
@@ -126,7 +126,7 @@ pub(super) fn ratio(document: &Document, server: &Server, ratio: f64) -> String 
 
 /// The durability verdict of each server, with its evidence.
 pub(super) fn durability(document: &Document) -> Table {
-    let columns = ["server", "version", "every put is synced", "how that was found out"];
+    let columns = ["server", "version", "every put is synced", "evidence"];
     let mut table = Table::new(columns.map(|name| (name, Align::Left)));
     for server in &document.servers {
         let verdict = match server.durability.verdict {
@@ -162,14 +162,11 @@ pub(super) fn baseline(document: &Document) -> String {
     let dropped = document.turns.iter().filter(|turn| turn.dropped).count();
     if dropped > 0 {
         text.push_str(&format!(
-            "; {dropped} turns were dropped and measured again because that moved by more than 30 %"
+            "; {dropped} turns were dropped and repeated because this baseline changed by more than 30 %"
         ));
     }
     for server in document.disturbed() {
-        text.push_str(&format!(
-            "; {} never had a quiet turn: its figures are of disturbed ones",
-            server.name
-        ));
+        text.push_str(&format!("; {} had no stable turn, so its results are unreliable", server.name));
     }
     text
 }
@@ -182,7 +179,7 @@ pub(super) fn early_end_text(document: &Document) -> Option<String> {
     };
     let turns = document.turns.iter().filter(|turn| !turn.dropped).count();
     let requested = document.servers.len() * document.settings.rounds as usize;
-    Some(format!("the comparison was cut short after {turns} of {requested} turns: {why}"))
+    Some(format!("the comparison ended early, after {turns} of {requested} turns: {why}"))
 }
 
 /// All (server, load) pairs, grouped by load.

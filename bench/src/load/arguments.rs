@@ -164,7 +164,7 @@ const RESULTS: &str = "Results";
 /// Parses a rate per second.
 pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| (1e-3..=1e8).contains(rate));
-    rate.ok_or_else(|| "give a rate per second, as 5000".to_owned())
+    rate.ok_or_else(|| "give a rate per second, such as 5000".to_owned())
 }
 
 fn percent(text: &str) -> Result<f64, String> {

@@ -68,22 +68,21 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The singular of `counted` with its article: `a request`, `an event`.
-    pub(crate) fn one(&self) -> String {
-        let one = self.counted.strip_suffix('s').unwrap_or(&self.counted);
-        format!("{} {one}", if one.starts_with('e') { "an" } else { "a" })
+    /// `per request`, `per event` and so on.
+    pub(crate) fn per_unit(&self) -> String {
+        format!("per {}", self.counted.strip_suffix('s').unwrap_or(&self.counted))
     }
 
     /// Describes when requests are sent.
     pub(crate) fn pace(&self) -> String {
         if self.name == Kind::SNAPSHOT {
-            return "one snapshot after the other on each stream".to_owned();
+            return "one snapshot after another on each stream".to_owned();
         }
         let Settings { clients, connections, .. } = self;
         let outstanding = units::number(*clients as f64);
         let pace = match self.rate {
             Some(rate) => {
-                let spacing = if self.fixed { "evenly" } else { "at random moments" };
+                let spacing = if self.fixed { "evenly" } else { "at random times" };
                 format!(
                     "open loop, {} requests/s {spacing}, at most {outstanding} outstanding",
                     units::number(rate)
@@ -348,31 +347,32 @@ impl Document {
     pub(crate) fn error_text(&self) -> Option<String> {
         let Results { requests, wrong, lost_connections, verified, .. } = &self.results;
         match &self.ending {
-            Ending::Lost(why) => {
-                Some(format!("the load ended early: {why}; shown is what was measured until then"))
-            }
+            Ending::Lost(why) => Some(format!("the load ended early: {why}; the results are partial")),
             _ if verified.is_some_and(|verified| !verified.is_consistent()) => {
                 let Verified { committed, unknown, found } = verified.expect("checked by the match guard");
-                let unknown = if unknown > 0 { format!(" ({unknown} more may be)") } else { String::new() };
+                let unknown = if unknown > 0 {
+                    format!(" ({unknown} more have an unknown outcome)")
+                } else {
+                    String::new()
+                };
                 Some(format!(
-                    "updates were lost or made twice: {committed} increments were committed{unknown}, and the counters \
-                     hold {found}"
+                    "updates were lost or applied twice: {committed} increments were committed{unknown}, but the \
+                     counters add up to {found}"
                 ))
             }
             _ if *wrong > 0 => {
-                Some(format!("{wrong} answers were wrong: the server does not do what etcd does"))
+                Some(format!("{wrong} responses were wrong: the server does not behave like etcd"))
             }
-            Ending::Interrupted => {
-                Some("the load was interrupted; shown is what was measured until then".to_owned())
-            }
+            Ending::Interrupted => Some("the load was interrupted; the results are partial".to_owned()),
             Ending::Complete if *requests == 0 => {
                 let max = self.results.failures.iter().max_by_key(|failure| failure.count);
-                let why = max.map_or(String::new(), |failure| format!("; most often: {}", failure.what));
+                let why =
+                    max.map_or(String::new(), |failure| format!("; most frequent error: {}", failure.what));
                 Some(format!("no request succeeded{why}"))
             }
             Ending::Complete if *lost_connections > 0 => Some(format!(
-                "{lost_connections} of {} connections were lost on the way: from then on the load was not what was asked \
-                 for",
+                "{lost_connections} of {} connections were lost, so the rest of the load differed from the requested \
+                 one",
                 self.load.connections
             )),
             _ => None,
@@ -394,7 +394,7 @@ impl Document {
         let late = self.results.seconds - planned;
         (late > 1.0 + chance).then(|| {
             format!(
-                "the server did not keep up with {} requests/s: the last answer came {} after the load's end",
+                "the server did not keep up with {} requests/s: the last response arrived {} after the end of the load",
                 units::number(rate),
                 units::seconds(late)
             )

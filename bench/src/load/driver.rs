@@ -158,12 +158,12 @@ impl<'a, W: Scenario> Driver<'a, W> {
             let timeout = if is_ending { FINAL_RESPONSE_TIMEOUT } else { IDLE_TIMEOUT };
             if self.outstanding + pending > 0 && now.saturating_duration_since(last_response_at) > timeout {
                 if self.outstanding > 0 {
-                    let text = format!("not answered within {timeout:?}");
+                    let text = format!("no response within {timeout:?}");
                     self.stats.add_failures(&text, self.outstanding as u64);
                 }
                 self.expire(now);
                 if !is_ending {
-                    ending = Ending::Lost(format!("no answer for {timeout:?}"));
+                    ending = Ending::Lost(format!("no response for {timeout:?}"));
                 }
                 break;
             }
@@ -242,8 +242,9 @@ impl<'a, W: Scenario> Driver<'a, W> {
     /// Records the backlog as failed, because the server is too far behind.
     fn drop_backlog(&mut self) {
         let counted = self.backlog.drain(..).filter(|at| *at >= self.clock.start).count();
-        let text =
-            format!("due, and not sent until {CATCH_UP_TIMEOUT:?} behind the end, for want of a free client");
+        let text = format!(
+            "never sent: no client became free within {CATCH_UP_TIMEOUT:?} after the end of the load"
+        );
         self.stats.add_failures(&text, counted as u64);
     }
 

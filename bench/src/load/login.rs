@@ -37,11 +37,11 @@ impl Logins {
     fn verdict(&self, outcome: &Outcome<'_>) -> OpResult {
         match (outcome, self.guess) {
             (Outcome::Response(_), Some(_)) => {
-                OpResult::Wrong("wrong answer: a wrong password was taken for right")
+                OpResult::Wrong("wrong response: a wrong password was accepted")
             }
             (Outcome::Response(response), None) => match AuthenticateResponse::decode(*response) {
                 Ok(response) if !response.token.is_empty() => OpResult::Success(0),
-                Ok(_) => OpResult::Wrong("wrong answer: there is no token in it"),
+                Ok(_) => OpResult::Wrong("wrong response: a login returned no token"),
                 Err(_) => OpResult::Wrong(MALFORMED),
             },
             (Outcome::Failed(failure), guess) => match failure {

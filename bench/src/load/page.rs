@@ -49,14 +49,14 @@ pub(super) fn page(document: &Document) -> Page {
             format!("{} at {}", document.server.version, document.server.endpoints.join(", ")),
         ),
         Fact::new("client", table::client(document))
-            .why("what it takes is not left for a server on the same machine"),
+            .why("the load generator competes with a local server for CPU"),
     ];
-    facts.extend(table::process(document).map(|process| Fact::new("server's process", process)));
+    facts.extend(table::process(document).map(|process| Fact::new("server process", process)));
     for line in table::others(results) {
         let (name, value) = line.split_once(": ").expect("each line has a name");
         facts.push(Fact::new(name, value));
     }
-    facts.push(Fact::new("machine of the client", machine(document)));
+    facts.push(Fact::new("client machine", machine(document)));
     let mut sections = vec![latencies(document), over_time(document)];
     sections.extend(failures(document));
     Page {
@@ -89,14 +89,16 @@ fn latencies(document: &Document) -> Section {
     }
     let from = match document.load.rate {
         _ if document.load.name == Kind::SNAPSHOT => {
-            "Snapshots count from when they are asked for, their last byte included; puts from the moment they were due."
+            "The latency of a snapshot is from its request to its last byte. The latency of a put is from its \
+             scheduled time."
         }
         Some(_) => {
-            "Latency counts from the moment a request was due, so a stall shows in everything that fell into it."
+            "Latency is measured from the scheduled time of a request, so a stall affects every request that was \
+             scheduled during it."
         }
         None => {
-            "Closed loop: a stall holds back the requests that would have seen it. For what users would see, load with \
-             --rate."
+            "Closed loop: the clients send nothing during a stall, so the percentiles hide it. Use --rate to measure \
+             the latency that users would see."
         }
     };
     let mut section = Section::new("latency", "Latency").with(from).with(table::latencies(results));
@@ -124,15 +126,14 @@ fn over_time(document: &Document) -> Section {
     }
     let mut section = Section::new("time", "Over time");
     if all.is_empty() {
-        return section.with("Nothing was answered.");
+        return section.with("No request succeeded.");
     }
-    section =
-        section.with(Figure::new("Latency by the second", HeatMap { timeline: all, ..HeatMap::default() }));
+    section = section.with(Figure::new("Latency over time", HeatMap { timeline: all, ..HeatMap::default() }));
     let throughput =
         Lines { x: "seconds".to_owned(), unit: "requests/s".to_owned(), lines, ..Lines::default() };
     section.with(
-        Figure::new("Requests begun in each second", throughput)
-            .caption("The last second is seldom a whole one."),
+        Figure::new("Requests started per second", throughput)
+            .caption("The last second is usually incomplete."),
     )
 }
 
@@ -141,10 +142,10 @@ fn failures(document: &Document) -> Option<Section> {
     if failures.is_empty() {
         return None;
     }
-    let mut table = Table::new([("what", Align::Left), ("how often", Align::Right)]);
+    let mut table = Table::new([("error", Align::Left), ("count", Align::Right)]);
     for failure in failures {
         table.row([failure.what.clone(), units::number(failure.count as f64)]);
     }
-    let note = Block::Note(Tone::Warn, "Requests that failed are not in the latencies.".to_owned());
+    let note = Block::Note(Tone::Warn, "The latencies exclude failed requests.".to_owned());
     Some(Section::new("failures", "Failures").with(note).with(table))
 }

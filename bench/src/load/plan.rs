@@ -230,11 +230,11 @@ impl Plan {
         let threads = arguments.threads as usize;
         if threads > connections {
             return usage(format_args!(
-                "--threads {threads} is more than --connections {connections}: a connection belongs to one thread"
+                "--threads {threads} is more than --connections {connections}: each thread needs its own connection"
             ));
         }
         if kind.key_space().is_some() && arguments.key_space.is_some() {
-            return usage("--key-space is not for watches: give --watched-keys");
+            return usage("--key-space cannot be used with watches: give --watched-keys");
         }
         let key_space = kind.key_space().or(arguments.key_space).unwrap_or(KEY_SPACE);
         let operations = kind.operations();
@@ -244,15 +244,14 @@ impl Plan {
             ));
         }
         if arguments.keys == KeyFormat::Kubernetes && arguments.key_size.is_some() {
-            return usage(
-                "--key-size does not go with --keys kubernetes, whose names have a length of their own",
-            );
+            return usage("--key-size cannot be used with --keys kubernetes, which determines the key size");
         }
         let key_size = arguments.key_size.map_or(KEY_BYTES, |size| size as usize);
         let min = KeyFormat::min_bytes(key_space);
         if key_size < min {
             return usage(format_args!(
-                "--key-size {key_size} can't tell {key_space} keys apart: give at least {min}, or a smaller --key-space"
+                "--key-size {key_size} is too small for {key_space} different keys: give at least {min}, or a \
+                 smaller --key-space"
             ));
         }
         let end = match (arguments.total, arguments.duration) {
@@ -263,9 +262,7 @@ impl Plan {
             Files { json: arguments.json.clone(), html: arguments.html.clone(), hdr: arguments.hdr.clone() };
         files.check()?;
         if let Some(client) = &arguments.client {
-            note(format_args!(
-                "--client {client} chooses nothing: there is one client, and it sends every load"
-            ));
+            note(format_args!("--client {client} has no effect: all loads use the same client"));
         }
         let plan = Plan {
             kind,
@@ -310,7 +307,7 @@ impl Plan {
     pub(crate) fn stm(own: &StmArguments, arguments: &LoadArguments) -> Result<Plan> {
         let StmArguments { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
         if arguments.key_space.is_some() {
-            return usage("--key-space is not for transactions: give --txn-keyspace");
+            return usage("--key-space cannot be used with stm: give --txn-keyspace");
         }
         if keys > txn_keyspace {
             return usage(format_args!(
@@ -319,7 +316,7 @@ impl Plan {
         }
         if verify && isolation == Isolation::ReadCommitted {
             return usage(
-                "--verify does not go with --isolation read-committed, which loses updates by design",
+                "--verify cannot be used with --isolation read-committed, which loses updates by design",
             );
         }
         let arguments = LoadArguments { key_space: Some(txn_keyspace), ..arguments.clone() };
@@ -330,18 +327,16 @@ impl Plan {
     /// [`Error::Usage`] if the flags conflict.
     pub(crate) fn snapshot(own: &SnapshotArguments, arguments: &LoadArguments) -> Result<Plan> {
         if arguments.rate.is_some() {
-            return usage(
-                "--rate does not go with snapshots, which follow each other: for puts beside them give --puts",
-            );
+            return usage("--rate cannot be used with snapshot: give --puts for the rate of concurrent puts");
         }
         if arguments.threads > 1 {
-            return usage("--threads does not go with snapshots, which are read on one: leave it out");
+            return usage("--threads cannot be used with snapshot, which reads on one thread: leave it out");
         }
         let arguments = LoadArguments { rate: own.puts, ..arguments.clone() };
         let plan = Plan::new(Kind::Snapshot(SnapshotLoad::new(own)), &arguments, false)?;
         match plan.end {
             End::Total(_) if own.puts.is_some() => {
-                usage("--total does not go with --puts, which need an end: give --duration")
+                usage("--total cannot be used with --puts: give --duration")
             }
             End::After(duration) if own.puts.is_some() && own.alone >= duration => {
                 usage("--alone leaves no time for snapshots: give a longer --duration")
@@ -392,13 +387,13 @@ pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
     });
     match &fixed {
         Some((key, _)) if key.is_empty() && !arguments.prefix => {
-            return usage("an empty KEY needs --prefix: it is every key then");
+            return usage("an empty KEY needs --prefix, and then selects all keys");
         }
         Some((key, end)) if !end.is_empty() && *end != [0] && end <= key => {
             return usage("the range ends before it begins: give KEY and then a larger RANGE_END");
         }
         Some(_) if arguments.read_flags.fill => {
-            return usage("--fill puts the key space, but KEY reads something else; leave one out");
+            return usage("--fill writes the key space, but KEY selects other keys; leave one out");
         }
         _ => {}
     }

@@ -32,11 +32,11 @@ impl Process {
         let (pid, ports) = (self.pid, ports.join(" or "));
         if own.is_empty() {
             return Err(Error::Usage(format!(
-                "--pid {pid}: this process does not listen on port {ports}, nor on any other; give the process of the \
-                 server that is loaded"
+                "--pid {pid}: this process does not listen on port {ports} or any other port; give the process of \
+                 the server under test"
             )));
         }
-        note(format_args!("process {pid} does not listen on port {ports}: is it the server that is loaded?"));
+        note(format_args!("process {pid} does not listen on port {ports}: is it the server under test?"));
         Ok(())
     }
 

@@ -116,7 +116,7 @@ fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     match loaded.stats.failures().keys().next() {
         None if loaded.ending == driver::Ending::Done => Ok(()),
         why => Err(Error::Runtime(format!(
-            "--fill: the keys could not be put: {}",
+            "--fill: cannot write the keys: {}",
             why.map_or("the server was lost", String::as_str)
         ))),
     }

@@ -48,13 +48,14 @@ pub(super) fn describe(load: &Settings) -> String {
 
 /// A one-line summary of the server's resource usage.
 pub(super) fn process(document: &Document) -> Option<String> {
-    let (process, one) = (document.results.process.as_ref()?, document.load.one());
+    let process = document.results.process.as_ref()?;
+    let per_unit = document.load.per_unit();
     let written = match process.written_bytes {
-        Some(bytes) => format!("{} bytes written {one}, ", units::number(bytes.round())),
+        Some(bytes) => format!("{} bytes written {per_unit}, ", units::number(bytes.round())),
         None => String::new(),
     };
     Some(format!(
-        "{} of CPU {one}, {written}{} anonymous memory (most {}), {} of mapped files",
+        "{} of CPU {per_unit}, {written}{} anonymous memory (peak {}), {} of mapped files",
         units::micros(process.cpu_us),
         units::bytes(process.rss_anon_bytes),
         units::bytes(process.peak_rss_anon_bytes),
@@ -79,9 +80,13 @@ pub(super) fn others(results: &Results) -> Vec<String> {
     if let Some(verified) = &results.verified {
         let Verified { committed, unknown, found } = verified;
         let number = |number: u64| units::number(number as f64);
-        let unknown = if *unknown > 0 { format!(", {} may be", number(*unknown)) } else { String::new() };
+        let unknown = if *unknown > 0 {
+            format!(", {} have an unknown outcome", number(*unknown))
+        } else {
+            String::new()
+        };
         lines.push(format!(
-            "verified: {} increments were committed{unknown}; the counters hold {}",
+            "verified: {} increments were committed{unknown}; the counters add up to {}",
             number(*committed),
             number(*found)
         ));
@@ -96,7 +101,7 @@ pub(super) fn client(document: &Document) -> String {
     format!(
         "{client}, {threads} thread{plural}, {} of CPU {}",
         units::micros(document.results.client_cpu_us),
-        document.load.one()
+        document.load.per_unit()
     )
 }
 

@@ -16,7 +16,7 @@ impl FromStr for ValueSizes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ValueSizes, String> {
-        let wrong = || "give a number of bytes, or two as 64-1024".to_owned();
+        let wrong = || "give a number of bytes, or a range such as 64-1024".to_owned();
         let (min, max) = text.split_once('-').unwrap_or((text, text));
         let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
         let sizes = ValueSizes { min: number(min)?, max: number(max)? };

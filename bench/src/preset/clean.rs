@@ -89,7 +89,7 @@ fn slow_call<A: Message + Default>(
     let response = match one.response {
         Some(Ok(bytes)) => A::decode(&bytes[..]).map_err(|_| "its response is malformed".to_owned()),
         Some(Err(failure)) => Err(failure.to_string()),
-        None => Err("no answer".to_owned()),
+        None => Err("no response".to_owned()),
     };
     response.map_err(|why| Error::Runtime(format!("cannot {what}: {why}")))
 }

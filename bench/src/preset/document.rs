@@ -100,8 +100,8 @@ impl Document {
             (.., keys) => format!("{} puts", units::number(keys.unwrap_or(0) as f64)),
         };
         format!(
-            "check {} (load {load}): {pace} from {clients} clients, keys of {key_bytes} bytes behind a prefix, values of \
-             {value_bytes} bytes",
+            "check {} (load {load}): {pace} from {clients} clients, keys of {key_bytes} bytes plus a prefix, values \
+             of {value_bytes} bytes",
             self.kind
         )
     }
@@ -123,13 +123,13 @@ impl Document {
     /// Explains the two latencies and any skipped puts.
     fn latency_note(&self) -> String {
         let mut text =
-            "The check looks at the time from when a client sent a put; who had to wait for a client waited longer."
+            "The check measures from the time when a put was sent. This excludes the wait for a free client."
                 .to_owned();
         if self.results.skipped > 0 {
             let skipped = units::number(self.results.skipped as f64);
             text.push_str(&format!(
-                " {skipped} more were due while every client waited and the queue in front of them was full: as in etcd's \
-                 check they were never made, and nobody waited for them."
+                " Another {skipped} puts were skipped, as in etcd's check, because all clients were busy and the \
+                 queue was full. The latencies exclude them."
             ));
         }
         text
@@ -162,7 +162,7 @@ impl document::Document for Document {
             PERF => {
                 vec![Threshold {
                     at: super::perf::MAX_LATENCY * 1e6,
-                    label: "the slowest may take".to_owned(),
+                    label: "limit for the slowest put".to_owned(),
                 }]
             }
             _ => Vec::new(),

@@ -40,7 +40,8 @@ pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Re
     check_empty(target, prefix)?;
     let _cleanup = clean_on_panic(target, prefix);
     note(format_args!(
-        "{per_second} puts/s from {clients} clients for {} s below {prefix:?}; they are deleted afterwards",
+        "{per_second} puts/s from {clients} clients for {} s under the prefix {prefix:?}; the keys are deleted \
+         afterwards",
         time.as_secs()
     ));
     let mut client = Client::connect(target, clients)?;

@@ -173,7 +173,7 @@ impl PutStats {
         self.is_lost.then(|| {
             let count = measure::units::number(self.latencies.count() as f64);
             let why = message.map_or("connection lost", String::as_str);
-            format!("the server was lost after {count} puts: {why}; shown is what was measured until then")
+            format!("the server was lost after {count} puts: {why}; the results are partial")
         })
     }
 
@@ -210,7 +210,7 @@ impl PutStats {
         if self.skipped > 0 {
             let skipped = measure::units::number(self.skipped as f64);
             message.push_str(&format!(
-                ", without {skipped} more that were due while every client waited and the queue was full: they were never made"
+                "; another {skipped} puts were skipped because all clients were busy and the queue was full"
             ));
         }
         message
@@ -288,8 +288,8 @@ mod tests {
         // The puts due from 30 to 990 ms were skipped. Those from 1000 to 1030 ms were sent.
         assert_eq!(puts.stats().skipped, 97);
         let message = PutStats { skipped: 97, ..PutStats::default() }.percentiles();
-        assert!(message.contains("without 97 more that were due"), "{message}");
-        assert!(!PutStats::default().percentiles().contains("without"));
+        assert!(message.contains("another 97 puts were skipped"), "{message}");
+        assert!(!PutStats::default().percentiles().contains("skipped"));
     }
 
     #[test]

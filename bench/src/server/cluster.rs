@@ -111,7 +111,7 @@ impl Cluster {
             }
             if begun.elapsed() > START_TIMEOUT {
                 return Err(Error::Runtime(format!(
-                    "{}: {} of its members lead",
+                    "{}: expected one leader, found {}",
                     self.first().name,
                     leaders.len()
                 )));

@@ -96,7 +96,7 @@ impl Server {
     fn check_started(&mut self) -> Result<()> {
         match self.ended() {
             None => Ok(()),
-            Some(exit) => Err(Error::Usage(format!("{}: does not start: it ended with {exit}", self.flag))),
+            Some(exit) => Err(Error::Usage(format!("{}: does not start: it exited with {exit}", self.flag))),
         }
     }
 
@@ -110,7 +110,7 @@ impl Server {
             Err(why) if begun.elapsed() > START_TIMEOUT => {
                 let (flag, seconds, log) = (&self.flag, START_TIMEOUT.as_secs(), self.log_tail.last());
                 Err(Error::Usage(format!(
-                    "{flag}: does not answer {seconds} s after its start: {why}; {log}"
+                    "{flag}: does not respond {seconds} s after its start: {why}; {log}"
                 )))
             }
             Err(_) => Ok(false),
@@ -129,10 +129,9 @@ impl Server {
     pub(crate) fn check(&mut self) -> Result<()> {
         match self.ended() {
             None => Ok(()),
-            Some(status) => Err(Error::ServerLost(format!(
-                "{}: the server ended in the middle of a round: {status}",
-                self.name
-            ))),
+            Some(status) => {
+                Err(Error::ServerLost(format!("{}: the server exited during a round: {status}", self.name)))
+            }
         }
     }
 
@@ -224,10 +223,10 @@ impl LogTail {
         let waited = self.shared.1.wait_timeout_while(self.lock(), EXIT_GRACE, |log| log.open > 0);
         let (log, _) = waited.expect("the lock is not poisoned");
         if log.lines.is_empty() {
-            return "it said nothing".to_owned();
+            return "it logged nothing".to_owned();
         }
         let lines: Vec<&str> = log.lines.iter().map(String::as_str).collect();
-        format!("it said: {}", lines.join(" | "))
+        format!("it logged: {}", lines.join(" | "))
     }
 
     fn lock(&self) -> MutexGuard<'_, LogLines> {

@@ -154,7 +154,7 @@ impl Worker {
             let line = self.line()?;
             newest = line
                 .parse()
-                .map_err(|_| Error::Runtime("the member that was to be killed ended".to_owned()))?;
+                .map_err(|_| Error::Runtime("the member exited before it could be killed".to_owned()))?;
         }
         self.child.kill().map_err(Error::io("kill the member in", Path::new("")))?;
         Ok(newest)
@@ -184,7 +184,7 @@ pub(crate) fn recover(bench: &Bench, dir: &Path, keys: u64) -> Result<RecoverySt
         .map_err(|error| Error::Runtime(format!("the child process: {error}")))?;
     bench.stop.check()?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| Error::Runtime("the killed member's files did not open".to_owned()))
+        .map_err(|_| Error::Runtime("cannot open the files of the killed member".to_owned()))
 }
 
 fn spawn(bench: &Bench, task: &str, dir: &Path, keys: u64) -> Result<Child> {

@@ -77,7 +77,7 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let kinds = selected(&arguments.only)?;
     if arguments.only.iter().any(|name| name == OTHER_STORES) {
-        note("peers: other stores are not measured here; docs/reference/PERFORMANCE.md has their figures");
+        note("peers: other stores are not measured here; docs/reference/PERFORMANCE.md has their results");
     }
     if kinds.is_empty() {
         return Ok(());
@@ -88,14 +88,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         _ => None,
     };
     if earlier.as_ref().is_some_and(|report| report.quick != arguments.quick) {
-        return Err(Error::Usage("--resume: the file was made with other sizes (--quick)".to_owned()));
+        return Err(Error::Usage(
+            "--resume: the file was written with a different setting of --quick".to_owned(),
+        ));
     }
     let known = |kind: &&RowKind| {
         earlier.as_ref().is_some_and(|report| report.rows.iter().any(|row| row.name == kind.name))
     };
     let (kept, wanted): (Vec<&RowKind>, Vec<&RowKind>) = kinds.iter().copied().partition(known);
     for kind in kept {
-        note(format_args!("{}: kept from before", kind.name));
+        note(format_args!("{}: keeping the earlier result", kind.name));
     }
     let stop = Stop::listen()?;
     let dir = WorkDir::create(&arguments.dir, DIR_OWNER)?;
@@ -133,7 +135,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
     print_line(report.machine.line());
     if report.quick {
-        print_line("quick sizes: the figures only show that everything works");
+        print_line("--quick: this is a smoke test, and its results are meaningless");
     }
     print_line(report.table());
     Ok(())

@@ -156,7 +156,7 @@ impl Report {
     /// Replaces the file by a rename, so that an interrupted run keeps the earlier rows.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let mut text = serde_json::to_string_pretty(self)
-            .map_err(|error| Error::Runtime(format!("the report is no JSON: {error}")))?;
+            .map_err(|error| Error::Runtime(format!("cannot encode the report as JSON: {error}")))?;
         text.push('\n');
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");
@@ -169,7 +169,14 @@ impl Report {
     pub(crate) fn table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
-        table.set_header(["row", "measure", "goal", "median [min..max]", "floor before/after", "verdict"]);
+        table.set_header([
+            "row",
+            "measure",
+            "goal",
+            "median [min..max]",
+            "disk baseline before/after",
+            "verdict",
+        ]);
         for row in &self.rows {
             if let Some(why) = &row.skipped {
                 table.add_row([&*row.name, &*row.title, "", "", "", &*format!("SKIPPED: {why}")]);
@@ -202,7 +209,7 @@ impl Row {
     fn baseline_text(&self) -> String {
         match self.rounds.unsteady {
             0 => self.floor.to_string(),
-            unsteady => format!("{}, {unsteady} of {} rounds unsteady", self.floor, self.rounds.kept),
+            unsteady => format!("{}, {unsteady} of {} rounds unstable", self.floor, self.rounds.kept),
         }
     }
 }

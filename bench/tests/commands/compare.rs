@@ -80,7 +80,7 @@ fn detects_a_server_that_does_not_sync() {
     let is_doubted = (verdict(0), verdict(1)) != ("syncs", "syncs");
     assert_eq!(document["complaint"].is_string(), is_doubted, "{stdout}");
     assert!(!is_doubted || stdout.contains("CAUTION: "), "{stdout}");
-    assert_eq!(is_caught, stderr.contains("answers puts before they are durable"), "{stderr}");
+    assert_eq!(is_caught, stderr.contains("acknowledges puts before they are durable"), "{stderr}");
 
     for (server, name) in servers.iter().zip(["honest", "liar"]) {
         assert_eq!(server["name"], name);
@@ -183,7 +183,7 @@ fn reports_the_last_log_lines_of_a_server_that_dies() {
     assert_eq!(output.status.code(), Some(2), "{stderr}");
     let last = stderr.lines().last().unwrap();
     let code = format!("exit code {}", fake_process::EXIT_CODE);
-    assert!(last.starts_with("graven-bench: mortal: the server ended in the middle"), "{stderr}");
+    assert!(last.starts_with("graven-bench: mortal: the server exited during a round"), "{stderr}");
     assert!(last.contains(&code) && last.contains(fake_process::LAST_LOG_LINE), "{stderr}");
     assert_eq!(entries(dir.path()), Vec::<String>::new());
 }
@@ -266,14 +266,14 @@ fn reports_finished_turns_after_an_early_exit() {
         match ending {
             "lost" => {
                 let why = document["ending"][ending].as_str().unwrap();
-                assert!(why.contains("--b: does not start: it ended with exit code 9"), "{why}");
+                assert!(why.contains("--b: does not start: it exited with exit code 9"), "{why}");
                 assert!(rest.last().unwrap().contains(why), "{rest:?}");
             }
             _ => assert_eq!(document["ending"], ending),
         }
         assert!(document["turns"].as_array().unwrap().len() >= 2);
         let stdout = text(&output.stdout);
-        assert!(stdout.contains("CAUTION: the comparison was cut short after "), "{stdout}");
+        assert!(stdout.contains("CAUTION: the comparison ended early, after "), "{stdout}");
         assert!(stdout.contains("| put, 2 clients "), "{stdout}");
         assert_eq!(entries(dir.path()), Vec::<String>::new());
     });
@@ -285,7 +285,7 @@ fn rejects_invalid_input_with_one_line() {
     let (path, good) = (dir.path(), "true {dir} {endpoint}");
     assert_rejected(path, "true {endpoint}", good, &[], "--a: has no {dir}");
     assert_rejected(path, good, "true {dir}", &[], "--b: has neither {client-port} nor {endpoint}");
-    assert_rejected(path, good, "true {dir} {endpoint} {port}", &[], "{port} is no placeholder");
+    assert_rejected(path, good, "true {dir} {endpoint} {port}", &[], "{port} is not a placeholder");
     assert_rejected(path, good, "etcd --unsafe-no-fsync {dir} {endpoint}", &[], "a power cut");
     assert_rejected(path, good, good, &["--clients", "4,4"], "--clients has 4 twice");
     let [direct, indirect] =
@@ -302,19 +302,25 @@ fn rejects_invalid_input_with_one_line() {
     let file = path.join("file");
     fs::write(&file, "content").unwrap();
     assert_rejected(&file, good, good, &[], "is not a directory");
-    assert_rejected(path, good, good, &[], "--a: does not start: it ended with exit code 0; it said nothing");
+    assert_rejected(
+        path,
+        good,
+        good,
+        &[],
+        "--a: does not start: it exited with exit code 0; it logged nothing",
+    );
     let absent = "/nonexistent/etcd {dir} {endpoint}";
-    assert_rejected(path, absent, good, &[], "exit code 127; it said: ");
+    assert_rejected(path, absent, good, &[], "exit code 127; it logged: ");
 
     // The peer port is already in use.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let clash = graven_command().replace("{peer-port}", &port);
-    assert_rejected(path, &clash, good, &[], "--a: does not start: it ended with exit code 1");
+    assert_rejected(path, &clash, good, &[], "--a: does not start: it exited with exit code 1");
 
     let foreign = path.join("graven-bench.work");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("precious"), "content").unwrap();
-    assert_rejected(path, good, good, &[], "was not made by graven-bench");
+    assert_rejected(path, good, good, &[], "was not created by graven-bench");
     assert_eq!(entries(&foreign), ["precious"]);
 }

@@ -42,7 +42,7 @@ fn rejects_an_endpoint_that_is_not_etcd() {
     let web = serve_reply(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     let message = at(&web.to_string());
     assert!(
-        message.contains("answers with HTTP/1") && message.contains("give the client port of an etcd"),
+        message.contains("responds with HTTP/1") && message.contains("give the client port of an etcd"),
         "{message}"
     );
 
@@ -55,7 +55,7 @@ fn rejects_an_endpoint_that_is_not_etcd() {
     assert!(message.contains("closed the connection") && message.contains("https://"), "{message}");
 
     let message = at(&format!("https://{web}"));
-    assert!(message.contains("does not speak TLS") && message.contains("use http://"), "{message}");
+    assert!(message.contains("does not use TLS") && message.contains("use http://"), "{message}");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn rejects_endpoints_of_two_clusters() {
     // Two clusters started with the same flags have the same id, but list different members.
     let other = one.add_member(Faults { other_members: true, ..Faults::default() });
     let message = at(&format!("{},{}", one.address, other.address));
-    assert!(message.contains("has other members") && message.contains("give members of one"), "{message}");
+    assert!(message.contains("member list differs") && message.contains("give members of one"), "{message}");
     assert_eq!(one.request_count() + other.request_count(), 0);
 }
 
@@ -158,10 +158,10 @@ fn rejects_conflicting_options() {
         (&["put", "--connections", "9", "--clients", "3"], "give at least as many clients"),
         (
             &["put", "--threads", "3", "--connections", "2", "--clients", "4"],
-            "a connection belongs to one thread",
+            "each thread needs its own connection",
         ),
-        (&["put", "--key-size", "3", "--key-space", "100000"], "can't tell 100000 keys apart"),
-        (&["put", "--keys", "kubernetes", "--key-size", "9"], "have a length of their own"),
+        (&["put", "--key-size", "3", "--key-space", "100000"], "too small for 100000 different keys"),
+        (&["put", "--keys", "kubernetes", "--key-size", "9"], "determines the key size"),
         (&["txn-put", "--operations", "5", "--key-space", "4"], "raise --key-space"),
         (&["range", "b", "a"], "ends before it begins"),
         (&["range", ""], "needs --prefix"),
@@ -169,11 +169,14 @@ fn rejects_conflicting_options() {
         (&["put", "--endpoints", &http, "--cacert", "x"], "leave one of them out"),
         (&["put", "--endpoints", &https, "--cacert", missing], "cannot use --cacert"),
         (&["put", "--endpoints", &closed, "--cacert", empty.to_str().unwrap()], "no certificate"),
-        (&["put", "--endpoints", &closed, "--insecure-skip-tls-verify", "--cert", missing], "go together"),
-        (&["put", "--endpoints", "127.0.0.1"], "is no endpoint; write HOST:PORT"),
+        (
+            &["put", "--endpoints", &closed, "--insecure-skip-tls-verify", "--cert", missing],
+            "must be used together",
+        ),
+        (&["put", "--endpoints", "127.0.0.1"], "is not an endpoint; write HOST:PORT"),
         // The empty label makes the lookup fail without a DNS query.
         (&["put", "--endpoints", "no.such..host.invalid:1"], "cannot reach"),
-        (&["put", "--user", "root"], "wants NAME:PASSWORD"),
+        (&["put", "--user", "root"], "must be NAME:PASSWORD"),
         (&["put", "--pid", "2147483646"], "there is no such process"),
         (&["stm", "--keys-per-txn", "3", "--txn-keyspace", "2"], "raise --txn-keyspace"),
         (&["stm", "--key-space", "9"], "give --txn-keyspace"),

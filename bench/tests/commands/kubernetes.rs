@@ -48,14 +48,14 @@ fn run_full_mix() -> Result<(), String> {
 fn detects_wrong_responses_and_events() {
     let watch = |fault| Faults { watch: Some((fault, 60)), ..Faults::default() };
     let cases = [
-        (watch(WatchFault::Dropped), "an event did not come"),
-        (watch(WatchFault::Twice), "a watch told of an event twice"),
-        (watch(WatchFault::Late), "or after a later one"),
-        (watch(WatchFault::OtherRevision), "is beyond the revision of its response"),
-        (watch(WatchFault::NoPrevKv), "brings something else than what was there before"),
-        (Faults { hides_key: true, ..Faults::default() }, "found more or fewer objects than were written"),
-        (Faults { false_conflict_each: Some(350), ..Faults::default() }, "found another mod_revision"),
-        (Faults { old_revision_each: Some(300), ..Faults::default() }, "older than one that was answered"),
+        (watch(WatchFault::Dropped), "a watch missed an event"),
+        (watch(WatchFault::Twice), "delivered an event twice"),
+        (watch(WatchFault::Late), "or out of order"),
+        (watch(WatchFault::OtherRevision), "is newer than the revision of its response"),
+        (watch(WatchFault::NoPrevKv), "has the wrong prev_kv"),
+        (Faults { hides_key: true, ..Faults::default() }, "found more or fewer objects than existed"),
+        (Faults { false_conflict_each: Some(350), ..Faults::default() }, "found an unexpected mod_revision"),
+        (Faults { old_revision_each: Some(300), ..Faults::default() }, "stale revision"),
     ];
     in_parallel(cases, |(faults, fragment)| {
         retry_if_delayed(|| {
@@ -80,7 +80,7 @@ fn counts_rejections_and_continues() {
     // A rejection during the setup is fatal.
     let output = load(&fake, &[&CLUSTER[..], &["--duration", "1s"]].concat()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("can't be created: ResourceExhausted"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("objects: ResourceExhausted"), "{}", text(&output.stderr));
     let arguments =
         ["kubernetes", "--nodes", "5", "--pods-per-node", "1", "--speed", "200", "--duration", "1s"];
     let (document, _) = measured(load(&fake, &arguments), 0);
@@ -97,10 +97,7 @@ fn does_not_touch_existing_keys() {
     let output = load(&fake, &CLUSTER).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let message = text(&output.stderr);
-    assert!(
-        message.contains("--prefix /registry: ") && message.contains("keys are there already"),
-        "{message}"
-    );
+    assert!(message.contains("--prefix /registry: ") && message.contains("keys exist already"), "{message}");
     assert_eq!(fake.keys(), keys);
     let elsewhere = ["--prefix", "/elsewhere", "--duration", "300ms"];
     measured(load(&fake, &[&CLUSTER[..], &elsewhere].concat()), 0);
@@ -129,16 +126,19 @@ fn ctrl_c_deletes_all_keys_and_leases() {
 fn rejects_conflicting_options() {
     let cases: &[(&[&str], &str)] = &[
         (&["kubernetes", "--rate", "5"], "give --speed"),
-        (&["kubernetes", "--threads", "2", "--connections", "2"], "--threads does not go with kubernetes"),
+        (&["kubernetes", "--threads", "2", "--connections", "2"], "--threads cannot be used with kubernetes"),
         (&["kubernetes", "--key-space", "5"], "give --nodes"),
-        (&["kubernetes", "--prefix", "registry/"], "wants something like /registry"),
-        (&["watch", "--streams", "5", "--watchers", "4", "--watched-keys", "1"], "some would carry nothing"),
+        (&["kubernetes", "--prefix", "registry/"], "must start with /"),
+        (
+            &["watch", "--streams", "5", "--watchers", "4", "--watched-keys", "1"],
+            "some streams would have no watcher",
+        ),
         (&["watch", "--watchers", "20", "--watched-keys", "30"], "some keys would have no watcher"),
         (
             &["watch", "--threads", "3", "--connections", "3", "--watched-keys", "2"],
-            "each thread has its own",
+            "each thread needs at least one",
         ),
-        (&["watch", "--value-size", "8"], "can't tell puts apart"),
+        (&["watch", "--value-size", "8"], "too small to identify the put"),
         (&["watch-latency", "--key-space", "8"], "give --watched-keys"),
     ];
     for (arguments, fragment) in cases {

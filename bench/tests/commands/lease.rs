@@ -22,7 +22,7 @@ fn leases_are_granted_kept_alive_and_revoked() {
     assert!(keep_alives.abs_diff(5 * grants) <= 100 && puts.abs_diff(2 * grants) <= 40);
     let stdout = text(&output.stdout);
     for fragment in
-        ["for 60 s, kept alive 5 times, 2 keys with each", "leases revoked when the load was over"]
+        ["TTL 60 s, kept alive 5 times, 2 keys per lease", "leases revoked at the end of the load"]
     {
         assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
     }
@@ -43,11 +43,11 @@ fn runs_in_an_open_loop() {
 #[test]
 fn detects_wrong_lease_responses() {
     let cases = [
-        (LeaseFault::OtherId, "a lease with another ID than was asked for"),
-        (LeaseFault::ShortGrant, "a lease was granted for less time"),
-        (LeaseFault::OtherTtl, "is kept alive for another time than it was granted for"),
-        (LeaseFault::OtherLease, "a lease is kept alive that was not asked for"),
-        (LeaseFault::Expired, "a lease was gone before its time"),
+        (LeaseFault::OtherId, "granted with a different ID"),
+        (LeaseFault::ShortGrant, "granted with a shorter TTL"),
+        (LeaseFault::OtherTtl, "a keep-alive returned a different TTL"),
+        (LeaseFault::OtherLease, "is for a different lease"),
+        (LeaseFault::Expired, "a lease expired before its TTL"),
     ];
     for (fault, fragment) in cases {
         // An odd period, so that the fault hits both grants and other requests.
@@ -60,7 +60,7 @@ fn detects_wrong_lease_responses() {
         assert!(wrong >= 5 && found.len() == 1 && found[0].0.contains(fragment), "{fault:?}: {found:?}");
         assert_eq!(found[0].1, wrong);
         let message = text(&output.stderr);
-        assert!(message.contains(&format!("{wrong} answers were wrong")), "{message}");
+        assert!(message.contains(&format!("{wrong} responses were wrong")), "{message}");
         assert_eq!(fake.leases().0, 0, "{fault:?}");
     }
 }
@@ -71,7 +71,7 @@ fn reopens_a_closed_keep_alive_stream() {
     let arguments = ["lease", "--clients", "4", "--connections", "2", "--total", "1000"];
     let (document, _) = measured(load(&fake, &arguments), 0);
     let found = failures(&document);
-    assert!(found.len() == 1 && found[0].0.contains("ended the stream of keep-alives"), "{found:?}");
+    assert!(found.len() == 1 && found[0].0.contains("closed the keep-alive stream"), "{found:?}");
     let requests = document["results"]["requests"].as_u64().unwrap();
     assert!(requests + found[0].1 == 1000 && found[0].1 < 100, "{requests} and {found:?}");
     assert_eq!(fake.leases().0, 0);
@@ -85,5 +85,5 @@ fn ctrl_c_revokes_all_leases() {
         ["lease", "--duration", "10m", "--clients", "60", "--connections", "3", "--keep-alives", "1000000"];
     let (stdout, last) = interrupt_load(&fake, &arguments, || fake.leases().0 >= 60);
     assert_eq!(fake.leases(), (0, 60), "{last}{stdout}");
-    assert!(stdout.contains("counted: 60 leases revoked when the load was over"), "{stdout}");
+    assert!(stdout.contains("counted: 60 leases revoked at the end of the load"), "{stdout}");
 }

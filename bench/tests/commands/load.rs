@@ -35,7 +35,7 @@ fn every_load_sends_and_counts_its_requests() {
         let named: Vec<&str> = named.iter().map(|kind| kind["name"].as_str().unwrap()).collect();
         assert_eq!(named, *kinds);
         let stdout = text(&output.stdout);
-        for fragment in [kinds[0], "failures: none", "of CPU a request", "3.7.1-fake", "p99.99"] {
+        for fragment in [kinds[0], "failures: none", "of CPU per request", "3.7.1-fake", "p99.99"] {
             assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
         }
     }
@@ -165,7 +165,7 @@ fn counts_failures_by_message() {
     assert!(text(&output.stdout).contains("50 x ResourceExhausted"));
     let fake = Fake::start(Faults { reject_each: Some(1), ..Faults::default() });
     let (_, output) = measured(load(&fake, &["put", "--total", "20"]), 1);
-    assert!(text(&output.stderr).contains("no request succeeded; most often: ResourceExhausted"));
+    assert!(text(&output.stderr).contains("no request succeeded; most frequent error: ResourceExhausted"));
 }
 
 #[test]
@@ -175,8 +175,8 @@ fn detects_stale_revisions() {
         let (document, output) =
             measured(load(&fake, &[load_arguments, &["--total", "1000", "--clients", "4"]].concat()), 1);
         assert_eq!(document["results"]["wrong"], 10);
-        assert!(failures(&document)[0].0.starts_with("wrong answer: its revision is older"));
-        assert!(text(&output.stderr).contains("10 answers were wrong"), "{}", text(&output.stderr));
+        assert!(failures(&document)[0].0.starts_with("wrong response: stale revision"));
+        assert!(text(&output.stderr).contains("10 responses were wrong"), "{}", text(&output.stderr));
     }
 }
 
@@ -202,7 +202,7 @@ fn reports_partial_results_if_the_server_dies() {
         let message = text(&output.stderr);
         assert!(
             message.contains("the load ended early: connection lost")
-                && message.contains("measured until then"),
+                && message.contains("the results are partial"),
             "{message}"
         );
         assert!(text(&output.stdout).contains("| put |"));
@@ -269,7 +269,7 @@ fn accepts_the_client_option_with_a_warning() {
             (&50.into(), &"lean".into())
         );
         let message = text(&output.stderr);
-        assert!(message.starts_with(&format!("--client {client} chooses nothing")), "{message}");
+        assert!(message.starts_with(&format!("--client {client} has no effect")), "{message}");
     }
     rejected(&["put", "--client", "other"]);
 }
@@ -278,6 +278,6 @@ fn accepts_the_client_option_with_a_warning() {
 fn ctrl_c_prints_partial_results() {
     let fake = Fake::start(Faults::default());
     let (stdout, last) = interrupt_load(&fake, &["put", "--duration", "10m"], || fake.request_count() >= 100);
-    assert!(last.ends_with("graven-bench: interrupted; shown is what was measured until then\n"), "{last}");
+    assert!(last.ends_with("graven-bench: interrupted; the results are partial\n"), "{last}");
     assert!(stdout.contains("| put |") && stdout.contains("CAUTION: the load was interrupted"), "{stdout}");
 }

@@ -100,7 +100,7 @@ fn detects_a_server_that_does_not_sync_its_simulated_disk() {
     let flags = ["--rounds", "1", "--retries", "0", "--loads", "put", "--clients", "1", "--name-b", "liar"];
     let output = on_layers(compare(dir.path(), &graven_member(), &fake, &flags), "1ms").output().unwrap();
     let stderr = text(&output.stderr);
-    assert!(stderr.contains("graven-bench: liar: answers puts before they are durable"), "{stderr}");
+    assert!(stderr.contains("graven-bench: liar: acknowledges puts before they are durable"), "{stderr}");
     assert_eq!((output.status.code(), mounts(dir.path())), (Some(1), 0));
 }
 
@@ -159,9 +159,9 @@ fn each_member_uses_its_own_directory() {
 fn rejects_flags_that_do_not_fit_the_members() {
     let (dir, line) = (TempDir::new().unwrap(), "true {flags}");
     for (flags, expected) in [
-        ("--members 3 --sync-latency 1ms,2ms", "--sync-latency has 2 times and --members is 3"),
+        ("--members 3 --sync-latency 1ms,2ms", "--sync-latency has 2 values and --members is 3"),
         ("--sync-latency 5", "give a number and a unit"),
-        ("--members 3 --member-dirs a,b", "--member-dirs has 2 and --members is 3"),
+        ("--members 3 --member-dirs a,b", "--member-dirs has 2 entries and --members is 3"),
         ("--members 2 --member-dirs .,./", "is given twice"),
         ("--member-dirs absent", "--member-dirs absent: "),
         ("--member-dirs . --sync-latency 1ms", "cannot be used with"),
@@ -172,7 +172,7 @@ fn rejects_flags_that_do_not_fit_the_members() {
         ("--sync-latency 1ms --loads mixed-slow-follower", "needs a cluster on simulated disks"),
         ("--rate 100 --clients 4", "cannot be used with"),
         ("--sync-latency 1ms --layer /nonexistent/layer", "--layer /nonexistent/layer: cannot be started"),
-        ("--sync-latency 1ms --layer false", "--layer false: ended before it mounted"),
+        ("--sync-latency 1ms --layer false", "--layer false: exited before it mounted"),
     ] {
         let mut run = command(&["compare", "--a", line, "--b", line]);
         assert_error(&run.args(flags.split(' ')).current_dir(dir.path()).output().unwrap(), expected);

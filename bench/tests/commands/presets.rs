@@ -140,9 +140,9 @@ fn rejects_invalid_input_with_one_line() {
     };
     let closed = Port::reserve().unwrap();
     check(&["perf", "--endpoints", &closed.address().to_string()], "cannot reach");
-    check(&["perf", "--endpoints", "127.0.0.1"], "is no endpoint");
+    check(&["perf", "--endpoints", "127.0.0.1"], "is not an endpoint");
     check(&["perf", "--prefix", ""], "--prefix is empty");
-    check(&["datascale", "--user", "nobody"], "--user wants NAME:PASSWORD");
+    check(&["datascale", "--user", "nobody"], "--user must be NAME:PASSWORD");
     let fake = Fake::start(Faults::default());
     let endpoint = fake.address.to_string();
     let output =

@@ -26,7 +26,7 @@ const DOCUMENTS: [(&str, &[&str]); 5] = [
             "every put is synced",
             "0 of 1",
             "(?)",
-            "not comparable: graven never had a quiet turn",
+            "not comparable: graven had no stable turn",
         ],
     ),
     ("perf-1", &["check perf (load s)", "from when it was due", "PASS: Throughput is"]),
@@ -127,7 +127,7 @@ fn repeats_the_warnings_of_a_load() {
     });
     both(
         "behind",
-        "the server did not keep up with 1,000,000 requests/s: the last answer came",
+        "the server did not keep up with 1,000,000 requests/s: the last response arrived",
         &|document| {
             document["load"]["rate"] = 1_000_000.0.into();
             document["load"]["total"] = Value::Null;
@@ -149,7 +149,7 @@ fn does_not_overwrite_its_input() {
         let output = report(&file, &[option, file.to_str().unwrap()]);
         let message = text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{message}");
-        assert!(message.contains(option) && message.contains("is the report that is read"), "{message}");
+        assert!(message.contains(option) && message.contains("is the input report"), "{message}");
         assert!(fs::read(&file).unwrap() == before, "{name} {option}");
     }
 }
@@ -182,10 +182,10 @@ fn rejects_files_that_it_cannot_show() {
                 })
                 .to_string(),
             ),
-            "is of `storage`",
+            "is a report of `storage`",
         ),
         (with("version", 2.into()), "use a newer graven-bench"),
-        (with("kind", "weather".into()), "can't be shown again"),
+        (with("kind", "weather".into()), "cannot be shown again"),
         (with("results", 7.into()), "is a corrupt report"),
     ];
     let rejected = |file: &Path, more: &[&str], fragment: &str| {

@@ -15,7 +15,8 @@ fn snapshots_are_read_to_the_end_and_counted() {
     let bytes = 20 * (SNAPSHOT_BYTES as u64 + 32);
     assert_eq!(document["results"]["streamed"]["bytes"], bytes);
     let stdout = text(&output.stdout);
-    for fragment in ["| snapshot", "| first byte of one", "streamed: ", "of CPU a snapshot", "failures: none"]
+    for fragment in
+        ["| snapshot", "| first byte of one", "streamed: ", "of CPU per snapshot", "failures: none"]
     {
         assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
     }
@@ -39,8 +40,8 @@ fn reports_puts_before_and_during_snapshots() {
 #[test]
 fn detects_corrupt_snapshots() {
     for (fault, fragment) in [
-        (SnapshotFault::Flip, "its SHA-256 is not that of the bytes that came"),
-        (SnapshotFault::Gap, "remaining_bytes does not go with the bytes that came"),
+        (SnapshotFault::Flip, "its SHA-256 does not match the received bytes"),
+        (SnapshotFault::Gap, "remaining_bytes does not match the received bytes"),
         (SnapshotFault::NoHash, "it ended without the SHA-256"),
     ] {
         let fake = Fake::start(Faults { snapshot: Some(fault), ..Faults::default() });
@@ -48,7 +49,7 @@ fn detects_corrupt_snapshots() {
         let found = failures(&document);
         assert!(found.len() == 1 && found[0].0.contains(fragment), "{fault:?}: {found:?}");
         assert_eq!((&document["results"]["wrong"], &document["results"]["requests"]), (&5.into(), &5.into()));
-        assert!(text(&output.stderr).contains("5 answers were wrong"));
+        assert!(text(&output.stderr).contains("5 responses were wrong"));
     }
 }
 
@@ -56,5 +57,5 @@ fn detects_corrupt_snapshots() {
 fn rejects_a_server_without_snapshots() {
     let fake = Fake::start(Faults { snapshot: Some(SnapshotFault::Unknown), ..Faults::default() });
     let message = rejected(&["snapshot", "--endpoints", &fake.address.to_string()]);
-    assert!(message.contains("it streams no snapshots"), "{message}");
+    assert!(message.contains("does not support snapshots"), "{message}");
 }

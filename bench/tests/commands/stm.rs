@@ -26,7 +26,7 @@ fn conflicting_transactions_lose_no_increment() {
         assert_eq!((&verified["committed"], &verified["found"]), (&1500.into(), &1500.into()));
         let stdout = text(&output.stdout);
         for fragment in
-            [isolation, "3 keys each, verified", "the counters hold 1,500", "of CPU a transaction"]
+            [isolation, "3 keys each, verified", "the counters add up to 1,500", "of CPU per transaction"]
         {
             assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
         }
@@ -67,7 +67,7 @@ fn detects_false_conflicts() {
     let fake = Fake::start(Faults { false_conflict_each: Some(10), ..Faults::default() });
     let (document, _) = measured(load(&fake, &["stm", "--total", "200"]), 1);
     let found = failures(&document);
-    assert!(found.len() == 1 && found[0].0.contains("nothing that the transaction relies on has changed"));
+    assert!(found.len() == 1 && found[0].0.contains("none of its keys had changed"));
     assert!(document["results"]["wrong"].as_u64().unwrap() > 10);
 }
 

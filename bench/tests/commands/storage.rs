@@ -161,7 +161,7 @@ fn selects_rows_and_resumes_a_run() {
 
     let output = run(dir.path(), &["--only", "count", "--only", "wal-64", "--json", file, "--resume"]);
     assert!(output.status.success(), "{}", errors(&output));
-    assert!(errors(&output).contains("count: kept from before"), "{}", errors(&output));
+    assert!(errors(&output).contains("count: keeping the earlier result"), "{}", errors(&output));
     let report = report(&json);
     assert_eq!(names(&report), ["wal-64", "count"], "in the order of the goals");
     assert_eq!(report["rows"][1], first, "the resumed row is unchanged");
@@ -226,7 +226,7 @@ fn does_not_touch_a_foreign_directory() {
     let foreign = dir.path().join("graven-bench.work");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("precious"), "content").unwrap();
-    assert_error(&run(dir.path(), &["--only", "count"]), "was not made by graven-bench");
+    assert_error(&run(dir.path(), &["--only", "count"]), "was not created by graven-bench");
     assert_eq!(entries(&foreign), ["precious"]);
 }
 

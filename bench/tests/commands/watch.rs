@@ -41,11 +41,11 @@ fn every_watch_sees_every_event_of_its_key() {
 #[test]
 fn detects_wrong_events() {
     let cases = [
-        (WatchFault::Dropped, "an event did not come at a watch"),
-        (WatchFault::Twice, "an event came twice"),
-        (WatchFault::Late, "an event came after a later one"),
-        (WatchFault::OtherRevision, "is beyond the revision of its response"),
-        (WatchFault::NoPrevKv, "does not bring what the key held before"),
+        (WatchFault::Dropped, "a watch missed an event"),
+        (WatchFault::Twice, "delivered an event twice"),
+        (WatchFault::Late, "delivered an event out of order"),
+        (WatchFault::OtherRevision, "is newer than the revision of its response"),
+        (WatchFault::NoPrevKv, "has no prev_kv"),
     ];
     in_parallel(cases, |(fault, fragment)| {
         // Seven of the 1,000 events are faulty. None is among the last, where no later event would reveal it.
@@ -60,7 +60,7 @@ fn detects_wrong_events() {
         let wrong = document["results"]["wrong"].as_u64().unwrap();
         assert!((7..30).contains(&wrong), "{fault:?}: {found:?}");
         let message = text(&output.stderr);
-        assert!(message.contains(&format!("{wrong} answers were wrong")), "{message}");
+        assert!(message.contains(&format!("{wrong} responses were wrong")), "{message}");
         assert_eq!(document["ending"], "complete");
     });
 }
@@ -68,7 +68,7 @@ fn detects_wrong_events() {
 #[test]
 fn a_canceled_watch_stops_the_load() {
     let cases = [
-        (WatchFault::Canceled, "a watch was canceled: what it has not seen yet was compacted at revision"),
+        (WatchFault::Canceled, "a watch was canceled: its remaining events were compacted at revision"),
         (WatchFault::StreamEnds, "the server ended a watch stream"),
     ];
     for (fault, fragment) in cases {
@@ -109,7 +109,7 @@ fn reports_a_failure_to_write_the_history() {
     let output = load(&fake, &["watch-get", "--history", "10"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let message = text(&output.stderr);
-    assert!(message.contains("--history: the events could not be put: connection lost"), "{message}");
+    assert!(message.contains("--history: cannot write the events: connection lost"), "{message}");
 }
 
 #[test]
@@ -155,9 +155,9 @@ fn reads_continue_while_watches_idle_or_catch_up() {
 fn detects_wrong_events_during_catch_up() {
     let cases = [
         (WatchFault::Dropped, "skipped an event"),
-        (WatchFault::Twice, "told of an event twice"),
-        (WatchFault::Late, "told of an event twice, or after a later one"),
-        (WatchFault::OtherRevision, "of a put that was not made here"),
+        (WatchFault::Twice, "delivered an event twice"),
+        (WatchFault::Late, "or out of order while catching up"),
+        (WatchFault::OtherRevision, "a put that this load did not send"),
     ];
     in_parallel(cases, |(fault, fragment)| {
         let fake = faulty(fault, 49);

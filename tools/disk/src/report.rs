@@ -64,7 +64,7 @@ pub(crate) fn show(document: &Document) {
         print_line(format_args!("{warning}\n"));
     }
     if document.quick {
-        print_line("A quick run: it shows that everything works, and proves little.\n");
+        print_line("A quick run: this is a smoke test, and its results are not reliable.\n");
     }
     let tables = [
         document.environment.as_ref().map(environment::table),
@@ -87,9 +87,9 @@ pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
 /// The whole report as one HTML page.
 fn page(document: &Document) -> Page {
     let mut page = Page {
-        title: format!("What the disk of {} is worth to a control plane", document.dir),
+        title: format!("Is the disk of {} fit for a control plane?", document.dir),
         subtitle: {
-            let quick = "A quick run: it shows that everything works, and proves little.";
+            let quick = "A quick run: this is a smoke test, and its results are not reliable.";
             let notes = [document.ending.warning(), document.quick.then_some(quick)];
             notes.into_iter().flatten().collect::<Vec<_>>().join(" ")
         },

@@ -257,7 +257,7 @@ impl Html {
         self.paragraph("caption", &figure.caption);
         // A matrix is already a table.
         if !matches!(figure.picture, Picture::Matrix(_)) {
-            self.raw("<details><summary>The figures as a table</summary>\n");
+            self.raw("<details><summary>The data as a table</summary>\n");
             self.table(&figure.picture.table());
             self.raw("</details>\n");
         }

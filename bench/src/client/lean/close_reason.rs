@@ -12,11 +12,11 @@ pub(crate) enum CloseReason {
     Closed,
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the server broke a rule of HTTP/2: {0}")]
+    #[error("HTTP/2 protocol error: {0}")]
     Protocol(&'static str),
-    #[error("the server broke a rule of HTTP/2: {0}")]
+    #[error("HTTP/2 protocol error: {0}")]
     Headers(#[from] hpack::DecodeError),
-    #[error("the server answers with HTTP/1, not with gRPC's HTTP/2")]
+    #[error("the server responds with HTTP/1, but gRPC needs HTTP/2")]
     Http1,
     #[error("the server sent GOAWAY with {}{}", reset_name(*code), debug_suffix(text))]
     GoAway {
@@ -25,7 +25,7 @@ pub(crate) enum CloseReason {
         text: String,
     },
     /// All 2^30 stream ids are used.
-    #[error("the connection has no more stream numbers")]
+    #[error("the connection has run out of stream IDs")]
     StreamIdsExhausted,
 }
 

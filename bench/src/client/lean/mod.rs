@@ -305,7 +305,7 @@ impl Link {
     fn send(&mut self) -> std::result::Result<Sent, CloseReason> {
         let Some(socket) = &mut self.socket else { return Ok(Sent::All) };
         if self.connection.out.len() > MAX_UNSENT_BYTES {
-            return Err(CloseReason::Protocol("it does not read what is sent to it"));
+            return Err(CloseReason::Protocol("the server does not read the requests"));
         }
         if self.connection.out.is_empty() && matches!(socket, Socket::Plain(_)) {
             return Ok(Sent::All);
@@ -347,7 +347,7 @@ fn tls_error_text(error: &io::Error) -> String {
     let trust = "give its CA with --cacert, or --insecure-skip-tls-verify to skip the check";
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidMessage(_)) => {
-            format!("{error}; the server does not speak TLS: use http:// and no TLS flags")
+            format!("{error}; the server does not use TLS: use http:// and no TLS flags")
         }
         Some(rustls::Error::InvalidCertificate(Certificate::UnknownIssuer)) => {
             format!("the server's certificate is not signed by a trusted CA; {trust}")
@@ -358,10 +358,10 @@ fn tls_error_text(error: &io::Error) -> String {
                 .to_owned()
         }
         Some(rustls::Error::AlertReceived(Alert::CertificateRequired)) => {
-            "the server wants a certificate; give --cert and --key".to_owned()
+            "the server requires a client certificate; give --cert and --key".to_owned()
         }
         Some(rustls::Error::AlertReceived(_)) => {
-            format!("{error}; it may want a certificate, or another one: give --cert and --key")
+            format!("{error}; the client certificate may be missing or wrong: give --cert and --key")
         }
         _ => error.to_string(),
     }
@@ -370,7 +370,7 @@ fn tls_error_text(error: &io::Error) -> String {
 fn handshake_advice(reason: &CloseReason, tls: bool) -> String {
     let advice = match reason {
         CloseReason::Http1 | CloseReason::Closed | CloseReason::Io(_) if !tls => {
-            "; give the client port of an etcd, with https:// if it speaks TLS"
+            "; give the client port of an etcd, with https:// if it uses TLS"
         }
         CloseReason::Io(error) => return tls_error_text(error),
         _ => "; give the client port of an etcd",

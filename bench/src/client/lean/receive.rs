@@ -45,7 +45,7 @@ impl Connection {
             return Err(CloseReason::Http1);
         }
         while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES)
-            .map_err(|TooLong| CloseReason::Protocol("a frame is larger than was allowed"))?
+            .map_err(|TooLong| CloseReason::Protocol("a frame is larger than the maximum frame size"))?
         {
             self.frame(&frame, at, events)?;
         }
@@ -77,7 +77,9 @@ impl Connection {
             kind::PING => self.ping(frame),
             kind::GOAWAY => self.go_away(frame, at, events),
             kind::WINDOW_UPDATE => self.window_update(frame, at, events),
-            kind::PUSH_PROMISE => Err(CloseReason::Protocol("a push, which was forbidden")),
+            kind::PUSH_PROMISE => {
+                Err(CloseReason::Protocol("a PUSH_PROMISE frame, although push is disabled"))
+            }
             kind::PRIORITY if frame.payload.len() != 5 => {
                 Err(CloseReason::Protocol("a PRIORITY frame of wrong length"))
             }
@@ -120,7 +122,7 @@ impl Connection {
         if let Err(failure) = taken {
             self.fail(frame.stream, failure, end_stream, at, events);
         } else if end_stream {
-            self.fail(frame.stream, Failure::Invalid("it ends without grpc-status"), end_stream, at, events);
+            self.fail(frame.stream, Failure::Invalid("grpc-status is missing"), end_stream, at, events);
         } else if stream.receive_window < STREAM_WINDOW / 2 {
             let more = STREAM_WINDOW - stream.receive_window;
             frame::write_u32(kind::WINDOW_UPDATE, frame.stream, more as u32, &mut self.out);
@@ -149,12 +151,12 @@ impl Connection {
     ) -> Result<(), CloseReason> {
         let Some((id, flags, mut block)) = self.partial_headers.take().filter(|(on, ..)| *on == frame.stream)
         else {
-            return Err(CloseReason::Protocol("a CONTINUATION frame that continues nothing"));
+            return Err(CloseReason::Protocol("an unexpected CONTINUATION frame"));
         };
         block.extend_from_slice(frame.payload);
         // Empty frames do not count against the size limit, so they could continue forever.
         if block.len() > MAX_HEADER_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
-            return Err(CloseReason::Protocol("a header block without end"));
+            return Err(CloseReason::Protocol("an unterminated header block"));
         }
         if frame.has(flag::END_HEADERS) {
             return self.block(id, flags & flag::END_STREAM != 0, &block, at, events);
@@ -191,7 +193,7 @@ impl Connection {
                 return Ok(());
             }
         } else if !end_stream {
-            self.fail(id, Failure::Invalid("headers in the middle"), end_stream, at, events);
+            self.fail(id, Failure::Invalid("trailers without END_STREAM"), end_stream, at, events);
             return Ok(());
         }
         match head.result() {
@@ -228,7 +230,7 @@ impl Connection {
             return if frame.payload.is_empty() {
                 Ok(())
             } else {
-                Err(CloseReason::Protocol("an answer to SETTINGS says more"))
+                Err(CloseReason::Protocol("a SETTINGS acknowledgment has a payload"))
             };
         }
         let settings = frame.settings().ok_or(CloseReason::Protocol("a SETTINGS frame of wrong length"))?;
@@ -236,13 +238,13 @@ impl Connection {
             match name {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit(value as usize),
                 setting::ENABLE_PUSH if value != 0 => {
-                    return Err(CloseReason::Protocol("a server can't enable pushes"));
+                    return Err(CloseReason::Protocol("a server must not enable push"));
                 }
                 setting::MAX_CONCURRENT_STREAMS => self.limits.streams = value,
                 setting::INITIAL_WINDOW_SIZE => self.initial_window(i64::from(value))?,
                 setting::MAX_FRAME_SIZE if FRAME_SIZES.contains(&value) => self.limits.frame = value as usize,
                 setting::MAX_FRAME_SIZE => {
-                    return Err(CloseReason::Protocol("a largest frame that is not allowed"));
+                    return Err(CloseReason::Protocol("an invalid maximum frame size"));
                 }
                 _ => {}
             }
@@ -316,14 +318,14 @@ impl Connection {
         if frame.stream == 0 {
             self.send_window += more;
             if more == 0 || self.send_window > frame::MAX_WINDOW {
-                return Err(CloseReason::Protocol("a window that can't be"));
+                return Err(CloseReason::Protocol("an invalid window update"));
             }
         } else if !self.has_begun(frame.stream) {
             return Err(CloseReason::Protocol("a frame is on a stream that was never opened"));
         } else if let Some(stream) = self.streams.get_mut(&frame.stream) {
             stream.send_window += more;
             if more == 0 || stream.send_window > frame::MAX_WINDOW {
-                self.fail(frame.stream, Failure::Invalid("a window that can't be"), false, at, events);
+                self.fail(frame.stream, Failure::Invalid("an invalid window update"), false, at, events);
             }
         }
         self.send_blocked();

@@ -82,7 +82,7 @@ impl ResponseHeaders {
                 let message = percent_decoded(&self.grpc_message.unwrap_or_default());
                 Err(Failure::Status { code, message })
             }
-            None => Err(Failure::Invalid("it ends without grpc-status")),
+            None => Err(Failure::Invalid("grpc-status is missing")),
         }
     }
 }
@@ -117,7 +117,7 @@ pub(super) fn frame(message: &[u8], out: &mut Vec<u8>) {
 fn take<'b>(rest: &mut &'b [u8]) -> Result<Option<&'b [u8]>, Failure> {
     let Some((prefix, after)) = rest.split_first_chunk::<PREFIX>() else { return Ok(None) };
     if prefix[0] != 0 {
-        return Err(Failure::Invalid("a compressed message, which was not asked for"));
+        return Err(Failure::Invalid("a compressed message, although compression was not negotiated"));
     }
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
     if length > MAX_MESSAGE_BYTES {
@@ -174,7 +174,7 @@ impl Stream {
         };
         match (self.call_kind, message, rest.is_empty()) {
             (_, _, false) if message.is_some() => Err(Failure::Invalid("more than one message")),
-            (_, _, false) => Err(Failure::Invalid("it ends within a message")),
+            (_, _, false) => Err(Failure::Invalid("the last message is truncated")),
             (CallKind::Unary, None, true) => Err(Failure::Invalid("status 0 without a message")),
             (_, message, true) => Ok(message),
         }

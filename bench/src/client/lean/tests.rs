@@ -276,8 +276,8 @@ fn classifies_failures() {
         ("t", Failure::Invalid("its content type is not application/grpc")),
         ("n", Failure::Invalid("status 0 without a message")),
         ("2", Failure::Invalid("more than one message")),
-        ("e", Failure::Invalid("it ends without grpc-status")),
-        ("c", Failure::Invalid("a compressed message, which was not asked for")),
+        ("e", Failure::Invalid("grpc-status is missing")),
+        ("c", Failure::Invalid("a compressed message, although compression was not negotiated")),
     ];
     for (what, expected) in cases {
         client.call(0, Method::Put, what.as_bytes(), 5);
@@ -424,20 +424,20 @@ fn protocol_errors_close_the_connection() {
         ("wrong length", encode_frame(kind::RST_STREAM, 0, 1, &[1])),
         ("wrong length", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[1])),
         ("wrong length", encode_frame(kind::PRIORITY, 0, 1, &[1])),
-        ("push", encode_frame(kind::PUSH_PROMISE, 0, 1, &[0, 0, 0, 2])),
-        ("pushes", encode_frame(kind::SETTINGS, 0, 0, &[0, 2, 0, 0, 0, 1])),
-        ("largest frame", encode_frame(kind::SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])),
+        ("push is disabled", encode_frame(kind::PUSH_PROMISE, 0, 1, &[0, 0, 0, 2])),
+        ("must not enable push", encode_frame(kind::SETTINGS, 0, 0, &[0, 2, 0, 0, 0, 1])),
+        ("invalid maximum frame size", encode_frame(kind::SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])),
         ("too large", encode_frame(kind::SETTINGS, 0, 0, &[0, 4, 0x80, 0, 0, 0])),
-        ("can't be", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0, 0, 0, 0])),
-        ("can't be", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff])),
-        ("continues nothing", encode_frame(kind::CONTINUATION, flag::END_HEADERS, 1, &[])),
+        ("invalid window update", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0, 0, 0, 0])),
+        ("invalid window update", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff])),
+        ("unexpected CONTINUATION", encode_frame(kind::CONTINUATION, flag::END_HEADERS, 1, &[])),
         ("does not exist", encode_frame(kind::HEADERS, flag::END_HEADERS, 1, &[0xff, 0x20])),
         (
             "interrupted",
             [encode_frame(kind::HEADERS, 0, 1, &[]), encode_frame(kind::PING, 0, 0, &[0; 8])].concat(),
         ),
         (
-            "without end",
+            "unterminated",
             [encode_frame(kind::HEADERS, 0, 1, &[]), encode_frame(kind::CONTINUATION, 0, 1, &[])].concat(),
         ),
     ];

@@ -45,7 +45,7 @@ pub(crate) struct KubernetesArguments {
 
 fn factor(text: &str) -> std::result::Result<f64, String> {
     let factor = text.parse::<f64>().ok().filter(|factor| (1e-3..=1e6).contains(factor));
-    factor.ok_or_else(|| "give a speed factor, as 10".to_owned())
+    factor.ok_or_else(|| "give a speed factor, such as 10".to_owned())
 }
 
 /// A quarter of the kubelet's `nodeLeaseDurationSeconds` of 40 s.
@@ -93,13 +93,14 @@ impl Cluster {
     /// Fails with [`Error::Usage`] if the other flags conflict with this load.
     pub(crate) fn check(&self, plan: &Plan, arguments: &LoadArguments) -> Result<()> {
         let complaint = if arguments.rate.is_some() {
-            "--rate does not go with kubernetes, whose rates follow from --nodes: give --speed"
+            "--rate cannot be used with kubernetes, whose rates depend on --nodes: give --speed"
         } else if arguments.key_space.is_some() || arguments.key_size.is_some() {
-            "--key-space and --key-size do not go with kubernetes, whose keys are those of its objects: give --nodes"
+            "--key-space and --key-size cannot be used with kubernetes, whose keys are the names of its objects: \
+             give --nodes"
         } else if plan.threads > 1 {
-            "--threads does not go with kubernetes: its watches see what all of it writes; leave it out"
+            "--threads cannot be used with kubernetes, which runs on one thread: leave it out"
         } else if !self.prefix.starts_with('/') || self.prefix.len() < 2 || self.prefix.ends_with('/') {
-            "--prefix wants something like /registry"
+            "--prefix must start with / and must not end with /, such as /registry"
         } else {
             return Ok(());
         };

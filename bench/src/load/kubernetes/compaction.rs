@@ -10,7 +10,7 @@ use super::super::response;
 use super::super::workload::{MALFORMED, Violation};
 use super::requests;
 
-const NOT_MARKED: Violation = "wrong answer: a transaction found another version than the one its key has";
+const NOT_MARKED: Violation = "wrong response: a transaction found an unexpected version of its key";
 
 /// Decides when to compact, and to which revision.
 #[derive(Debug)]

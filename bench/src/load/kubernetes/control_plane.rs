@@ -28,9 +28,8 @@ use super::{clean, kind, prepare, requests};
 use crate::client::{self, Client, Method, Outcome, Target};
 use crate::error::Result;
 
-const CONFLICT: Violation =
-    "wrong answer: a transaction found another mod_revision than the one its object has";
-const COUNT_HAS_KEYS: Violation = "wrong answer: a count brought keys";
+const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
+const COUNT_HAS_KEYS: Violation = "wrong response: a count-only range returned keys";
 
 /// This load always runs on a single thread.
 pub(crate) struct ControlPlane {

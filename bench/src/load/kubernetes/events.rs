@@ -11,7 +11,7 @@ use super::super::workload::{MALFORMED, Violation};
 const REUSE_DURATION: Duration = Duration::from_secs(60);
 const MAX_OBJECTS: u32 = 1000;
 
-const NO_LEASE: Violation = "wrong answer: a lease without an id, or with less time than was asked for";
+const NO_LEASE: Violation = "wrong response: a lease has no ID, or a shorter TTL than requested";
 
 /// All granted leases, and the current one.
 #[derive(Debug)]

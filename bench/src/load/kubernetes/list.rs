@@ -8,10 +8,10 @@ use super::requests;
 use super::resource::end_of;
 
 const INCONSISTENT_PAGE: Violation =
-    "wrong answer: a list's page, its count and `more` contradict each other";
-const WRONG_KEYS: Violation = "wrong answer: a list's keys are not the ones asked for, in order";
+    "wrong response: the keys, count and `more` of a list page contradict each other";
+const WRONG_KEYS: Violation = "wrong response: a list returned keys that are out of range or out of order";
 pub(super) const WRONG_COUNT: Violation =
-    "wrong answer: a list or count found more or fewer objects than were written up to its revision";
+    "wrong response: a list or count found more or fewer objects than existed at its revision";
 
 #[derive(Clone, Debug)]
 pub(super) struct List {

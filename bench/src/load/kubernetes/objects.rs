@@ -7,18 +7,16 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::workload::Violation;
 
-pub(super) const OUT_OF_ORDER: Violation =
-    "wrong answer: a watch told of an event twice, or after a later one";
+pub(super) const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event twice or out of order";
 pub(super) const UNEXPECTED_EVENT: Violation =
-    "wrong answer: a watch told of an event that was not caused here";
-pub(super) const MISSING_EVENT: Violation = "wrong answer: an event did not come at a watch";
+    "wrong response: a watch delivered an event that this load did not cause";
+pub(super) const MISSING_EVENT: Violation = "wrong response: a watch missed an event";
 pub(super) const REVISION_MISMATCH: Violation =
-    "wrong answer: an event's mod_revision is not the revision that its write was answered with";
-pub(super) const WRONG_PREV_KV: Violation =
-    "wrong answer: an event brings something else than what was there before";
+    "wrong response: an event's mod_revision differs from the revision of its write";
+pub(super) const WRONG_PREV_KV: Violation = "wrong response: an event has the wrong prev_kv";
 
 pub(super) const FUTURE_REVISION: Violation =
-    "wrong answer: an event's mod_revision is beyond the revision of its response";
+    "wrong response: an event's mod_revision is newer than the revision of its response";
 
 #[derive(Debug)]
 pub(super) struct Objects {

@@ -37,7 +37,7 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
         return Ok(());
     }
     Err(rejected(format!(
-        "{} keys are there already, of a Kubernetes or of a load that was killed; give another prefix, or delete them",
+        "{} keys exist already, from Kubernetes or from a load that was killed; give another prefix, or delete them",
         there.count
     )))
 }
@@ -102,14 +102,14 @@ impl CallSource for Creator<'_> {
     }
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let rejected = |why: String| Error::Usage(format!("the cluster's objects can't be created: {why}"));
+        let rejected = |why: String| Error::Usage(format!("cannot create the cluster's objects: {why}"));
         let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
         match response::txn(response) {
             Ok(txn) if txn.succeeded && txn.revision > 0 => {
                 self.revisions[self.in_flight[done.client]] = txn.revision;
                 Ok(())
             }
-            _ => Err(rejected("a transaction that creates one did not succeed".to_owned())),
+            _ => Err(rejected("a create transaction did not succeed".to_owned())),
         }
     }
 }

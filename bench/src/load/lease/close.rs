@@ -14,7 +14,7 @@ const MAX_IN_FLIGHT: usize = 256;
 /// Above all tags of the load, whose events may still arrive.
 const FIRST_TAG: u64 = 1 << 41;
 /// The name of the counter in the results.
-const REVOKED: &str = "leases revoked when the load was over";
+const REVOKED: &str = "leases revoked at the end of the load";
 
 /// Revokes `leases` over the remaining connections, and records the failures.
 pub(super) fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
@@ -24,11 +24,11 @@ pub(super) fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
     let (mut sent, mut done, mut revoked) = (0, 0, 0);
     let mut failed = |text: &str, count: usize| {
         if count > 0 {
-            stats.add_failures(&format!("not revoked when the load was over: {text}"), count as u64);
+            stats.add_failures(&format!("not revoked at the end of the load: {text}"), count as u64);
         }
     };
     if alive.is_empty() {
-        return failed("no connection was left", leases.len());
+        return failed("all connections were lost", leases.len());
     }
     while done < leases.len() && Instant::now() < deadline {
         while sent < leases.len() && sent - done < MAX_IN_FLIGHT {
@@ -52,6 +52,6 @@ pub(super) fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
             done += 1;
         }
     }
-    failed("no answer", leases.len() - done);
+    failed("no response", leases.len() - done);
     stats.count(REVOKED, revoked);
 }

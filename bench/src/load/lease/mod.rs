@@ -41,11 +41,11 @@ impl From<&LeaseArguments> for LeaseLoad {
 
 impl LeaseLoad {
     pub(super) fn details(&self) -> Vec<String> {
-        let mut text = vec![format!("for {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
+        let mut text = vec![format!("TTL {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
         match self.keys {
             0 => {}
-            1 => text.push("1 key with each".to_owned()),
-            keys => text.push(format!("{keys} keys with each")),
+            1 => text.push("1 key per lease".to_owned()),
+            keys => text.push(format!("{keys} keys per lease")),
         }
         text
     }
@@ -57,7 +57,7 @@ const KEEP_ALIVE: usize = 1;
 const REVOKE: usize = 2;
 const PUT: usize = 3;
 
-const EXPIRED_EARLY: Violation = "wrong answer: a lease was gone before its time";
+const EXPIRED_EARLY: Violation = "wrong response: a lease expired before its TTL";
 const KEEP_ALIVE_TOO_LATE: &str = "a lease expired because its renewal was sent too late";
 /// gRPC's `NotFound`.
 const NOT_FOUND: u32 = 5;
@@ -157,11 +157,11 @@ impl Leases {
                 if granted.id != id {
                     // That lease must be revoked too.
                     self.orphans.push(granted.id);
-                    return Err("wrong answer: a lease with another ID than was asked for");
+                    return Err("wrong response: a lease was granted with a different ID than requested");
                 }
                 if granted.ttl < self.load.ttl {
                     self.orphans.push(id);
-                    return Err("wrong answer: a lease was granted for less time than was asked for");
+                    return Err("wrong response: a lease was granted with a shorter TTL than requested");
                 }
                 *lease = Some(Lease {
                     id,
@@ -184,7 +184,9 @@ impl Leases {
     fn kept_alive(&mut self, client: usize, granted: LeaseResponse, at: Instant) -> OpResult {
         let ClientState { sent, lease, .. } = &mut self.clients[client];
         let Some(held) = lease else {
-            return OpResult::Wrong("wrong answer: a lease that nobody holds is alive");
+            return OpResult::Wrong(
+                "wrong response: a keep-alive succeeded for a lease that the client does not hold",
+            );
         };
         if granted.ttl <= 0 {
             let result = lease_not_found(held, at);
@@ -194,9 +196,7 @@ impl Leases {
             return result;
         }
         if granted.ttl != held.ttl {
-            return OpResult::Wrong(
-                "wrong answer: a lease is kept alive for another time than it was granted for",
-            );
+            return OpResult::Wrong("wrong response: a keep-alive returned a different TTL than was granted");
         }
         held.renewed = *sent;
         OpResult::Success(KEEP_ALIVE)
@@ -323,16 +323,16 @@ impl Leases {
                     return;
                 };
                 let result = match granted {
-                    Ok(_) if !is_requested => {
-                        OpResult::Wrong("wrong answer: a lease is kept alive that was not asked for")
-                    }
+                    Ok(_) if !is_requested => OpResult::Wrong(
+                        "wrong response: a keep-alive response is for a different lease than requested",
+                    ),
                     Ok(granted) => self.kept_alive(client, granted, event.at),
                     Err(why) => OpResult::Wrong(why),
                 };
                 return finished.push(FinishedOp { client, result });
             }
             Outcome::Failed(failure) => failure.clone(),
-            Outcome::Ended => Failure::Invalid("the server ended the stream of keep-alives"),
+            Outcome::Ended => Failure::Invalid("the server closed the keep-alive stream"),
             Outcome::Response(_) => unreachable!("only streams have these tags"),
         };
         let waiting = self.streams.ended(connection);

@@ -8,7 +8,7 @@ use super::super::workload::{MALFORMED, Violation};
 
 const HASH_BYTES: usize = 32;
 
-const REMAINING: Violation = "wrong snapshot: remaining_bytes does not go with the bytes that came";
+const REMAINING: Violation = "wrong snapshot: remaining_bytes does not match the received bytes";
 
 #[derive(Default)]
 pub(super) struct Verifier {
@@ -46,7 +46,7 @@ impl Verifier {
                 return Err(REMAINING);
             }
             if self.trailer.len() + blob.len() > HASH_BYTES {
-                return Err("wrong snapshot: more bytes came than were announced");
+                return Err("wrong snapshot: it is longer than announced");
             }
             self.trailer.extend_from_slice(blob);
         }
@@ -58,10 +58,10 @@ impl Verifier {
         let hash = self.hash.finalize();
         match self.total {
             None => Err("wrong snapshot: it is empty"),
-            Some(total) if self.received < total => Err("wrong snapshot: it ended before all bytes had come"),
+            Some(total) if self.received < total => Err("wrong snapshot: it is truncated"),
             _ if self.trailer.len() < HASH_BYTES => Err("wrong snapshot: it ended without the SHA-256"),
             _ if self.trailer[..] != hash[..] => {
-                Err("wrong snapshot: its SHA-256 is not that of the bytes that came")
+                Err("wrong snapshot: its SHA-256 does not match the received bytes")
             }
             _ => Ok(()),
         }
@@ -117,11 +117,11 @@ mod tests {
         assert!(corrupted(|all| drop(all.remove(1))).contains("remaining_bytes"));
         assert!(corrupted(|all| all.swap(0, 1)).contains("remaining_bytes"));
         assert!(corrupted(|all| all[1].remaining_bytes += 1).contains("remaining_bytes"));
-        assert!(corrupted(|all| all[1].blob = vec![0; 4096].into()).contains("is not that of the bytes"));
-        assert!(corrupted(|all| all[3].blob = vec![7; 32].into()).contains("is not that of the bytes"));
+        assert!(corrupted(|all| all[1].blob = vec![0; 4096].into()).contains("SHA-256 does not match"));
+        assert!(corrupted(|all| all[3].blob = vec![7; 32].into()).contains("SHA-256 does not match"));
         assert!(corrupted(|all| drop(all.pop())).contains("without the SHA-256"));
-        assert!(corrupted(|all| all.truncate(2)).contains("before all bytes"));
-        assert!(corrupted(|all| all.push(all[3].clone())).contains("more bytes"));
+        assert!(corrupted(|all| all.truncate(2)).contains("truncated"));
+        assert!(corrupted(|all| all.push(all[3].clone())).contains("longer than announced"));
         assert!(corrupted(Vec::clear).contains("empty"));
     }
 }

@@ -52,8 +52,8 @@ impl SnapshotLoad {
         let mut text =
             vec![if self.streams == 1 { "1 stream".to_owned() } else { format!("{} streams", self.streams) }];
         if let Some(puts) = self.puts {
-            text.push(format!("beside {} puts/s", units::number(puts)));
-            text.push(format!("which are alone for the first {:?}", self.alone));
+            text.push(format!("with {} puts/s", units::number(puts)));
+            text.push(format!("no snapshots in the first {:?}", self.alone));
         }
         text
     }

@@ -25,7 +25,8 @@ pub(in crate::load) fn probe(target: &Target) -> Result<()> {
                 None => {}
                 Some(Outcome::Failed(failure)) => {
                     let name = target.name(connection);
-                    let what = "it streams no snapshots to this client: give a server that does, and --user if it wants one";
+                    let what = "the server does not support snapshots or denies them to this client: give another server, \
+                         or --user";
                     return Err(Error::Usage(format!("{name}: {failure}; {what}")));
                 }
                 Some(_) => break,

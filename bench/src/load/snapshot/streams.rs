@@ -77,7 +77,7 @@ impl<'a> Streams<'a> {
                 break self.lost.take().map_or(Ending::Done, Ending::Lost);
             }
             if last_response_at.elapsed() > IDLE_TIMEOUT {
-                break Ending::Lost(format!("nothing came for {IDLE_TIMEOUT:?}"));
+                break Ending::Lost(format!("no data for {IDLE_TIMEOUT:?}"));
             }
             self.poll(Instant::now() + POLL_INTERVAL, &mut events)?;
             for event in events.iter() {

@@ -85,7 +85,7 @@ impl Attempt {
             return Err(STALE_REVISION);
         }
         if found.mod_revision > base.unwrap_or(revision) {
-            return Err("wrong answer: it shows what was written after the revision it is of");
+            return Err("wrong response: a read returned data newer than its revision");
         }
         self.reads.push(Read::of(revision, found, is_counter)?);
         Ok(revision)
@@ -144,11 +144,11 @@ impl Attempt {
             return Ok(());
         }
         if commit.reads.len() != self.keys.len() || commit.responses != self.keys.len() {
-            return Err("wrong answer: a transaction has fewer or more answers than operations");
+            return Err("wrong response: a transaction did not return one response per operation");
         }
         let before = self.reads.iter().map(|read| read.mod_revision);
         if before.eq(commit.reads.iter().map(|found| found.mod_revision)) {
-            return Err("wrong answer: a conflict, but nothing that the transaction relies on has changed");
+            return Err("wrong response: a transaction conflicted although none of its keys had changed");
         }
         self.reads.clear();
         for found in commit.reads {
@@ -195,7 +195,7 @@ pub(super) fn counter(value: &[u8]) -> Result<u64, Violation> {
         return Ok(0);
     }
     let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-    number.ok_or("wrong answer: a counter holds what no transaction has written")
+    number.ok_or("wrong response: a counter has a value that no transaction wrote")
 }
 
 #[cfg(test)]
@@ -282,10 +282,10 @@ mod tests {
         assert_eq!(take(Isolation::Serializable, &read("a", 4, 1, "1")), STALE_REVISION);
         assert!(fresh().take_read(Isolation::RepeatableReads, true, &read("a", 4, 1, "1")).is_ok());
         let text = take(Isolation::Serializable, &read("a", 6, 7, "1"));
-        assert!(text.contains("after the revision"), "{text}");
+        assert!(text.contains("newer than its revision"), "{text}");
         let text = take(Isolation::Serializable, &read("b", 6, 6, "1"));
-        assert!(text.contains("another key"), "{text}");
+        assert!(text.contains("different key"), "{text}");
         let text = take(Isolation::Serializable, &read("a", 6, 6, "x"));
-        assert!(text.contains("no transaction has written"), "{text}");
+        assert!(text.contains("no transaction wrote"), "{text}");
     }
 }

@@ -34,9 +34,9 @@ use attempt::{Attempt, Writes};
 pub(super) use verify::{fill, verify};
 
 /// The names of this load's counters in the results.
-const CONFLICTS: &str = "conflicts, after each of which the transaction was made again";
-const COMMITTED: &str = "transactions committed, with those of the warm-up";
-const UNKNOWN: &str = "transactions of which it is not known whether they were committed";
+const CONFLICTS: &str = "conflicts, each followed by a retry";
+const COMMITTED: &str = "transactions committed, including the warm-up";
+const UNKNOWN: &str = "transactions with an unknown outcome";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StmLoad {
@@ -140,7 +140,7 @@ impl Stm {
         let commit = response::commit(response, &attempt.keys)?;
         if commit.succeeded {
             if commit.responses != attempt.keys.len() {
-                return Err("wrong answer: a transaction has fewer or more answers than operations");
+                return Err("wrong response: a transaction did not return one response per operation");
             }
             self.max_revision = check_write(commit.revision, attempt.max_revision)?.max(self.max_revision);
             attempt.is_committing = false;
@@ -149,7 +149,7 @@ impl Stm {
         }
         attempt.is_committing = false;
         if isolation == Isolation::ReadCommitted {
-            return Err("wrong answer: a transaction without conditions did not succeed");
+            return Err("wrong response: a transaction without conditions did not succeed");
         }
         if commit.revision < attempt.max_revision {
             return Err(STALE_REVISION);

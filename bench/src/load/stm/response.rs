@@ -27,7 +27,7 @@ fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Viol
                 (named, found) = key_value(kv)?;
                 kvs += 1;
                 if named != key || kvs > 1 {
-                    return Err("wrong answer: it is about another key");
+                    return Err("wrong response: a read returned a different key than requested");
                 }
             }
             _ => {}

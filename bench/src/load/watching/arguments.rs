@@ -87,7 +87,8 @@ impl WatchOptions {
         let threads = plan.threads as u32;
         let message = if streams > watchers {
             format!(
-                "--streams {streams} is more than --watchers {watchers}: some would carry nothing; give fewer"
+                "--streams {streams} is more than --watchers {watchers}: some streams would have no watcher; give \
+                 fewer"
             )
         } else if watched_keys > watchers {
             format!(
@@ -96,12 +97,12 @@ impl WatchOptions {
             )
         } else if threads > streams.min(watched_keys) {
             format!(
-                "--threads {threads} is more than there are streams or watched keys: each thread has its own; give at \
-                 least as many"
+                "--threads {threads} is more than the number of streams or watched keys: each thread needs at least \
+                 one of each"
             )
         } else if plan.value_sizes.min < stamp::BYTES {
             format!(
-                "--value-size {} can't tell puts apart at the watches: give at least {}",
+                "--value-size {} is too small to identify the put of an event: give at least {}",
                 plan.value_sizes,
                 stamp::BYTES
             )

@@ -116,7 +116,11 @@ pub(crate) fn create(
             let number = (event.tag & !STREAM_TAG) as usize;
             let (watch, sent) = &mut current[number];
             if response.watch_id != *watch as i64 + 1 {
-                return Err(rejected(format!("watch {} was answered as {}", *watch + 1, response.watch_id)));
+                return Err(rejected(format!(
+                    "watch {} was created with ID {}",
+                    *watch + 1,
+                    response.watch_id
+                )));
             }
             created.took.push((sent.duration_since(began), event.at.saturating_duration_since(*sent)));
             *watch += streams;
@@ -128,7 +132,7 @@ pub(crate) fn create(
         if last_response_at.elapsed() > TIMEOUT {
             let (there, all) = (created.took.len(), requests.len());
             return Err(Error::Usage(format!(
-                "cannot watch: the server has created {there} of {all} watches and then none for {TIMEOUT:?}"
+                "cannot watch: the server created {there} of {all} watches, and then no more for {TIMEOUT:?}"
             )));
         }
     }

@@ -29,8 +29,9 @@ const PREFIX: &str = "watched";
 
 const CATCH_UP: usize = 1;
 
-const SKIPPED: Violation = "wrong answer: a watch of the past skipped an event";
-const REPEATED: Violation = "wrong answer: a watch of the past told of an event twice, or after a later one";
+const SKIPPED: Violation = "wrong response: a watch skipped an event while catching up";
+const REPEATED: Violation =
+    "wrong response: a watch delivered an event twice or out of order while catching up";
 
 pub(crate) struct WatchGet {
     reads: SingleCalls,

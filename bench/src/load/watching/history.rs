@@ -58,7 +58,7 @@ impl CallSource for Puts<'_> {
     }
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let rejected = |why: String| Error::Usage(format!("--history: the events could not be put: {why}"));
+        let rejected = |why: String| Error::Usage(format!("--history: cannot write the events: {why}"));
         let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
         match response::revision(response) {
             Ok(revision @ 1..) => {

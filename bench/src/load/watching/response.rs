@@ -56,7 +56,7 @@ impl<'b> Response<'b> {
             (0, "") => "a watch was canceled without a reason".to_owned(),
             (0, reason) => format!("a watch was canceled: {reason}"),
             (at, _) => {
-                format!("a watch was canceled: what it has not seen yet was compacted at revision {at}")
+                format!("a watch was canceled: its remaining events were compacted at revision {at}")
             }
         }
     }

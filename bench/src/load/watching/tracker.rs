@@ -9,18 +9,17 @@ use std::time::Instant;
 
 use super::super::workload::Violation;
 
-pub(super) const DUPLICATE_EVENT: Violation = "wrong answer: an event came twice at a watch";
-pub(super) const OUT_OF_ORDER: Violation =
-    "wrong answer: an event came after a later one: mod_revision must rise at every watch";
-pub(super) const MISSING_EVENT: Violation = "wrong answer: an event did not come at a watch";
+pub(super) const DUPLICATE_EVENT: Violation = "wrong response: a watch delivered an event twice";
+pub(super) const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event out of order";
+pub(super) const MISSING_EVENT: Violation = "wrong response: a watch missed an event";
 pub(super) const UNEXPECTED_EVENT: Violation =
-    "wrong answer: an event of a put that was not made here; nobody else may write to the keys of this load";
-pub(super) const OTHER_KEY: Violation = "wrong answer: an event of another key than the one that is watched";
+    "wrong response: an event for a put that this load did not send; other clients must not write its keys";
+pub(super) const OTHER_KEY: Violation = "wrong response: an event for a key that is not watched";
 pub(super) const REVISION_MISMATCH: Violation =
-    "wrong answer: an event's mod_revision is not the revision that its put was answered with";
+    "wrong response: an event's mod_revision differs from the revision of its put";
 
 pub(super) const FUTURE_REVISION: Violation =
-    "wrong answer: an event's mod_revision is beyond the revision of its response";
+    "wrong response: an event's mod_revision is newer than the revision of its response";
 
 #[derive(Debug)]
 pub(super) struct EventTracker {

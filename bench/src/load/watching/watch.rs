@@ -22,8 +22,8 @@ use super::{Created, Event, WatchMessage, WatchOptions, create, parse_event, run
 use crate::client::{self, Client, Method, Outcome};
 use crate::error::Result;
 
-const NO_PREV_KV: Violation = "wrong answer: an event does not bring what the key held before";
-const WRONG_PREV_KV: Violation = "wrong answer: an event brings something else than what the key held before";
+const NO_PREV_KV: Violation = "wrong response: an event has no prev_kv";
+const WRONG_PREV_KV: Violation = "wrong response: an event has the wrong prev_kv";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WatchMode {

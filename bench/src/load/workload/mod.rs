@@ -56,10 +56,10 @@ impl Success {
 /// Why a response is wrong. Violations are counted by this text.
 pub(crate) type Violation = &'static str;
 
-pub(super) const MALFORMED: Violation = "wrong answer: it is not the message it should be";
-pub(super) const NO_REVISION: Violation = "wrong answer: its header has no revision";
+pub(super) const MALFORMED: Violation = "wrong response: the message is malformed";
+pub(super) const NO_REVISION: Violation = "wrong response: the header has no revision";
 pub(super) const STALE_REVISION: Violation =
-    "wrong answer: its revision is older than one that was answered before it was asked for";
+    "wrong response: stale revision, older than one that was received before the request was sent";
 
 /// A source of requests. Each thread has its own.
 pub(crate) trait Workload {

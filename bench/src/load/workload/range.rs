@@ -61,13 +61,13 @@ impl ReadOptions {
             return Err(STALE_REVISION);
         }
         if !range.is_sorted && !self.newest_first || kvs > 0 && range.first < expected.key {
-            return Err("wrong answer: its keys are not the ones asked for, in order");
+            return Err("wrong response: a range returned keys that are out of range or out of order");
         }
         if !many && kvs > 0 && range.first != expected.key || !many && range.count > 1 {
-            return Err("wrong answer: it is about another key");
+            return Err("wrong response: a read returned a different key than requested");
         }
         if self.limit > 0 && range.kvs > self.limit {
-            return Err("wrong answer: more keys than the limit");
+            return Err("wrong response: more keys than the limit");
         }
         let right = match () {
             () if self.count_only => kvs == 0 && !range.more,
@@ -77,7 +77,7 @@ impl ReadOptions {
         if right {
             Ok(Success { revision: range.revision, is_empty: range.count == 0 })
         } else {
-            Err("wrong answer: keys, count and `more` contradict each other")
+            Err("wrong response: keys, count and `more` contradict each other")
         }
     }
 }
@@ -142,16 +142,16 @@ mod tests {
         let violations: &[(&ReadOptions, Vec<u8>, &str)] = &[
             (&one, response(0, &["b"], 1, false), "no revision"),
             (&one, response(4, &["b"], 1, false), "older"),
-            (&one, response(5, &["c"], 1, false), "another key"),
-            (&one, response(5, &["b"], 2, false), "another key"),
+            (&one, response(5, &["c"], 1, false), "different key"),
+            (&one, response(5, &["b"], 2, false), "different key"),
             (&one, response(5, &[], 1, false), "contradict"),
-            (&many, response(5, &["a"], 1, false), "not the ones"),
-            (&many, response(5, &["d", "c"], 2, false), "not the ones"),
+            (&many, response(5, &["a"], 1, false), "out of range"),
+            (&many, response(5, &["d", "c"], 2, false), "out of range"),
             (&many, response(5, &["b", "c", "d"], 3, false), "limit"),
             (&many, response(5, &["b"], 3, true), "contradict"),
             (&many, response(5, &["b", "c"], 2, true), "contradict"),
             (&count, response(5, &["b"], 1, false), "contradict"),
-            (&one, vec![0xff], "not the message"),
+            (&one, vec![0xff], "malformed"),
         ];
         for (options, violation, why) in violations {
             assert!(

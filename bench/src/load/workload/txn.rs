@@ -86,10 +86,10 @@ fn complete(response: &[u8], operations: u64) -> Result<response::Txn, Violation
     let txn = response::txn(response).map_err(|_| MALFORMED)?;
     match txn {
         response::Txn { succeeded: false, .. } => {
-            Err("wrong answer: a transaction without conditions did not succeed")
+            Err("wrong response: a transaction without conditions did not succeed")
         }
         response::Txn { responses, .. } if responses != operations => {
-            Err("wrong answer: a transaction has fewer or more answers than operations")
+            Err("wrong response: a transaction did not return one response per operation")
         }
         response::Txn { revision: ..=0, .. } => Err(NO_REVISION),
         txn => Ok(txn),

@@ -35,14 +35,14 @@ const CALLERS: usize = 64;
 const PART_ROUNDS: f64 = 10.0;
 
 const SPECS: [Spec; 8] = [
-    Spec::at_most("256 B values: bytes a put, counted at the device", "B", 700.0),
-    Spec::at_most("256 B values: bytes a put, counted for the process", "B", 700.0),
-    Spec::at_most("1 KiB values: times the value, counted at the device", "", 2.2),
-    Spec::at_most("1 KiB values: times the value, counted for the process", "", 2.2),
-    Spec::shown("256 B values: of these bytes the log's", "B"),
-    Spec::shown("1 KiB values: times the value, of these bytes the log's", ""),
-    Spec::shown("256 B values: puts to a checkpoint", ""),
-    Spec::shown("1 KiB values: puts to a checkpoint", ""),
+    Spec::at_most("256 B values: bytes per put, counted at the device", "B", 700.0),
+    Spec::at_most("256 B values: bytes per put, counted for the process", "B", 700.0),
+    Spec::at_most("1 KiB values: write amplification, counted at the device", "", 2.2),
+    Spec::at_most("1 KiB values: write amplification, counted for the process", "", 2.2),
+    Spec::shown("256 B values: bytes per put, WAL only", "B"),
+    Spec::shown("1 KiB values: write amplification, WAL only", ""),
+    Spec::shown("256 B values: puts per checkpoint", ""),
+    Spec::shown("1 KiB values: puts per checkpoint", ""),
 ];
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
@@ -67,8 +67,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         kind.name,
         kind.title,
         format!(
-            "random puts on {keys} keys of 48 B, {CALLERS} callers, from the end of a checkpoint to the end of another; the device counts \
-             what others write, too"
+            "random puts on {keys} keys of 48 B, {CALLERS} callers, from the end of one checkpoint to the end of \
+             another; the device's count includes other processes"
         ),
     ))
 }

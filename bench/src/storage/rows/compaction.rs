@@ -30,17 +30,17 @@ pub(super) const KIND: RowKind = RowKind {
 const VALUE: usize = 256;
 
 const SPECS: [Spec; 12] = [
-    Spec::at_most("p99 of puts while it runs, times that of the minute before", "", 1.2),
-    Spec::shown("p99 of the minute before", "us"),
-    Spec::shown("p99 while it runs", "us"),
-    Spec::shown("longest of the minute before", "us"),
-    Spec::shown("longest while it runs", "us"),
-    Spec::shown("longest durable write of the minute before", "us"),
-    Spec::shown("longest durable write while it runs", "us"),
-    Spec::shown("longest turn of upkeep of the minute before", "us"),
-    Spec::shown("longest turn of upkeep while it runs", "us"),
+    Spec::at_most("put p99 during compaction / p99 before", "", 1.2),
+    Spec::shown("p99 before", "us"),
+    Spec::shown("p99 during compaction", "us"),
+    Spec::shown("longest put before", "us"),
+    Spec::shown("longest put during compaction", "us"),
+    Spec::shown("longest durable write before", "us"),
+    Spec::shown("longest durable write during compaction", "us"),
+    Spec::shown("longest maintenance step before", "us"),
+    Spec::shown("longest maintenance step during compaction", "us"),
     Spec::shown("records dropped", ""),
-    Spec::shown("it takes", "s"),
+    Spec::shown("duration", "s"),
     Spec::shown("load, half of the peak", "1/s"),
 ];
 
@@ -93,9 +93,9 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         kind.name,
         kind.title,
         format!(
-            "{keys} keys of 48 B, 256-B values; requests come at random moments at half of the peak with 64 callers; \
-             {minute:?} before, then the compaction of what was useless before that; in the last round the longest \
-             slice of compaction {:?} of CPU ({:?} by the clock), of taking over a checkpoint {:?} ({:?})",
+            "{keys} keys of 48 B, 256-B values; open loop at half of the peak rate of 64 callers; {minute:?} of \
+             load, then a compaction up to the revision before that load; in the last round, the longest compaction \
+             slice took {:?} of CPU ({:?} of wall time), and the longest switch to a checkpoint {:?} ({:?})",
             compact.cpu, compact.time, swap.cpu, swap.time
         ),
     ))

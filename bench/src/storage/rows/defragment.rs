@@ -43,23 +43,23 @@ const FIO_FILE_FACTOR: u64 = 8;
 const KEEP_EVERY: u64 = 4;
 
 const SPECS: [Spec; 17] = [
-    Spec::at_most("longest request while it runs, more than the p99.9 of the minute before", "us", 5_000.0),
-    Spec::at_most("largest the file was meanwhile, times before", "", 2.0),
-    Spec::shown("p99.9 of the minute before", "us"),
-    Spec::shown("longest of the minute before", "us"),
-    Spec::shown("p99.9 while it runs", "us"),
-    Spec::shown("longest while it runs", "us"),
-    Spec::shown("it takes", "s"),
+    Spec::at_most("longest put during defragmentation minus p99.9 before", "us", 5_000.0),
+    Spec::at_most("peak file size / size before", "", 2.0),
+    Spec::shown("p99.9 before", "us"),
+    Spec::shown("longest put before", "us"),
+    Spec::shown("p99.9 during defragmentation", "us"),
+    Spec::shown("longest put during defragmentation", "us"),
+    Spec::shown("duration", "s"),
     Spec::shown("file before", "MB"),
     Spec::shown("file after", "MB"),
-    Spec::shown("file after, times live data", ""),
-    Spec::shown("longest durable write of the minute before", "us"),
-    Spec::shown("longest durable write meanwhile", "us"),
-    Spec::shown("longest durable write of fio, as many for as long, with as much written beside them", "us"),
-    Spec::shown("p99.9 of these writes of fio", "us"),
-    Spec::shown("longest turn of upkeep meanwhile", "us"),
-    Spec::shown("longest slice meanwhile, CPU", "us"),
-    Spec::shown("longest slice meanwhile, by the clock", "us"),
+    Spec::shown("file after / live data", ""),
+    Spec::shown("longest durable write before", "us"),
+    Spec::shown("longest durable write during defragmentation", "us"),
+    Spec::shown("longest durable write of fio under the same write load", "us"),
+    Spec::shown("p99.9 of fio under the same write load", "us"),
+    Spec::shown("longest maintenance step during defragmentation", "us"),
+    Spec::shown("longest slice, CPU time", "us"),
+    Spec::shown("longest slice, wall time", "us"),
 ];
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
@@ -136,8 +136,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         kind.name,
         kind.title,
         format!(
-            "{keys} values of 4 KiB, of which all but every fourth are deleted and compacted; then 256-B puts at random moments \
-             at half of the peak, {minute:?} before"
+            "{keys} values of 4 KiB, of which three quarters are deleted and compacted; then 256-B puts in an open \
+             loop at half of the peak rate, from {minute:?} before the defragmentation"
         ),
     ))
 }

@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 const SPECS: [Spec; 5] = [
-    Spec::at_most("file, times live data", "", 1.3),
-    Spec::shown("file, times bytes of keys and values", ""),
+    Spec::at_most("file / live data", "", 1.3),
+    Spec::shown("file / bytes of keys and values", ""),
     Spec::shown("file", "MB"),
     Spec::shown("live data", "MB"),
     Spec::shown("file before the compaction", "MB"),
@@ -64,8 +64,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     Ok(rows.end(
         kind.name,
         kind.title,
-        format!("{overwrites} random puts of 256 B on {keys} keys of 48 B, then one compaction at the newest revision \
-             and what the automatic defragmentation makes of it"),
+        format!("{overwrites} random puts of 256 B on {keys} keys of 48 B, then one compaction at the newest revision, \
+             followed by automatic defragmentation"),
     ))
 }
 

@@ -31,13 +31,13 @@ const VALUE: usize = 4096;
 const MEMORY_NOISE_MB: f64 = 32.0;
 
 const SPECS: [Spec; 7] = [
-    Spec::at_most("put p99, times that of the small set", "", 1.5),
-    Spec::at_most("anonymous memory more than with the small set", "MB", MEMORY_NOISE_MB),
+    Spec::at_most("put p99, large set / small set", "", 1.5),
+    Spec::at_most("anonymous memory, large set minus small set", "MB", MEMORY_NOISE_MB),
     Spec::shown("p99, small set", "us"),
     Spec::shown("p99, large set", "us"),
     Spec::shown("anonymous memory, small set", "MB"),
     Spec::shown("anonymous memory, large set", "MB"),
-    Spec::shown("load, half of what the small set takes for so long", "1/s"),
+    Spec::shown("load, half of the sustained peak of the small set", "1/s"),
 ];
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
@@ -73,7 +73,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         kind.name,
         kind.title,
         format!(
-            "{small} and {large} values of 4 KiB, random puts at random moments for {each:?} each; memory of the \
+            "{small} and {large} values of 4 KiB, random puts in an open loop for {each:?} each; memory of the \
              process after a checkpoint"
         ),
     ))

@@ -34,9 +34,9 @@ const WRITERS: usize = 64;
 const RELEASE_AFTER: u64 = 2_000;
 
 const SPECS: [Spec; 5] = [
-    Spec::at_least("records/s durable, batches gathered by the log's own thread", "1/s", 400_000.0),
+    Spec::at_least("durable records/s, writers on the log's thread", "1/s", 400_000.0),
     Spec::at_most("p99 of these", "us", 2_000.0),
-    Spec::shown("records/s durable, writers on a thread of their own", "1/s"),
+    Spec::shown("durable records/s, writers on a separate thread", "1/s"),
     Spec::shown("p50 of these", "us"),
     Spec::at_most("p99 of these", "us", 2_000.0),
 ];
@@ -60,7 +60,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     Ok(rows.end(
         kind.name,
         kind.title,
-        format!("{WRITERS} requests outstanding, {RECORD} B a record, rounds of {round:?}"),
+        format!("{WRITERS} requests outstanding, {RECORD} B per record, rounds of {round:?}"),
     ))
 }
 

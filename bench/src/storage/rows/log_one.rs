@@ -39,11 +39,11 @@ const SPECS: [Spec; 9] = [
     Spec::shown("records/s", "1/s"),
     Spec::shown("p50", "us"),
     Spec::shown("p99", "us"),
-    Spec::at_least("of the own probe's rate", "", 0.9),
-    Spec::at_most("p99, times the own probe's", "", 1.5),
-    Spec::shown("own probe, 4 KiB durable writes/s", "1/s"),
-    Spec::at_least("of fio's rate", "", 0.9),
-    Spec::at_most("p99, times fio's", "", 1.5),
+    Spec::at_least("rate / baseline rate", "", 0.9),
+    Spec::at_most("p99 / baseline p99", "", 1.5),
+    Spec::shown("baseline, 4 KiB durable writes/s", "1/s"),
+    Spec::at_least("rate / fio's rate", "", 0.9),
+    Spec::at_most("p99 / fio's p99", "", 1.5),
     Spec::shown("fio, 4 KiB durable writes/s", "1/s"),
 ];
 
@@ -78,11 +78,11 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             fio.per_second,
         ])
     })?;
-    let beside = if has_fio { "fio" } else { "fio is not installed: its lines are not measured" };
+    let beside = if has_fio { "fio" } else { "the baseline only, because fio is not installed" };
     Ok(rows.end(
         kind.name,
         kind.title,
-        format!("{RECORD} B a record, rounds of {round:?}; beside it {beside}"),
+        format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}"),
     ))
 }
 

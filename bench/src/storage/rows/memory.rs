@@ -32,13 +32,17 @@ const QUOTA: &str = "8589934592";
 
 const SPECS: [Spec; 3] = [
     Spec::at_most("anonymous memory, idle", "MB", 60.0),
-    Spec::shown("anonymous memory when the last put is answered", "MB"),
+    Spec::shown("anonymous memory after the last put", "MB"),
     Spec::shown("puts/s of the load", "1/s"),
 ];
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let Some(program) = bench.arguments.server.clone() else {
-        return Ok(skipped(kind.name, kind.title, "no server given: --server PATH names a graven program"));
+        return Ok(skipped(
+            kind.name,
+            kind.title,
+            "no server given: pass a graven binary with --server PATH",
+        ));
     };
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (keys, idle) = (bench.sizes.million, bench.sizes.idle);
@@ -96,7 +100,7 @@ fn fill(server: &Cluster, keys: u64, stop: &Stop) -> Result<f64> {
     let found = load::measure(&plan, stop, &mut Progress::silent())?;
     stop.check()?;
     match found.error_text().or_else(|| Some(found.results.failures.first()?.what.clone())) {
-        Some(error_text) => Err(Error::Runtime(format!("a put: {error_text}"))),
+        Some(error_text) => Err(Error::Runtime(format!("a put failed: {error_text}"))),
         None => Ok(found.results.per_second),
     }
 }

@@ -28,9 +28,9 @@ const fn specs(seconds: f64) -> [Spec; 6] {
         Spec::at_most("engine open and first count of all keys", "s", seconds),
         Spec::at_least("log tail read and applied", "1/s", 500_000.0),
         Spec::shown("changes in the tail", ""),
-        Spec::shown("of that, waiting for the log", "s"),
-        Spec::shown("in all", "s"),
-        Spec::shown("in all, at the first opening", "s"),
+        Spec::shown("time waiting for the log", "s"),
+        Spec::shown("total", "s"),
+        Spec::shown("total, first open with a cold cache", "s"),
     ]
 }
 
@@ -69,8 +69,8 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
         kind.name,
         kind.title,
         format!(
-            "{keys} keys of 48 B, 256-B values; killed {work:?} into random puts of 64 callers; a new process each time, \
-             with the files in the page cache but for the first; nothing acknowledged was lost"
+            "{keys} keys of 48 B, 256-B values; killed after {work:?} of random puts by 64 callers; each open is a \
+             new process, and all but the first find the files in the page cache; no acknowledged write was lost"
         ),
     ))
 }

@@ -31,17 +31,17 @@ const CALLERS: usize = 64;
 const VALUE: usize = 256;
 
 const SPECS: [Spec; 13] = [
-    Spec::at_least("puts/s, batches gathered by the committing thread", "1/s", 250_000.0),
-    Spec::at_most("CPU of a put on the committing thread", "us", 4.0),
-    Spec::shown("CPU of a put, all threads", "us"),
+    Spec::at_least("puts/s, batched on the committing thread", "1/s", 250_000.0),
+    Spec::at_most("CPU per put on the committing thread", "us", 4.0),
+    Spec::shown("CPU per put, all threads", "us"),
     Spec::shown("p50", "us"),
     Spec::shown("p99", "us"),
     Spec::shown("p99.9", "us"),
-    Spec::shown("page faults that read the disk, of 1,000 puts", ""),
-    Spec::shown("puts/s, callers on a thread of their own", "1/s"),
+    Spec::shown("major page faults per 1,000 puts", ""),
+    Spec::shown("puts/s, callers on a separate thread", "1/s"),
     Spec::shown("p50 of these", "us"),
     Spec::shown("p99 of these", "us"),
-    Spec::shown("puts/s, gathered, each batch applied only after it was written", "1/s"),
+    Spec::shown("puts/s, batched, without early apply", "1/s"),
     Spec::shown("p50 of these", "us"),
     Spec::shown("p99 of these", "us"),
 ];
@@ -95,8 +95,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         kind.name,
         kind.title,
         format!(
-            "random puts on {keys} keys of 48 B, gathered as one transaction, rounds of {round:?}, {checkpoints} checkpoints \
-             in all"
+            "random puts on {keys} keys of 48 B, each batch as one transaction, rounds of {round:?}, {checkpoints} \
+             checkpoints in total"
         ),
     ))
 }

@@ -32,12 +32,12 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     let id = recorded.run.id;
     if recorded.acknowledged() == 0 {
         return Err(Error::Usage(format!(
-            "run {id:016x} acknowledged nothing: write for longer before the cut"
+            "run {id:016x} has no acknowledged writes: write for longer before the power cut"
         )));
     }
     if !exists && recorded.run.dir != location(dir) {
         return Err(Error::Usage(format!(
-            "{} has no {RUN_DIR}; the run was in {}: mount it there and verify that",
+            "{} has no {RUN_DIR}; the run was in {}: mount the disk there and verify that directory",
             dir.display(),
             recorded.run.dir
         )));
@@ -81,7 +81,7 @@ fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>)
     let only = runs.iter().next().filter(|_| runs.iter().count() == 1);
     last.or(only).ok_or_else(|| {
         Error::Usage(format!(
-            "{} has no {RUN_DIR}, and the record no run there: give --run ID",
+            "{} has no {RUN_DIR}, and the record has no run in that directory: give --run ID",
             dir.display()
         ))
     })
@@ -90,14 +90,14 @@ fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>)
 fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
     let run = &recorded.run;
     print_line(format_args!(
-        "run {:016x} on {}, {}: {} acknowledged writes, {} of them still to be seen; {} more were in flight",
+        "run {:016x} on {}, {}: {} acknowledged writes, of which {} must still exist; {} more were in flight",
         run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
     ));
     if recorded.ended {
-        note("this run came to its end: if the power was cut after it, the record says what must be there");
+        note("this run ended before the power cut; its recorded writes must still exist");
     }
     if !exists {
-        print_line("the folder itself is gone, although its directory was synced before the first write");
+        print_line("the run's directory is missing, although it was synced before the first write");
     }
     for finding in verdict.findings.iter().take(MAX_SHOWN) {
         print_line(line(finding));
@@ -141,7 +141,7 @@ impl<'r> Conclusion<'r> {
 
     fn text(&self, verdict: &Verdict) -> String {
         match self {
-            Conclusion::Honest => "honest: everything that was acknowledged is there".to_owned(),
+            Conclusion::Honest => "honest: all acknowledged writes are present".to_owned(),
             Conclusion::Lies => {
                 let count = |kind| verdict.findings.iter().filter(|finding| finding.kind == kind).count();
                 let kinds = [Kind::Lost, Kind::Torn, Kind::Reordered, Kind::Returned, Kind::Unreadable];
@@ -150,19 +150,19 @@ impl<'r> Conclusion<'r> {
                 format!("lies: of {} acknowledged writes, {}", verdict.looked_at, counted.join(", "))
             }
             Conclusion::RolledBack(later) => format!(
-                "lies: the whole folder is from before run {:016x}, which began here later and of which {} writes were \
-                 acknowledged; if it was taken back on purpose, say so with --run",
+                "lies: the whole directory is older than run {:016x}, which started here later and had {} \
+                 acknowledged writes; if you rolled the disk back on purpose, give --run",
                 later.run.id,
                 later.acknowledged()
             ),
             Conclusion::Replaced(later) => format!(
-                "cannot tell: run {:016x} began here later, and may have been removing this folder",
+                "cannot tell: run {:016x} started here later, and may have been removing this directory",
                 later.run.id
             ),
             Conclusion::NoCut => {
-                "no cut was seen: everything is there, but the machine has not been down since, nor the file system been \
-                 mounted anew, so that this proves nothing; if the disk alone lost its power, or was taken back, say \
-                 --no-reboot"
+                "no power cut was detected: all data is present, but that proves nothing, because the machine was \
+                 not restarted and the file system was not remounted; if only the disk lost power, or it was rolled \
+                 back, give --no-reboot"
                     .to_owned()
             }
         }

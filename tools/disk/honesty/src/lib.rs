@@ -150,13 +150,13 @@ pub fn run(arguments: &Arguments, format: Format) -> Result<Judgment> {
             }
             let found = std::fs::metadata(&dir).map_err(|error| {
                 Error::Usage(format!(
-                    "{} cannot be used: {error}: give the directory of write",
+                    "{} cannot be used: {error}: give the directory that `honesty write` used",
                     dir.display()
                 ))
             })?;
             if !found.is_dir() {
                 return Err(Error::Usage(format!(
-                    "{} is not a directory: give the one of write",
+                    "{} is not a directory: give the directory that `honesty write` used",
                     dir.display()
                 )));
             }
@@ -180,7 +180,7 @@ fn size(text: &str) -> std::result::Result<u64, String> {
     found
         .and_then(|(number, bits)| number.checked_mul(1 << bits))
         .filter(|bytes| *bytes > 0)
-        .ok_or_else(|| "give a number and a unit, as 64MiB or 1GiB".to_owned())
+        .ok_or_else(|| "give a number and a unit, such as 64MiB or 1GiB".to_owned())
 }
 
 fn run_id(text: &str) -> std::result::Result<u64, String> {

@@ -108,9 +108,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     let mut measure = |load: Load| -> Result<Point> {
         match load {
             Load::Writers(writers) => progress.stage(&format!("closed loop, {}", counted(writers, "writer"))),
-            Load::PerSecond(rate) => {
-                progress.stage(&format!("open loop, {} records a second", rounded(rate)))
-            }
+            Load::PerSecond(rate) => progress.stage(&format!("open loop, {} records/s", rounded(rate))),
         }
         Ok(Point::of(log.run_load(load, time, &context.stop, &mut progress)?, load))
     };

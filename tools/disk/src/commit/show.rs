@@ -75,8 +75,8 @@ fn noise_warning(commit: &Commit, knee: Knee) -> String {
     let median = low.map_or(0.0, |low| low.latency.micros(0.5));
     match knee.low_p99_us > MIN_NOISY_US.max(NOISY_RATIO * median) {
         true => format!(
-            " In doubt: at low load the p99 is {} and the median {}, so that disk or machine was not steady, and the knee may be \
-             too high.",
+            " Uncertain: at low load the p99 is {} and the median {}, so the disk or the machine was unstable, and \
+             the knee may be too high.",
             micros(knee.low_p99_us),
             micros(median)
         ),
@@ -95,14 +95,14 @@ fn knee_text(commit: &Commit) -> String {
             noise_warning(commit, knee)
         ),
         Some(knee) => format!(
-            "Knee: {} records/s with a p99 of {} ({} at low load): the highest rate of which 99 % are achieved, with a p99 of at most four times that at low load, or 1 ms.{}",
+            "Knee: {} records/s with a p99 of {} ({} at low load). This is the highest rate at which 99 % of the \
+             records complete in time, and the p99 is at most 1 ms or four times that at low load.{}",
             rounded(knee.per_second),
             micros(knee.p99_us),
             micros(knee.low_p99_us),
             noise_warning(commit, knee)
         ),
-        None => "No knee: not even the 500th part of the closed loop's rate was carried in the open loop."
-            .to_owned(),
+        None => "No knee: the open loop did not sustain even 1/500 of the closed loop's rate.".to_owned(),
     }
 }
 
@@ -114,7 +114,7 @@ fn knee_title(commit: &Commit) -> String {
             rounded(knee.per_second),
             micros(knee.p99_us)
         ),
-        None => "No rate that was tried is carried".to_owned(),
+        None => "The log sustained none of the tested rates".to_owned(),
     }
 }
 
@@ -122,16 +122,16 @@ fn group_title(commit: &Commit) -> String {
     match (commit.closed.first(), commit.closed.last()) {
         (Some(one), Some(all)) if all.writers != one.writers => {
             let times = number(all.achieved / one.achieved.max(1e-9));
-            format!("{} together make {times} times the records of {}", load_text(all), load_text(one))
+            format!("{} reach {times} times the throughput of {}", load_text(all), load_text(one))
         }
-        _ => "What group commit makes of it".to_owned(),
+        _ => "The effect of group commit".to_owned(),
     }
 }
 
 fn percentiles_title(commit: &Commit) -> String {
     match commit.closed.first() {
         Some(one) => format!(
-            "A record of {} takes {}, one in a thousand {} or more",
+            "With {}, the median latency is {} and the p99.9 is {}",
             load_text(one),
             micros(one.latency.micros(0.5)),
             micros(one.latency.micros(0.999))
@@ -144,9 +144,9 @@ pub(crate) fn section(commit: &Commit) -> Section {
     let title = match commit.knee {
         Some(knee) => {
             let (at_least, rate) = (at_least(commit, knee), rounded(knee.per_second));
-            format!("The log carries {at_least}{rate} records a second before it bends")
+            format!("The log sustains {at_least}{rate} records/s before its latency rises")
         }
-        None => "The log carries no steady load".to_owned(),
+        None => "The log sustains no steady load".to_owned(),
     };
     let load = |point: &Point| Load {
         label: load_text(point),
@@ -172,7 +172,9 @@ pub(crate) fn section(commit: &Commit) -> Section {
     let percentiles = Percentiles { curves: curves.collect(), ..Percentiles::default() };
 
     Section::new("log", title)
-            .with("Graven's own commit path: its log with segments and group commit, writers on a thread of their own. Open loop: records come at random moments, and latency counts from the moment a record was meant to come, so that a stall counts for everybody who came meanwhile.")
+            .with("Graven's own commit path: its log with segments and group commit, and writers on a separate thread. \
+                 In the open loop, records arrive at random times, and latency is measured from the scheduled time. \
+                 So a stall affects every record that was scheduled during it.")
             .with(
                 Figure::new(knee_title(commit), Picture::Knee(knee_chart))
                     .caption(format!("Throughput against latency, open loop. {}", knee_text(commit))),
@@ -183,7 +185,7 @@ pub(crate) fn section(commit: &Commit) -> Section {
             )
             .with(
                 Figure::new(percentiles_title(commit), Picture::Percentiles(percentiles))
-                    .caption("Latency of a record by its percentile, closed loop."),
+                    .caption("Latency of a record by percentile, closed loop."),
             )
             .with(points(commit))
 }
@@ -223,7 +225,10 @@ mod tests {
     #[test]
     fn a_knee_at_the_highest_rate_is_a_lower_bound() {
         let below_top = knee_text(&commit([100.0, 400.0, 200.0], 200.0, 150));
-        assert!(below_top.starts_with("Knee: 200 records/s") && !below_top.contains("doubt"), "{below_top}");
+        assert!(
+            below_top.starts_with("Knee: 200 records/s") && !below_top.contains("Uncertain"),
+            "{below_top}"
+        );
         let top = commit([100.0, 200.0, 400.0], 400.0, 150);
         let text = knee_text(&top);
         assert!(text.contains("at least 400 records/s, the highest rate that was tried"), "{text}");
@@ -235,11 +240,11 @@ mod tests {
         for rates in [[100.0, 200.0, 400.0], [100.0, 400.0, 200.0]] {
             let text = knee_text(&commit(rates, rates[2], 22_800));
             assert!(
-                text.contains("In doubt: at low load the p99 is 22.8 ms and the median 100 us"),
+                text.contains("Uncertain: at low load the p99 is 22.8 ms and the median 100 us"),
                 "{text}"
             );
         }
         // A tail below one millisecond causes no warning.
-        assert!(!knee_text(&commit([1.0, 2.0, 3.0], 2.0, 900)).contains("doubt"));
+        assert!(!knee_text(&commit([1.0, 2.0, 3.0], 2.0, 900)).contains("Uncertain"));
     }
 }

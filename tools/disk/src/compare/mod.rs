@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let disks = read(&arguments.files)?;
     print_line(table(&disks));
     findings(&disks).iter().flat_map(|line| wrapped(line, WIDTH)).for_each(print_line);
-    print_line("* best of its row by more than repeated runs of one disk differ (10 %)");
+    print_line("* best in its row by more than 10 %, the variation between runs on one disk");
     if let Some(path) = &arguments.html {
         fs::write(path, page::page(&disks).html()).map_err(Error::io("write", path))?;
     }
@@ -57,7 +57,9 @@ fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
     for (path, document) in files.iter().zip(&documents) {
         check_comparable(first, document).map_err(|difference| {
             let (first, other) = (files[0].display(), path.display());
-            Error::Usage(format!("{first} and {other} cannot be compared: {difference}; measure both alike"))
+            Error::Usage(format!(
+                "{first} and {other} cannot be compared: {difference}; measure both with the same options"
+            ))
         })?;
     }
     Ok(names(files).into_iter().zip(documents).map(|(name, document)| Disk { name, document }).collect())
@@ -66,7 +68,7 @@ fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
 /// Fails if the two runs used different settings.
 fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(), &'static str> {
     if one.quick != other.quick {
-        return Err("only one of them is of a run with --quick");
+        return Err("only one of them was measured with --quick");
     }
     let bytes = |document: &Document| document.commit.as_ref().map(|commit| commit.record_bytes);
     match (bytes(one), bytes(other)) {

@@ -18,7 +18,7 @@ pub(super) fn page(disks: &[Disk]) -> Page {
     let pictures = [puts(disks), percentiles(disks), throughput(disks)];
     let mut side_by_side = Section::new("table", "Side by side").with(table(disks));
     side_by_side =
-        side_by_side.with("A star marks a figure that is better than every other by more than 10 %.");
+        side_by_side.with("A star marks a result that is better than all others by more than 10 %.");
     for line in super::findings(disks) {
         side_by_side = side_by_side.with(line);
     }
@@ -46,20 +46,18 @@ fn verdict(disks: &[Disk]) -> Verdict {
         [(best, most), .., (worst, least)] if most > &(least * 1.1) => {
             format!("{} sustains {} times the puts of {}", best.name, number(most / least), worst.name)
         }
-        [_, _, ..] => "None of them sustains more puts than another".to_owned(),
-        _ => "Too little was measured to say which is the best".to_owned(),
+        [_, _, ..] => "The disks sustain about the same put rate".to_owned(),
+        _ => "Too little was measured to rank the disks".to_owned(),
     };
     let figures = ranked
         .iter()
         .map(|(disk, puts)| measure::report::Fact::new(format!("puts/s, {}", disk.name), rounded(*puts)));
     let mut reasons = Vec::new();
     if !ranked.is_empty() {
-        reasons.push(format!(
-            "Predicted for {CLIENTS} clients, each with its next put as soon as the last is answered."
-        ));
+        reasons.push(format!("Predicted for {CLIENTS} clients in a closed loop."));
     }
     let early = disks.iter().filter(|disk| disk.document.ending != Ending::Complete);
-    reasons.extend(early.map(|disk| format!("The run of {} did not come to its end.", disk.name)));
+    reasons.extend(early.map(|disk| format!("The run of {} did not finish.", disk.name)));
     Verdict { tone: Tone::Plain, headline, reasons, figures: figures.collect() }
 }
 
@@ -69,9 +67,9 @@ fn puts(disks: &[Disk]) -> Option<Section> {
         .filter_map(|disk| Some(Bar { name: disk.name.clone(), value: predicted(disk)?, ..Bar::default() }))
         .collect();
     let picture = Bars { unit: "puts/s".to_owned(), bars, ..Bars::default() };
-    let figure = Figure::new(format!("Predicted puts a second of {CLIENTS} clients"), picture);
+    let figure = Figure::new(format!("Predicted puts per second with {CLIENTS} clients"), picture);
     (!disks.iter().all(|disk| predicted(disk).is_none()))
-        .then(|| Section::new("puts", "What a member would sustain").with(figure))
+        .then(|| Section::new("puts", "Predicted throughput of a member").with(figure))
 }
 
 /// The sync latency with one writer.
@@ -86,12 +84,10 @@ fn percentiles(disks: &[Disk]) -> Option<Section> {
     }
     let thresholds = vec![Threshold { at: 10_000.0, label: "10 ms: etcd's guidance for p99".to_owned() }];
     let figure = Figure::new(
-        "Latency of a durable write by its percentile, one writer",
+        "Latency of a durable write by percentile, one writer",
         Percentiles { curves, thresholds },
     )
-    .caption(
-        "Each further nine takes the same room. Where a curve rises steeply, few writes take very long.",
-    );
+    .caption("The percentile axis is logarithmic. A steep rise means that a few writes take very long.");
     Some(Section::new("latency", "How long a durable write takes").with(figure))
 }
 
@@ -117,9 +113,9 @@ fn throughput(disks: &[Disk]) -> Option<Section> {
         return None;
     }
     let figure = Figure::new(
-        "Records a second against p99, 1 to 1,024 writers",
+        "Records per second against p99, 1 to 1,024 writers",
         Knee { unit: "records/s".to_owned(), series, ..Knee::default() },
     )
-    .caption("Farther right carries more; lower waits less.");
-    Some(Section::new("throughput", "What group commit makes of it").with(figure))
+    .caption("Right is higher throughput, and down is lower latency.");
+    Some(Section::new("throughput", "The effect of group commit").with(figure))
 }

@@ -80,7 +80,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
             Some(Value::Text(found.value.clone(), Tone::Plain))
         }));
     }
-    rows.push(of("durable writes by", &|document| {
+    rows.push(of("write method", &|document| {
         Some(Value::Text(document.commit.as_ref()?.method.clone(), Tone::Plain))
     }));
     for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
@@ -101,16 +101,16 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
             Some(Value::Figure(document.prediction.as_ref()?.at(clients)?.per_second))
         })));
     }
-    rows.push(of("p99 beside the worst neighbor", &|document| {
+    rows.push(of("p99 under the worst disturbance", &|document| {
         let beside = document.disturbance.as_ref()?.beside.iter();
         beside.map(|slices| slices.latency.micros(0.99)).max_by(f64::total_cmp).map(Value::Figure)
     }));
     // Only the count. The sentences are printed below the table.
-    rows.push(of("found over time", &|document| {
+    rows.push(of("findings over time", &|document| {
         Some(match document.over_time.as_ref()?.findings.len() {
-            0 => Value::Text("nothing".to_owned(), Tone::Plain),
-            1 => Value::Text("1 thing".to_owned(), Tone::Warn),
-            some => Value::Text(format!("{some} things"), Tone::Warn),
+            0 => Value::Text("none".to_owned(), Tone::Plain),
+            1 => Value::Text("1 finding".to_owned(), Tone::Warn),
+            some => Value::Text(format!("{some} findings"), Tone::Warn),
         })
     }));
     rows

@@ -93,7 +93,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         alone.latency.merge(&result.latency);
         alone.sync.merge(&result.sync);
         for (load, slices) in loads.iter_mut().zip(&mut beside) {
-            progress.stage(&format!("beside the {}, round {round}", load.kind().name()));
+            progress.stage(&format!("with the {}, round {round}", load.kind().name()));
             log.wait_until_idle()?;
             log.series.disturb(true);
             let (result, moved) =

@@ -9,7 +9,7 @@ use super::{Disturbance, Slices};
 pub(crate) fn table(disturbance: &Disturbance) -> String {
     let rate = rounded(disturbance.rate);
     format!(
-        "Under disturbance, {rate} records/s offered; times of records (ratio: to alone)\n{}",
+        "Under disturbance, {rate} records/s offered; record latency (ratio: p99 / alone)\n{}",
         slices(disturbance)
     )
 }
@@ -20,14 +20,14 @@ fn all(disturbance: &Disturbance) -> impl Iterator<Item = &Slices> {
 
 fn slices(disturbance: &Disturbance) -> Table {
     let mut table = Table::new([
-        ("beside", Align::Left),
+        ("with", Align::Left),
         ("p50", Align::Right),
         ("p99", Align::Right),
         ("p99.9", Align::Right),
         ("max", Align::Right),
         ("p99 ratio", Align::Right),
         ("sync p99", Align::Right),
-        ("it moves", Align::Right),
+        ("its I/O", Align::Right),
     ]);
     for one in all(disturbance) {
         let latency = one.latency.summary();
@@ -50,8 +50,7 @@ pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
         .beside
         .iter()
         .max_by(|one, other| one.ratio(&disturbance.alone).total_cmp(&other.ratio(&disturbance.alone)))?;
-    let title =
-        format!("Beside the {} the p99 is {:.1} times as long", worst.name, worst.ratio(&disturbance.alone));
+    let title = format!("The {} multiplies the p99 by {:.1}", worst.name, worst.ratio(&disturbance.alone));
     let bars = all(disturbance).map(|one| Bar {
         name: one.name.clone(),
         value: one.latency.micros(0.99),
@@ -61,11 +60,13 @@ pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
     let bars = Bars { unit: "us".into(), bars: bars.collect(), scale: Scale::Log, ..Bars::default() };
     Some(
         Section::new("disturbance", title)
-            .with("The same load, a quarter of the knee and at most 20,000 records a second, alone and beside what a member of a cluster meets: Graven's own checkpoint, a reader of a large file, and another program that syncs all the time. The slices are interleaved.")
+            .with("The same load runs alone and with three kinds of background I/O: Graven's own checkpoint, a reader \
+                 of a large file, and another program that syncs continuously. The load is a quarter of the knee, \
+                 and at most 20,000 records per second. The cases alternate in short slices.")
             .with(
                 Figure::new(
                     format!(
-                        "Beside the {} 99 % of the records take at most {}, alone {}",
+                        "With the {} the p99 of a record is {}, and alone it is {}",
                         worst.name,
                         micros(worst.latency.micros(0.99)),
                         micros(disturbance.alone.latency.micros(0.99))

@@ -46,12 +46,8 @@ impl Ending {
     pub(crate) fn warning(self) -> Option<&'static str> {
         match self {
             Ending::Complete => None,
-            Ending::Interrupted => {
-                Some("The run was interrupted: only phases that came to their end are here.")
-            }
-            Ending::Unfinished => {
-                Some("The run failed or was killed: only phases that came to their end are here.")
-            }
+            Ending::Interrupted => Some("The run was interrupted: only the finished phases are shown."),
+            Ending::Unfinished => Some("The run failed or was killed: only the finished phases are shown."),
         }
     }
 }

@@ -5,9 +5,9 @@ use measure::disks::DeviceStack;
 use super::{Fact, Level};
 
 pub(super) fn fact(stack: &DeviceStack) -> Fact {
-    const WHY: &str = "What is measured is this stack as a whole; each layer adds its own wait to a sync.";
+    const WHY: &str = "The measurement covers the whole device stack. Each layer adds latency to a sync.";
     if stack.disks.is_empty() {
-        let value = "none that the kernel names (a network, a layer in user space, memory)";
+        let value = "no block device (a network, a layer in user space, or memory)";
         return Fact::new("device", value, Level::Note, WHY);
     }
     let is_loop = stack.disks.iter().any(|disk| disk.path.join("loop").exists());

@@ -10,9 +10,9 @@ use super::{Fact, Level};
 
 const IO: &str =
     "A limit on writes or operations makes syncs wait when it is reached, which looks like a slow disk.";
-const CPU: &str =
-    "A process over its quota stands still for the rest of a period, usually 100 ms; syncs with it.";
-const MEMORY: &str = "At the limit the kernel takes pages of the database away, and reads go to the disk.";
+const CPU: &str = "A process over its CPU quota is paused for the rest of the period, usually 100 ms, which delays its syncs.";
+const MEMORY: &str =
+    "At the limit, the kernel evicts database pages from the cache, and reads go to the disk.";
 
 /// Version 1 reports "no limit" as a huge page-aligned number.
 const NO_LIMIT: u64 = 1 << 60;

@@ -22,9 +22,12 @@ fn machine(virtualized: Option<String>) -> Fact {
                        at several times of the day, and see graven-disk honesty.";
     match virtualized {
         Some(name) => Fact::new("virtualization", name, Level::Note, WHY),
-        None => {
-            Fact::new("virtualization", "none found", Level::Fine, "What is measured is the hardware itself.")
-        }
+        None => Fact::new(
+            "virtualization",
+            "none found",
+            Level::Fine,
+            "The measurement runs directly on the hardware.",
+        ),
     }
 }
 
@@ -52,9 +55,9 @@ fn processors(root: &Root) -> Fact {
         let (name, value) = line.split_once(':')?;
         (name.trim() == "model name").then(|| value.trim().to_owned())
     });
-    let value = format!("{count} ({})", model.unwrap_or_else(|| "not told".to_owned()));
+    let value = format!("{count} ({})", model.unwrap_or_else(|| "unknown".to_owned()));
     let level = if count == 1 { Level::Warning } else { Level::Fine };
-    let why = "With one processor the log waits for the network, and the network for the log.";
+    let why = "With one processor, the log and the network compete for CPU.";
     Fact::new("processors", value, level, why)
 }
 
@@ -72,15 +75,15 @@ fn steal(root: &Root) -> Option<Fact> {
         STEAL_NOTE.. => Level::Note,
         _ => Level::Fine,
     };
-    let why = "Processor time that the host gave to other machines: whatever waits for it includes syncs.";
-    Some(Fact::new("steal", format!("{} since the start", percent(share)), level, why))
+    let why = "CPU time that the host gave to other machines. It delays syncs too.";
+    Some(Fact::new("steal", format!("{} since boot", percent(share)), level, why))
 }
 
 fn memory(root: &Root) -> Option<Fact> {
     let text = root.read("proc/meminfo")?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-    let why = "What the database's pages are kept in; what does not fit is read again.";
+    let why = "Memory caches the database's pages. Pages that do not fit are read from disk again.";
     Some(Fact::new("memory", bytes(kibibytes << 10), Level::Fine, why))
 }
 
@@ -89,7 +92,6 @@ fn kernel(root: &Root) -> Option<Fact> {
     let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     let level = if version < (4, 7) { Level::Warning } else { Level::Fine };
-    let why =
-        "RWF_DSYNC, with which one call makes a write durable, is there from 4.7 on; io_uring from 5.1.";
+    let why = "RWF_DSYNC, which makes a write durable in one call, needs Linux 4.7. io_uring needs 5.1.";
     Some(Fact::new("kernel", release, level, why))
 }

@@ -7,12 +7,12 @@ use super::{Fact, Level};
 pub(super) fn facts(mount: &Mount) -> Vec<Fact> {
     let mut facts = vec![kind_fact(mount), extents_fact(mount)];
     let text = mount.options.join(",");
-    const WHY: &str = "Options decide what a sync costs and whether it is one.";
+    const WHY: &str = "Mount options affect the cost of a sync, and whether it makes data durable.";
     let mut warned = false;
     for (option, why) in [
-        ("nobarrier", "Syncs do not flush the device's cache: a power cut loses what was acknowledged."),
-        ("barrier=0", "Syncs do not flush the device's cache: a power cut loses what was acknowledged."),
-        ("eatmydata", "Syncs do nothing: a power cut loses what was acknowledged."),
+        ("nobarrier", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
+        ("barrier=0", "Syncs do not flush the device's cache: a power cut loses acknowledged writes."),
+        ("eatmydata", "Syncs do nothing: a power cut loses acknowledged writes."),
     ] {
         if mount.has(option) {
             facts.push(Fact::new("mount_options", text.clone(), Level::Warning, why));
@@ -23,12 +23,13 @@ pub(super) fn facts(mount: &Mount) -> Vec<Fact> {
         return facts;
     }
     let noted = [
-        ("data=journal", "Data goes through the journal, so that it is written twice."),
+        ("data=journal", "Data goes through the journal, so it is written twice."),
         (
             "discard",
-            "Deleting a file tells the device at once, and syncs wait meanwhile (10 ms for 64 MiB here and there): prefer fstrim from time to time.",
+            "Deleting a file discards its blocks at once, which can delay syncs (about 10 ms for 64 MiB). Prefer a \
+             periodic fstrim.",
         ),
-        ("sync", "Every write is a sync, also those that need not be."),
+        ("sync", "Every write is synced, even if it need not be durable."),
     ];
     let fact = noted.iter().find(|(option, _)| mount.has(option));
     facts.push(match fact {
@@ -45,20 +46,22 @@ fn kind_fact(mount: &Mount) -> Fact {
         }
         "btrfs" | "zfs" | "bcachefs" => (
             Level::Warning,
-            "Never overwrites in place: each sync also writes the tree above the data, several times as slow as ext4 or xfs.",
+            "Copy-on-write: each sync also writes metadata, which is several times slower than on ext4 or xfs.",
         ),
         "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => (
             Level::Warning,
-            "A sync crosses a network or a host's file system, and lasts as long as that takes when it is busy.",
+            "A sync goes through a network or the host's file system, and is slow when that is busy.",
         ),
         "tmpfs" | "ramfs" => (Level::Warning, "Memory: nothing survives a restart, and syncs cost nothing."),
-        "overlay" => {
-            (Level::Warning, "A container's own layer: data is lost with the container; use a volume.")
-        }
-        kind if kind.starts_with("fuse") => {
-            (Level::Warning, "Each sync passes through a process, and is as honest as that process.")
-        }
-        _ => (Level::Note, "Measured as it is; ext4 and xfs are what most members run on."),
+        "overlay" => (
+            Level::Warning,
+            "The container's writable layer: its data is lost with the container. Use a volume.",
+        ),
+        kind if kind.starts_with("fuse") => (
+            Level::Warning,
+            "Each sync goes through a user-space process, and durability depends on that process.",
+        ),
+        _ => (Level::Note, "Nothing is known about this file system. Most members run on ext4 or xfs."),
     };
     let text = format!("{} on {}", mount.kind, mount.source);
     Fact::new("file_system", text, level, why)
@@ -71,19 +74,19 @@ fn extents_fact(mount: &Mount) -> Fact {
             NAME,
             "written, unwritten, sparse",
             Level::Fine,
-            "Space that was written before is overwritten without a metadata change, which the log makes use of.",
+            "Overwriting written space changes no metadata. The log uses this to make syncs faster.",
         ),
         "btrfs" | "zfs" | "bcachefs" => Fact::new(
             NAME,
             "each write allocates",
             Level::Note,
-            "Writing a segment ahead gains nothing here, and the log leaves it out.",
+            "Preallocating a log segment gains nothing here, so the log skips it.",
         ),
         _ => Fact::new(
             NAME,
             "not known for this file system",
             Level::Fine,
-            "The matrix shows whether space that was written before is faster.",
+            "The matrix shows whether overwriting written space is faster.",
         ),
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn facts(dir: &Path, stop: &Stop) -> Result<Vec<Fact>> {
 
 /// Tries a real write, because container runtimes block io_uring regardless of the sysctl.
 fn ring(dir: &Path) -> Result<Fact> {
-    const WHY: &str = "Where rings are denied the log loses nothing: it writes with pwritev2.";
+    const WHY: &str = "The log does not need io_uring: without it, it writes with pwritev2.";
     let path = dir.join("ring");
     let file = fs::File::create(&path).map_err(Error::io("create", &path))?;
     let probes =
@@ -61,8 +61,8 @@ fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
             .open(&path)
     };
     let Ok(file) = open(OFlags::DIRECT) else {
-        let why = "It is guessed from direct writes, which this file system refuses.";
-        return Ok(Fact::new(NAME, "could not be guessed", Level::Fine, why));
+        let why = "The estimate needs direct writes, which this file system rejects.";
+        return Ok(Fact::new(NAME, "unknown", Level::Fine, why));
     };
     let block = AlignedBuffer::new(BLOCK);
     let write = |offset: usize, flags: ReadWriteFlags| {
@@ -80,8 +80,8 @@ fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
         write(2 * pair * BLOCK, ReadWriteFlags::empty())?;
         let between = Instant::now();
         if write((2 * pair + 1) * BLOCK, ReadWriteFlags::DSYNC).is_err() {
-            let why = "It is guessed from writes with RWF_DSYNC, which this file system refuses.";
-            return Ok(Fact::new(NAME, "could not be guessed", Level::Fine, why));
+            let why = "The estimate needs writes with RWF_DSYNC, which this file system rejects.";
+            return Ok(Fact::new(NAME, "unknown", Level::Fine, why));
         }
         plain.record(between - started);
         durable.record(between.elapsed());
@@ -93,17 +93,18 @@ fn guess(plain_us: f64, durable_us: f64) -> Fact {
     const NAME: &str = "power_loss_protection";
     let ratio = durable_us / plain_us;
     let figures = format!(
-        "a durable write takes {} times a plain one ({} and {})",
+        "a durable write takes {} times as long as a plain one ({} and {})",
         number(ratio),
         micros(durable_us),
         micros(plain_us)
     );
     if ratio < PROTECTED_RATIO {
-        let why = "Either the device's cache survives a power cut, as that of drives for servers does, or syncs do not \
-                   reach it: graven-disk honesty tells the two apart.";
+        let why = "Either the device's cache survives a power cut, as in server drives, or syncs do not reach the device. \
+             Use graven-disk honesty to find out which.";
         Fact::new(NAME, format!("likely: {figures}"), Level::Note, why)
     } else {
-        let why = "The device has to empty its cache at each sync; one with protected memory need not.";
+        let why =
+            "The device must flush its cache for each sync. A device with power-loss protection need not.";
         Fact::new(NAME, format!("unlikely: {figures}"), Level::Fine, why)
     }
 }

@@ -22,22 +22,22 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
         (None, model) => model,
         (vendor, None) => vendor.filter(|_| !virtualized),
     };
-    let model = model.unwrap_or_else(|| "not told".to_owned());
+    let model = model.unwrap_or_else(|| "unknown".to_owned());
     add(
         "model",
         Some(model),
         Level::Fine,
-        "Says whether it is made for servers; consumer drives slow down when their cache is full.",
+        "The model shows whether this is a server drive. Consumer drives slow down when their cache is full.",
     );
 
     let rotational = number("rotational").map(|spins| spins == 1);
     let (text, level) = match (rotational, virtualized) {
         (Some(true), false) => ("yes", Level::Warning),
         // Virtual disks often report this regardless of the real device.
-        (Some(true), true) => ("yes, says the virtual disk", Level::Note),
+        (Some(true), true) => ("yes, as reported by the virtual disk", Level::Note),
         _ => ("no", Level::Fine),
     };
-    let why = "A sync on a disk that turns waits for it to come round: 4 to 15 ms.";
+    let why = "On a rotational disk, a sync waits for a rotation: 4 to 15 ms.";
     add("rotational", rotational.map(|_| text.to_owned()), level, why);
 
     let scheduler = queue("scheduler").map(|all| chosen(&all).to_owned());
@@ -45,17 +45,16 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
         Some("bfq" | "cfq") => Level::Warning,
         _ => Level::Fine,
     };
-    let why =
-        "Some schedulers (bfq) hold back small writes for the sake of fairness; none and mq-deadline do not.";
+    let why = "Some schedulers (bfq) delay small writes for fairness; none and mq-deadline do not.";
     add("scheduler", scheduler, level, why);
 
     let cache = queue("write_cache");
     let writes_back = cache.as_deref() == Some("write back");
     let level = if writes_back { Level::Note } else { Level::Fine };
     let why = if writes_back {
-        "The device keeps writes in memory until it is told to flush: each durable write pays for one."
+        "The device caches writes until a flush, so each durable write needs one."
     } else {
-        "A write is durable, or said to be, when it is done: no flush is sent."
+        "The device reports completed writes as durable, so the kernel sends no flushes."
     };
     add("write_cache", cache, level, why);
 
@@ -66,12 +65,7 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
 
     let depth = queue("nr_requests");
     let level = if number("nr_requests").is_some_and(|depth| depth < 16) { Level::Note } else { Level::Fine };
-    add(
-        "queue_depth",
-        depth,
-        level,
-        "Requests that the kernel keeps for the disk at a time; a log needs few.",
-    );
+    add("queue_depth", depth, level, "How many requests the kernel queues for the disk. A log needs few.");
 
     let largest = number("max_sectors_kb").map(|size| format!("{size} KiB"));
     let level =
@@ -94,11 +88,13 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
 
     let discards = number("discard_max_bytes")
         .map(|max_bytes| if max_bytes > 0 { "supported" } else { "not supported" });
-    let why = "Without it the device cannot know what is free, and flash slows down with age.";
+    let why =
+        "Without discard, the device does not know which blocks are free, and flash slows down over time.";
     add("discard", discards.map(str::to_owned), Level::Fine, why);
 
     let weight = number("wbt_lat_usec").filter(|&limit| limit > 0).map(|limit| format!("{limit} us"));
-    let why = "Background writes are held back when reads wait longer; that is good for a log beside them.";
+    let why =
+        "The kernel throttles background writes when reads take longer than this, which also helps the log.";
     add("writeback_throttle", weight, Level::Fine, why);
     facts
 }

@@ -12,7 +12,7 @@ const TEXT: usize = 80 - NAME - 2;
 
 /// One line per fact. Notes and warnings are followed by their reason.
 pub(crate) fn table(environment: &Environment) -> String {
-    let mut out = String::from("Environment (! worth changing, * worth knowing)\n");
+    let mut out = String::from("Environment (! should be changed, * for information)\n");
     for fact in &environment.facts {
         let mark = match fact.level {
             Level::Fine => ' ',
@@ -41,9 +41,9 @@ fn spaced(text: &str) -> String {
 pub(crate) fn section(environment: &Environment) -> Section {
     let facts = &environment.facts;
     let title = match facts.iter().filter(|fact| fact.level == Level::Warning).count() {
-        0 => "Nothing about the machine speaks against it".to_owned(),
-        1 => "One thing about the machine is worth changing".to_owned(),
-        several => format!("{several} things about the machine are worth changing"),
+        0 => "No problem was found in the environment".to_owned(),
+        1 => "One setting of the machine should be changed".to_owned(),
+        several => format!("{several} settings of the machine should be changed"),
     };
     let shown: Vec<_> = facts.iter().map(shown).collect();
     Section::new("environment", title).with(shown)

@@ -99,7 +99,7 @@ fn describes_a_partition_of_a_server_ssd() {
     expect(&found, "mount_options", "rw,noatime,attr2", Level::Fine);
     expect(&found, "virtualization", "none found", Level::Fine);
     expect(&found, "processors", "2 (AMD EPYC 7763)", Level::Fine);
-    expect(&found, "steal", "0 % since the start", Level::Fine);
+    expect(&found, "steal", "0 % since boot", Level::Fine);
     expect(&found, "kernel", "6.1.0-18-amd64", Level::Fine);
     expect(&found, "cgroup_io", "no limit", Level::Fine);
 }
@@ -159,13 +159,13 @@ fn describes_a_cloud_container_with_limits() {
     let found = tree.read_facts("/data", (254, 0));
     expect(&found, "virtualization", "Amazon EC2", Level::Note);
     expect(&found, "container", "docker", Level::Note);
-    expect(&found, "rotational", "yes, says the virtual disk", Level::Note);
+    expect(&found, "rotational", "yes, as reported by the virtual disk", Level::Note);
     expect(&found, "mount_options", "rw,discard", Level::Note);
     expect(&found, "cgroup_io", "254:0 wbps=1048576 wiops=120", Level::Warning);
     expect(&found, "cgroup_cpu", "0.50 CPUs", Level::Note);
     expect(&found, "cgroup_memory", "1 GiB", Level::Note);
-    expect(&found, "steal", "4 % since the start", Level::Warning);
-    expect(&found, "processors", "1 (not told)", Level::Warning);
+    expect(&found, "steal", "4 % since boot", Level::Warning);
+    expect(&found, "processors", "1 (unknown)", Level::Warning);
     assert_eq!(
         tree.read_facts("/etc", (0, 5)).fact("file_system").unwrap().level,
         Level::Warning,
@@ -197,7 +197,7 @@ fn reads_cgroup_v1_limits() {
 fn an_empty_tree_is_no_error() {
     let found = Tree::new().read_facts("/x", (0, 0));
     let device = found.fact("device").unwrap();
-    assert!(device.value.starts_with("none that the kernel names"), "{device:?}");
+    assert!(device.value.starts_with("no block device"), "{device:?}");
     assert!(found.facts.iter().all(|fact| !fact.value.is_empty() && !fact.why.is_empty()), "{found:?}");
 }
 

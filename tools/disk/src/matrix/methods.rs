@@ -63,8 +63,8 @@ impl WriteMethod {
             WriteMethod::DirectDsync => "pwritev2 with O_DIRECT and RWF_DSYNC",
             WriteMethod::Ring => "io_uring, one O_DIRECT write with RWF_DSYNC",
             WriteMethod::RingLinked => "io_uring, an O_DIRECT write linked to an fsync",
-            WriteMethod::Ring2 => "as ring, two writes at a time",
-            WriteMethod::Ring4 => "as ring, four writes at a time",
+            WriteMethod::Ring2 => "like ring, two writes at a time",
+            WriteMethod::Ring4 => "like ring, four writes at a time",
             WriteMethod::TokioUring => "tokio-uring, one write to a file opened with O_DIRECT and O_DSYNC",
         }
     }
@@ -172,7 +172,7 @@ impl Writer {
         };
         let file = OpenOptions::new().write(true).custom_flags(flags.bits() as i32).open(path);
         let file = file.map_err(|error| match error.raw_os_error().map(Errno::from_raw_os_error) {
-            Some(Errno::INVAL | Errno::OPNOTSUPP) => "the file system refuses O_DIRECT".to_owned(),
+            Some(Errno::INVAL | Errno::OPNOTSUPP) => "the file system rejects O_DIRECT".to_owned(),
             _ => error.to_string(),
         })?;
         match way {

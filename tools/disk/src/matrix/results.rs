@@ -137,7 +137,7 @@ impl ProbePick {
         let (agrees, text) = match (way, fastest) {
             (None, _) => (false, "the log's probe could not decide".to_owned()),
             (Some(way), None) => {
-                (false, format!("the log would use {}; the matrix has no figures", way.name()))
+                (false, format!("the log would use {}; the matrix has no results", way.name()))
             }
             (Some(way), Some((best, figures))) => match cell(way) {
                 Some(own) => {
@@ -148,17 +148,18 @@ impl ProbePick {
                     let text = if way == best {
                         match equal {
                             Some((other, _)) => format!(
-                                "the log would use {name}, and the matrix finds none of the log's methods faster, but cannot tell it \
-                                 from {}",
+                                "the log would use {name}, the fastest of its methods in the matrix, but not \
+                                 significantly faster than {}",
                                 other.name()
                             ),
-                            None => format!(
-                                "the log would use {name}, and the matrix finds none of the log's methods faster"
-                            ),
+                            None => {
+                                format!("the log would use {name}, the fastest of its methods in the matrix")
+                            }
                         }
                     } else if agrees && slower > MARGIN {
                         format!(
-                            "the log would use {name}; in the matrix {} is {} faster, but the intervals do not tell them apart",
+                            "the log would use {name}; in the matrix {} is {} faster, but the difference is not \
+                             significant",
                             best.name(),
                             percent(slower)
                         )
@@ -170,8 +171,8 @@ impl ProbePick {
                         )
                     } else {
                         format!(
-                            "the log would use {name}, but in the matrix {} is {} faster: start it with --wal-sync-method {}, which \
-                             the rest of this run uses unless --method says otherwise",
+                            "the log would use {name}, but in the matrix {} is {} faster: start the server with \
+                             --wal-sync-method {}; the rest of this run uses that method unless --method is set",
                             best.name(),
                             percent(slower),
                             best.name()
@@ -227,9 +228,9 @@ mod tests {
         let picked = ProbePick::of(&probe(Method::DirectDsync), &table(88.0, 90.0, 100.0, 81.0));
         assert!(picked.agrees && picked.fastest == Some(WriteMethod::Ring), "{picked:?}");
         let distinct = ProbePick::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 85.0));
-        assert!(distinct.text.ends_with("finds none of the log's methods faster"), "{distinct:?}");
+        assert!(distinct.text.ends_with("the fastest of its methods in the matrix"), "{distinct:?}");
         let similar = ProbePick::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 82.0));
-        assert!(similar.text.ends_with("but cannot tell it from ring"), "{similar:?}");
+        assert!(similar.text.ends_with("but not significantly faster than ring"), "{similar:?}");
         // The matrix contradicts the probe.
         let picked = ProbePick::of(&probe(Method::DirectDsync), &table(160.0, 90.0, 100.0, 150.0));
         assert!(!picked.agrees && picked.text.contains("dsync is 77.8 % faster"), "{picked:?}");

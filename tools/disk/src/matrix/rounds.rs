@@ -166,7 +166,7 @@ fn visit(
 fn reason(error: &io::Error, samples: &CellSamples) -> String {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::INVAL) if samples.way.is_direct() && samples.bytes < 4096 => {
-            format!("O_DIRECT refuses {} bytes here: its blocks are larger", samples.bytes)
+            format!("O_DIRECT rejects writes of {} bytes here: the block size is larger", samples.bytes)
         }
         Some(Errno::OPNOTSUPP) => "RWF_DSYNC is not supported here".to_owned(),
         _ => error.to_string(),

@@ -18,8 +18,8 @@ fn head(bytes: usize) -> String {
 
 /// One table per extent state, at most 80 columns wide.
 pub(crate) fn table(matrix: &Matrix) -> String {
-    let mut out = "Ways of making a write durable: median in microseconds, and by how many percent\n\
-                   its interval reaches from it.\n"
+    let mut out = "Durable write methods: the median latency in microseconds, and the margin of\nits confidence interval in \
+         percent.\n"
         .to_owned();
     wrapped(&intervals(matrix), 80).iter().for_each(|line| out += &format!("{line}\n"));
     let mut reasons: Vec<&str> = Vec::new();
@@ -49,12 +49,12 @@ pub(crate) fn table(matrix: &Matrix) -> String {
             out += "\n";
         }
     }
-    out += "+ ways that the log can use (--method; the server's --wal-sync-method)\n";
+    out += "+ methods that the log can use (--method; the server's --wal-sync-method)\n";
     for (index, why) in reasons.iter().enumerate() {
         let text = format!("[{}] not possible: {why}", index + 1);
         wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
     }
-    out += "\nDurable writes a second of 4 KiB, written space:\n  ";
+    out += "\nDurable writes of 4 KiB per second, written space:\n  ";
     let rates: Vec<String> =
         [WriteMethod::DirectDsync, WriteMethod::Ring, WriteMethod::Ring2, WriteMethod::Ring4]
             .into_iter()
@@ -93,7 +93,7 @@ fn intervals(matrix: &Matrix) -> String {
     let measured = || matrix.cells.iter().filter_map(Cell::measured);
     let confident = measured().filter(|found| has_interval(found)).map(|found| found.coverage);
     let (min, max) = (confident.clone().fold(1.0, f64::min), confident.clone().fold(0.0, f64::max));
-    let of = format!("of {} rounds' medians", matrix.rounds);
+    let of = format!("{} rounds", matrix.rounds);
     // Round down, so that 95.9 % shows as 95.
     let percent = |share: f64| (share * 100.0).floor();
     let range = match percent(min) == percent(max) {
@@ -101,13 +101,14 @@ fn intervals(matrix: &Matrix) -> String {
         false => format!("{:.0} to {:.0} %", percent(min), percent(max)),
     };
     match (confident.count(), measured().all(has_interval)) {
-        (0, _) => format!("There are no intervals (~): the visits {of} are too few."),
+        (0, _) => format!("There are no confidence intervals (~): {of} gave too few samples."),
         (_, true) => {
-            format!("The intervals, from the order {of}, hold the true medians in {range} of cases.")
+            format!("The intervals come from the medians of {of}, and have a confidence level of {range}.")
         }
         (_, false) => {
             format!(
-                "The intervals, from the order {of}, hold the true medians in {range} of cases; where the visits were too few there is none (~)."
+                "The intervals come from the medians of {of}, and have a confidence level of {range}. Cells with too \
+                 few samples have none (~)."
             )
         }
     }
@@ -116,11 +117,11 @@ fn intervals(matrix: &Matrix) -> String {
 pub(crate) fn section(matrix: &Matrix) -> Section {
     let title = match &matrix.picked {
         Some(picked) => capitalize(&picked.text),
-        None => "Ways of making a write durable".to_owned(),
+        None => "Durable write methods".to_owned(),
     };
     let mut section = Section::new("matrix", title).with(
-        "Each cell is one way of making a write durable. Rounds visit all cells in a new order each time, so that \
-         whatever else the machine does meets all alike; a figure is the median of the rounds' medians.",
+        "Each cell is one method and one write size. Each round measures all cells in a new order, so other work on \
+         the machine affects them equally. A result is the median of the rounds' medians.",
     );
     let best = |extents, bytes| {
         let found = WriteMethod::ALL.iter().filter(|way| way.depth() == 1);
@@ -147,7 +148,7 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
         }
     }
     let picture = report::Matrix {
-        corner: "way".to_owned(),
+        corner: "method".to_owned(),
         columns: SIZES.map(head).into(),
         rows,
         unit: "us".to_owned(),
@@ -155,12 +156,12 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
     };
     let title = match best(Extents::Written, 4096) {
         Some((way, median_us)) => {
-            format!("4 KiB are durable fastest by {}: in {}", way.name(), micros(median_us))
+            format!("The fastest method for 4 KiB is {}, with {}", way.name(), micros(median_us))
         }
         None => "Median of one durable write".to_owned(),
     };
     let figure = Figure::new(title, picture).caption(format!(
-        "Median of one durable write. {} With two or four writes at a time one takes longer, and more of them are done.",
+        "Median of one durable write. {} With two or four writes at a time, both latency and throughput are higher.",
         intervals(matrix)
     ));
     section = section.with(figure);
@@ -177,7 +178,7 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
 }
 
 fn about(way: WriteMethod) -> String {
-    let log = if way.is_log_method() { "one of the log's methods" } else { "none of the log's methods" };
+    let log = if way.is_log_method() { "the log can use it" } else { "the log cannot use it" };
     format!("{}; {log}", way.about())
 }
 
@@ -222,7 +223,7 @@ mod tests {
     fn shows_only_confident_intervals_and_their_level() {
         let text = table(&matrix([10, 10, 10, 10, 3, 3]));
         let flat = |text: &str| text.replace('\n', " ");
-        assert!(flat(&text).contains("hold the true medians in 97 % of cases; where the visits"), "{text}");
+        assert!(flat(&text).contains("a confidence level of 97 %. Cells with too few samples"), "{text}");
         let row = text.lines().find(|line| line.starts_with("+ fdatasync")).unwrap();
         assert_eq!((row.matches('%').count(), row.matches('~').count()), (4, 2), "{row}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
@@ -235,7 +236,10 @@ mod tests {
         // Five rounds on a slow disk are too few for a 95 % interval.
         let slow = matrix([5, 5, 5, 5, 1, 1]);
         let text = table(&slow);
-        assert!(flat(&text).contains("no intervals (~)") && !flat(&text).contains("% of cases"), "{text}");
+        assert!(
+            flat(&text).contains("no confidence intervals (~)") && !flat(&text).contains("confidence level"),
+            "{text}"
+        );
         assert!(!format!("{:?}", section(&slow)).contains("95 %"));
     }
 }

@@ -104,28 +104,32 @@ impl Finding {
     pub(crate) fn text(&self) -> String {
         match self {
             Finding::Fall { at, before_us, after_us } => format!(
-                "lasting fall after {at} s: a sync took {} before and {} since ({:.0} against {:.0} a second, one at a time); burst credits or a cache are used up, so plan with the lower rate",
+                "lasting slowdown after {at} s: a sync took {} before and {} afterwards ({:.0} and {:.0} sequential \
+                 syncs per second); burst credits or a cache are used up, so plan with the lower rate",
                 format_micros(*before_us),
                 format_micros(*after_us),
                 1e6 / before_us,
                 1e6 / after_us
             ),
             Finding::PeriodicStalls { period_s, length_ms, count } => format!(
-                "periodic stalls: every {period_s:.1} s the disk answers nothing for {} ({count} seen); something on a timer, such as a snapshot, a scrub or a flush of a layer below",
+                "periodic stalls: every {period_s:.1} s the disk stalls for {} ({count} times); the likely cause is \
+                 a periodic job in a lower layer, such as a snapshot, a scrub or a flush",
                 format_micros(length_ms * 1e3)
             ),
             Finding::Stall { at, length_ms } => format!(
-                "a stall: {at:.0} s after the beginning one write took {}; no even pattern; a longer run (--duration) tells more",
+                "a stall: at {at:.0} s one write took {}; it is not periodic; a longer run (--duration) may show more",
                 format_micros(length_ms * 1e3)
             ),
             Finding::Neighbor { share, quiet_us, p99_us } => format!(
-                "a neighbor's syncs: in {:.0} % of the seconds one write in a hundred takes {} and more where the median is {}, on no beat; the device is shared, or busy with its own upkeep",
+                "a noisy neighbor: in {:.0} % of the seconds the p99 is {} or more while the median is {}, at \
+                 irregular times; the device is shared, or busy with internal maintenance",
                 share * 100.0,
                 format_micros(*p99_us),
                 format_micros(*quiet_us)
             ),
             Finding::Drift { from_us, to_us, seconds } => format!(
-                "drift: a sync took {} at first and {} after {seconds} s, rising all the time; a longer run (--duration) tells where it ends",
+                "drift: a sync took {} at first and {} after {seconds} s, and the latency kept rising; a longer run \
+                 (--duration) shows where it ends",
                 format_micros(*from_us),
                 format_micros(*to_us)
             ),

@@ -82,7 +82,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
 
     let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
     let mut progress = Progress::new(1);
-    progress.stage(&format!("a steady {} records a second", rounded(rate)));
+    progress.stage(&format!("steady load, {} records/s", rounded(rate)));
 
     log.series.phase("time");
     let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;

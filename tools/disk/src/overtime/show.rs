@@ -27,7 +27,7 @@ pub(crate) fn table(time: &OverTime) -> String {
 
 fn findings(time: &OverTime) -> Vec<String> {
     if time.findings.is_empty() {
-        return vec!["nothing found: no lasting fall, no stalls, no neighbor, no drift".to_owned()];
+        return vec!["nothing found: no lasting slowdown, no stalls, no noisy neighbor, no drift".to_owned()];
     }
     time.findings.iter().map(super::Finding::text).collect()
 }
@@ -35,11 +35,8 @@ fn findings(time: &OverTime) -> Vec<String> {
 /// Describes how other activity on the machine affected the measurement.
 fn conditions(time: &OverTime) -> Vec<String> {
     let reasons = [
-        (Interference::CpuMissing, "this program waited for a CPU: those seconds say nothing about the disk"),
-        (
-            Interference::OthersWrote,
-            "other processes of this machine wrote to the device: those seconds are not the disk's alone",
-        ),
+        (Interference::CpuMissing, "this program waited for a CPU, so those seconds are left out"),
+        (Interference::OthersWrote, "other processes wrote to the device, so those seconds are left out"),
     ];
     let shares = reasons.into_iter().map(|(doubt, text)| (time.unreliable(doubt), text));
     shares
@@ -50,7 +47,7 @@ fn conditions(time: &OverTime) -> Vec<String> {
 
 pub(crate) fn section(time: &OverTime) -> Section {
     let title = match &time.findings[..] {
-        [] => "Over time the disk stays as it is".to_owned(),
+        [] => "The disk is stable over time".to_owned(),
         [one] => format!("Over time: {}", headline(one)),
         [one, more @ ..] => format!("Over time: {}, and {} more", headline(one), more.len()),
     };
@@ -109,19 +106,19 @@ pub(crate) fn section(time: &OverTime) -> Section {
             .with(
                 Figure::new(
                     format!(
-                        "At a steady {} a second, 99 % of the records take at most {}",
+                        "At a steady {} records/s, the p99 is {}",
                         rounded(time.rate),
                         micros(time.steady.total().micros(0.99))
                     ),
                     Picture::HeatMap(steady),
                 )
-                .caption("Records of the steady section, from their intended start."),
+                .caption("Record latency under the steady load, measured from the scheduled time."),
             )
 }
 
 fn level_title(time: &OverTime) -> String {
     match &time.findings[..] {
-        [] => "From second to second nothing changes for good".to_owned(),
+        [] => "The latency shows no lasting change".to_owned(),
         [first, ..] => capitalize(&headline(first)),
     }
 }

@@ -246,7 +246,7 @@ fn every_finding_has_a_text_and_round_trips() {
     ];
     let texts: Vec<String> = findings.iter().map(Finding::text).collect();
     assert!(
-        texts[0].contains("after 30 s") && texts[0].contains("11111 against 111 a second"),
+        texts[0].contains("after 30 s") && texts[0].contains("11111 and 111 sequential syncs"),
         "{}",
         texts[0]
     );

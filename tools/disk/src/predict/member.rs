@@ -66,12 +66,10 @@ impl Member {
         loop {
             stop.check()?;
             match receiver.recv_timeout(POLL_INTERVAL) {
-                Ok(line) => return line.trim().parse().map_err(|_| self.failed("does not start")),
+                Ok(line) => return line.trim().parse().map_err(|_| self.failed("did not start")),
                 Err(RecvTimeoutError::Timeout) if started.elapsed() < TIMEOUT => {}
                 Err(_) => {
-                    return Err(
-                        self.failed(&format!("does not serve {} s after its start", TIMEOUT.as_secs()))
-                    );
+                    return Err(self.failed(&format!("was not ready within {} s", TIMEOUT.as_secs())));
                 }
             }
         }
@@ -91,7 +89,7 @@ impl Member {
             Error::Interrupted => Error::Interrupted,
             // A process closes its sockets shortly before it exits.
             other => match self.exits_within(Duration::from_millis(500)) {
-                true => self.failed("ended under load"),
+                true => self.failed("exited under load"),
                 false => other,
             },
         }

@@ -8,8 +8,10 @@ use super::{Prediction, Puts};
 use crate::terminal::counted;
 
 pub(crate) fn table(prediction: &Prediction) -> String {
-    let mut text =
-        format!("A real Graven here, puts of 256 bytes, clients on this machine\n{}\n", puts(prediction));
+    let mut text = format!(
+        "A Graven member on this disk, puts of 256 bytes, clients on this machine\n{}\n",
+        puts(prediction)
+    );
     for line in lines(prediction) {
         text += &format!("  {line}\n");
     }
@@ -22,9 +24,9 @@ fn puts(prediction: &Prediction) -> Table {
         ("puts/s", Align::Right),
         ("mean", Align::Right),
         ("p99", Align::Right),
-        ("puts a sync", Align::Right),
+        ("puts per sync", Align::Right),
         ("disk idle", Align::Right),
-        ("CPU a put", Align::Right),
+        ("CPU per put", Align::Right),
     ]);
     // Version 1 reports have no percentiles or CPU times.
     for one in &prediction.puts {
@@ -49,7 +51,8 @@ fn lines(prediction: &Prediction) -> Vec<String> {
         ];
     };
     let mut lines = vec![format!(
-        "Measured: a member in a process of its own, its log by {}, under the load of graven-bench put with {}",
+        "Measured on a member in a separate process, with the log method {}, under the load of graven-bench put with \
+         {}",
         prediction.method,
         if connections == 1 { "one connection".to_owned() } else { format!("{connections} connections") }
     )];
@@ -58,19 +61,19 @@ fn lines(prediction: &Prediction) -> Vec<String> {
     if others > MAX_OTHERS_CPU {
         let others = (others * 100.0).round();
         lines.push(format!(
-            "Others used up to {others} % of this machine's CPU meanwhile: an idle one reaches more"
+            "Other processes used up to {others} % of the CPU, so an idle machine reaches more"
         ));
     }
     if let Some(level) = prediction.level {
         let sustained = micros(level.sustained_us);
         lines.push(if level.scaled > 1.0 {
             format!(
-                "Of the lower level that the disk fell to (syncs of {sustained}): it had recovered to {} when the member was loaded, \
-                 and the rates are brought down by that",
+                "The rates are scaled down to the disk's speed after its slowdown (syncs of {sustained}), because \
+                 syncs had recovered to {} during this load",
                 micros(level.seen_us)
             )
         } else {
-            format!("Of the lower level that the disk fell to: syncs of {sustained}, {} here", micros(level.seen_us))
+            format!("The rates apply to the disk after its slowdown: syncs took {sustained} then, and {} during this load", micros(level.seen_us))
         });
     }
     lines
@@ -89,7 +92,7 @@ fn uneven(one: &Puts) -> Option<String> {
     (max as f64 > min as f64 * UNEVEN_RATIO).then(|| {
         let clients = counted(one.clients, "client");
         format!(
-            "Uneven with {clients}: between {} and {} puts in a second",
+            "Unstable with {clients}: between {} and {} puts per second",
             rounded(min as f64),
             rounded(max as f64)
         )
@@ -98,10 +101,12 @@ fn uneven(one: &Puts) -> Option<String> {
 
 pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let many = prediction.at(64)?;
-    let title = format!("A server reaches {} puts a second with 64 clients", rounded(many.per_second));
+    let title = format!("A server reaches {} puts per second with 64 clients", rounded(many.per_second));
     let mut section = Section::new("prediction", title);
     if prediction.connections.is_some() {
-        section = section.with("A member was started on this disk as a process of its own and loaded as graven-bench put loads one. Each client sends its next put as soon as the last is answered; clients and server share this machine. Near 0 % idle the disk decides, near 100 % the CPU.");
+        section = section.with("A member ran on this disk in a separate process, under the load of graven-bench put. Each client sends \
+             its next put when the previous one completes. Clients and server share this machine. If the disk is \
+             almost never idle, it is the bottleneck. If it is almost always idle, the CPU is.");
     }
     section = section.with(puts(prediction));
     let curves: Vec<Curve> = prediction
@@ -115,10 +120,9 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
             format!("99 % of the puts of 64 clients take at most {}", micros(latency.micros(0.99)))
         });
         let picture = Percentiles { curves, ..Percentiles::default() };
-        section = section.with(
-            Figure::new(title, Picture::Percentiles(picture))
-                .caption("Latency of a put by its percentile, as its client sees it. Each further nine takes the same room."),
-        );
+        section = section.with(Figure::new(title, Picture::Percentiles(picture)).caption(
+            "Latency of a put by percentile, as the client sees it. The percentile axis is logarithmic.",
+        ));
     }
     for line in lines(prediction) {
         section = section.with(format!("{line}."));

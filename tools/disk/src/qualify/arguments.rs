@@ -57,7 +57,7 @@ pub(crate) struct QualifyArguments {
 fn total_time(text: &str) -> Result<Duration, String> {
     let range = Duration::from_secs(10)..=Duration::from_secs(24 * 3600);
     let found = parse_duration(text)?;
-    if range.contains(&found) { Ok(found) } else { Err("give something between 10s and 24h".to_owned()) }
+    if range.contains(&found) { Ok(found) } else { Err("give a duration between 10s and 24h".to_owned()) }
 }
 
 pub(crate) fn phases_help() -> String {

@@ -70,14 +70,16 @@ fn measure(
 fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) -> Result<Outcome> {
     session.document.ending = Ending::Interrupted;
     let document = session.finish();
-    let clean = format!("what was written to {} is removed", arguments.dir.display());
+    let clean = format!("the temporary files in {} were removed", arguments.dir.display());
     if document.is_empty() {
         note(format_args!("graven-disk: interrupted before anything was measured; {clean}"));
         return Ok(Outcome::Interrupted);
     }
     show(&document);
     let written = write_files(&document, arguments)?;
-    let files: String = written.iter().map(|path| format!(", {} too", path.display())).collect();
+    let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
+    let files =
+        if names.is_empty() { String::new() } else { format!(" and written to {}", names.join(" and ")) };
     note(format_args!(
         "graven-disk: interrupted in the phase {phase}; the phases before it are shown{files}; {clean}"
     ));
@@ -148,9 +150,10 @@ fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
     let written = costs.clone().map(|cost| cost.written).sum();
     let peak_bytes = costs.clone().map(|cost| cost.peak_bytes).max().unwrap_or(0);
     let time = costs.map(|cost| cost.time).sum();
-    guard::check_space(dir, peak_bytes, "free some, give another DIR, or choose fewer --phases")?;
+    guard::check_space(dir, peak_bytes, "free some space, give another DIR, or choose fewer --phases")?;
     note(format_args!(
-        "measuring {}: writes up to {}, at most {} at one time ({} free), in about {} on an ordinary disk, on a slow one twice that or more; everything is removed at the end",
+        "measuring {}: writes up to {}, at most {} at one time ({} free); this takes about {}, or twice as long or \
+         more on a slow disk; everything is removed at the end",
         dir.display(),
         bytes(written),
         bytes(peak_bytes),
@@ -158,7 +161,7 @@ fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
         time_text(time),
     ));
     if settings.quick {
-        note("--quick: shows that everything works, and proves little");
+        note("--quick: this is a smoke test, and its results are not reliable");
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(super) struct Phase {
 pub(super) const PHASES: &[Phase] = &[
     Phase {
         name: "environment",
-        about: "the device, the file system and what limits them",
+        about: "the device, the file system and their limits",
         cost: environment::cost,
         run: |session| {
             session.document.environment = Some(environment::run(&session.context)?);
@@ -31,7 +31,7 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "matrix",
-        about: "which way of making a write durable is fastest here",
+        about: "the fastest method for durable writes on this disk",
         cost: matrix::cost,
         run: |session| {
             session.document.matrix = Some(matrix::run(&session.context)?);
@@ -58,7 +58,7 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "disturbance",
-        about: "the log alone, and beside a checkpoint, a reader and a neighbor that syncs",
+        about: "the log alone, and with a checkpoint, a reader and a neighbor that syncs",
         cost: disturb::cost,
         run: |session| {
             session.document.disturbance = Some(session.with_log(disturb::run)?);
@@ -67,7 +67,7 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "time",
-        about: "a steady load at half the knee, 20,000 a second at most, second by second",
+        about: "a steady load at half the knee, at most 20,000 records/s, second by second",
         cost: overtime::cost,
         run: |session| {
             session.document.over_time = Some(session.with_log(overtime::run)?);
@@ -76,7 +76,7 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "prediction",
-        about: "puts a second of a real server: a Graven of its own, under load",
+        about: "the puts per second of a real Graven member",
         cost: predict::cost,
         run: |session| {
             let method = session.method();
@@ -89,7 +89,7 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "verdict",
-        about: "fit or unfit, for what, and why",
+        about: "whether the disk is fit for each cluster size, and why",
         cost: |_| Cost::default(),
         run: |session| {
             let thresholds = &session.context.settings.thresholds;

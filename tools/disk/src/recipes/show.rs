@@ -16,11 +16,11 @@ fn rows(recipes: &Recipes) -> Table {
         ("p99.9", Align::Right),
         ("longest", Align::Right),
         ("bound", Align::Right),
-        ("says", Align::Left),
+        ("passes", Align::Left),
     ];
     let mut table = Table::new(heads);
     for row in &recipes.rows {
-        let (says, tone) = if row.passes() { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
+        let (passes, tone) = if row.passes() { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
         let time = |share| Cell::from(micros(row.sync.micros(share)));
         table.row([
             Cell::from(row.name.clone()),
@@ -30,7 +30,7 @@ fn rows(recipes: &Recipes) -> Table {
             time(0.999),
             time(1.0),
             Cell::from(micros(row.bound_us)),
-            Cell::new(says, tone),
+            Cell::new(passes, tone),
         ]);
     }
     table
@@ -38,9 +38,10 @@ fn rows(recipes: &Recipes) -> Table {
 
 pub(crate) fn table(recipes: &Recipes) -> String {
     let table = rows(recipes);
-    let mut out = format!("Known recipes (one writer, write + fdatasync; times of the fdatasync)\n{table}\n");
+    let mut out =
+        format!("Known recipes (one writer, write + fdatasync; latency of the fdatasync)\n{table}\n");
     for row in &recipes.rows {
-        let end = if row.complete { "" } else { ", cut off before its end" };
+        let end = if row.complete { "" } else { ", stopped at the time limit" };
         let rate = rounded(row.writes_per_second());
         let text = format!("{}: {}; {rate} writes/s{end}", row.name, row.by);
         wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
@@ -51,15 +52,15 @@ pub(crate) fn table(recipes: &Recipes) -> String {
 pub(crate) fn section(recipes: &Recipes) -> Section {
     let passed = recipes.rows.iter().filter(|row| row.passes()).count();
     let title = match (passed, recipes.rows.len()) {
-        (passed, all) if passed == all => "The known recipes say yes".to_owned(),
-        (0, _) => "The known recipes say no".to_owned(),
-        (passed, all) => format!("{passed} of {all} known recipes say yes"),
+        (passed, all) if passed == all => "The disk passes the known recipes".to_owned(),
+        (0, _) => "The disk fails the known recipes".to_owned(),
+        (passed, all) => format!("The disk passes {passed} of {all} known recipes"),
     };
-    let text = "What fio does with these recipes: one writer, each write followed by one fdatasync, whose time is shown. \
-                They say nothing about several writers, disturbance, or the minutes after.";
+    let text = "The recipes run as in fio: one writer calls fdatasync after each write, and the table shows the latency of \
+         that call. They do not cover several writers, background I/O, or changes over time.";
     let mut section = Section::new("recipes", title).with(text).with(rows(recipes));
     for row in &recipes.rows {
-        let end = if row.complete { "" } else { ", cut off before its end" };
+        let end = if row.complete { "" } else { ", stopped at the time limit" };
         section = section.with(format!("{}: {}{end}.", row.name, row.by));
     }
     section

@@ -167,7 +167,7 @@ fn unreliable(document: &Document) -> bool {
 fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
     let mut doubts = Vec::new();
     if figures.quick {
-        doubts.push("a quick run proves little: run it without --quick".to_owned());
+        doubts.push("a quick run is not reliable: run it without --quick".to_owned());
     }
     let Some(time) = &document.over_time else {
         doubts.push("the phase 'time' was not run: without it there is no verdict".to_owned());
@@ -175,7 +175,7 @@ fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
     };
     if time.sync.count() < SAMPLES_P99 {
         doubts.push(format!(
-            "{} syncs over time are too few for a p99: give a longer --duration",
+            "{} syncs in the phase 'time' are too few for a p99: give a longer --duration",
             number(time.sync.count() as f64)
         ));
     }
@@ -183,18 +183,20 @@ fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
     let (cpu, others) = (share(Interference::CpuMissing), share(Interference::OthersWrote));
     if cpu >= 10.0 {
         doubts.push(format!(
-            "in {cpu:.0} % of the seconds this program waited for a CPU: run it on an idle machine, or in front of it chrt -f 30"
+            "in {cpu:.0} % of the seconds this program waited for a CPU: run it on an idle machine, or with chrt -f 30"
         ));
     }
     if others >= 10.0 {
         doubts.push(format!(
-            "in {others:.0} % of the seconds other processes of this machine wrote to the device: stop them, or accept that their part is in the figures"
+            "in {others:.0} % of the seconds other processes wrote to the device: stop them, or the results include \
+             their effect"
         ));
     }
     for finding in &time.findings {
         if let Finding::Fall { at, .. } = finding {
             doubts.push(format!(
-                "the rate fell for good after {at} s: figures from before describe credit, not the disk; let it rest or run longer with --duration"
+                "the disk slowed down after {at} s and did not recover: earlier results reflect burst credits; let \
+                 the disk rest, or give a longer --duration"
             ));
         }
     }
@@ -243,7 +245,7 @@ fn user_thresholds(figures: &Figures, thresholds: &Thresholds) -> Size {
         demands.push(at_most("p99.9 of a sync (--p999)", figures.sync_p999_us, us(p999)));
     }
     if let Some(puts) = thresholds.puts {
-        demands.push(at_least("puts/s below the knee and of a server (--puts)", figures.puts, puts as f64));
+        demands.push(at_least("puts/s, the lower of knee and server (--puts)", figures.puts, puts as f64));
     }
     size("your own bounds", demands)
 }
@@ -252,9 +254,9 @@ fn etcd(figures: &Figures) -> Size {
     size(
         "etcd's guidance",
         vec![
-            at_most("p99 of a sync of the log over time", figures.sync_p99_us, SYNC_P99_US),
+            at_most("p99 of a log sync under steady load", figures.sync_p99_us, SYNC_P99_US),
             at_most(
-                "p99 of a backend commit: two syncs beside a checkpoint",
+                "p99 of a backend commit: two syncs during a checkpoint",
                 figures.backend_p99_us,
                 BACKEND_P99_US,
             ),
@@ -267,9 +269,9 @@ fn kubernetes(nodes: u32, figures: &Figures) -> Size {
     size(
         format!("Kubernetes, {} nodes", rounded(f64::from(nodes))),
         vec![
-            at_least("puts/s below the knee and of a server", figures.puts, puts),
-            at_most("p99 of a sync of the log over time", figures.sync_p99_us, SYNC_P99_US),
-            at_most("p99 of a put in the steady section", figures.put_p99_us, PUT_P99_US),
+            at_least("puts/s, the lower of knee and server", figures.puts, puts),
+            at_most("p99 of a log sync under steady load", figures.sync_p99_us, SYNC_P99_US),
+            at_most("p99 of a put under steady load", figures.put_p99_us, PUT_P99_US),
             at_most("longest sync", figures.longest_us, STALL_US),
         ],
     )

@@ -34,7 +34,8 @@ fn exception(verdict: &Verdict) -> Option<&Size> {
 fn timeouts(document: &Document, verdict: &Verdict) -> Option<String> {
     document.over_time.as_ref().filter(|time| time.sync.count() > 0)?;
     Some(format!(
-        "For a cluster on such disks: --heartbeat-interval {} --election-timeout {} (milliseconds), if members are near each other",
+        "For a cluster on such disks: --heartbeat-interval {} --election-timeout {} (milliseconds), if the network \
+         latency is low",
         verdict.timeouts.heartbeat_ms, verdict.timeouts.election_ms
     ))
 }
@@ -42,9 +43,9 @@ fn timeouts(document: &Document, verdict: &Verdict) -> Option<String> {
 fn demands(verdict: &Verdict) -> Table {
     let mut table = Table::new([
         ("for", Align::Left),
-        ("needs", Align::Left),
+        ("requirement", Align::Left),
         ("bound", Align::Right),
-        ("found", Align::Right),
+        ("measured", Align::Right),
         ("", Align::Left),
     ]);
     for size in &verdict.sizes {
@@ -63,7 +64,7 @@ fn demands(verdict: &Verdict) -> Table {
 }
 
 pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
-    let section = Section::new("verdict", "For which size, and why").with(demands(verdict));
+    let section = Section::new("verdict", "Requirements by cluster size").with(demands(verdict));
     match timeouts(document, verdict) {
         Some(line) => section.with(line.as_str()),
         None => section,
@@ -95,7 +96,7 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
             ("", _) => format!("{what}: {}, the bound is {bound}", requirement.found_text()),
             (found, Fitness::CouldNotTell) => {
                 format!(
-                    "{what}: {found} (the bound is {bound}), but most of the time the machine did other work"
+                    "{what}: {found} (the bound is {bound}), but the machine was busy with other work most of the time"
                 )
             }
             (found, _) => format!("{what}: {found}, the bound is {bound}"),

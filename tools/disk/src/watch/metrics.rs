@@ -64,7 +64,7 @@ impl Metrics {
         let gauge = |name, help| Gauge::with_opts(options(name, help)).expect(VALID);
         let histogram =
             HistogramOpts::from(options("sync_duration_seconds", "How long durable writes took."));
-        let info = options("info", "How it is watched; always 1.");
+        let info = options("info", "The settings of the probe, as labels; always 1.");
         let metrics = Metrics {
             registry: Registry::new(),
             syncs: Histogram::with_opts(histogram.buckets(buckets())).expect(VALID),
@@ -75,12 +75,9 @@ impl Metrics {
             ),
             missed: counter(
                 "missed_total",
-                "Durable writes that were left out because an earlier one took too long.",
+                "Durable writes that were skipped because an earlier one took too long.",
             ),
-            in_flight: gauge(
-                "in_flight_seconds",
-                "For how long the write under way has been; 0 between writes.",
-            ),
+            in_flight: gauge("in_flight_seconds", "The age of the write in flight; 0 between writes."),
             last_success: gauge("last_success_timestamp_seconds", "When a durable write last succeeded."),
             info: IntGaugeVec::new(info, &["method", "bytes", "rate"]).expect(VALID),
             stall,

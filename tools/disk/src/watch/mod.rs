@@ -60,7 +60,7 @@ const MIN_RATE: f64 = 0.001;
 
 fn rate(text: &str) -> std::result::Result<f64, String> {
     let found = text.parse::<f64>().ok().filter(|rate| (MIN_RATE..=MAX_RATE).contains(rate));
-    found.ok_or_else(|| format!("give a number from {MIN_RATE} to {MAX_RATE} writes a second"))
+    found.ok_or_else(|| format!("give a number from {MIN_RATE} to {MAX_RATE} writes per second"))
 }
 
 fn size(text: &str) -> std::result::Result<usize, String> {
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
     guard::check_no_member(&arguments.dir)?;
     let mut textfile = arguments.textfile.as_deref().map(TextFile::new).transpose()?;
-    guard::check_space(&arguments.dir, Probe::file_bytes(arguments.bytes), "free some")?;
+    guard::check_space(&arguments.dir, Probe::file_bytes(arguments.bytes), "free some space")?;
     let stop = Stop::listen()?;
     let metrics = Arc::new(Metrics::new(arguments));
     // Bind first, so that an address in use is rejected before anything is written.

@@ -31,7 +31,7 @@ impl TextFile {
         if path.extension().is_none_or(|ext| ext != "prom") {
             let path = path.display();
             return Err(Error::Usage(format!(
-                "--textfile {path}: the collector reads names that end in .prom only: give such a name"
+                "--textfile {path}: the collector reads only names that end in .prom: give such a name"
             )));
         }
         let next = path.with_extension(format!("prom.{}", std::process::id()));
@@ -97,7 +97,7 @@ fn check_is_ours(path: &Path) -> Result<()> {
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "--textfile {}: exists and is not from a watch: give another name, or move it away",
+        "--textfile {}: exists and was not written by graven-disk watch: give another name, or move it away",
         path.display()
     )))
 }
@@ -154,7 +154,7 @@ mod tests {
         for content in ["# HELP node_boot_time_seconds\n", "", "# HELP graven_disk"] {
             fs::write(&path, content).unwrap();
             let error_text = TextFile::new(&path).err().unwrap().to_string();
-            assert!(error_text.contains("not from a watch"), "{error_text}");
+            assert!(error_text.contains("not written by graven-disk watch"), "{error_text}");
             assert_eq!(fs::read_to_string(&path).unwrap(), content);
         }
         // A file left by a killed watch is accepted.

@@ -15,7 +15,7 @@ fn rejects_a_path_that_is_not_a_directory() {
     let file = dir.path().join("file");
     fs::write(&file, "content").unwrap();
     assert_rejected(&quick(&file, &[]), "is not a directory: give one");
-    assert_rejected(&quick(&dir.path().join("absent"), &[]), "(os error 2): give a directory that is there");
+    assert_rejected(&quick(&dir.path().join("absent"), &[]), "(os error 2): give an existing directory");
     assert_eq!(entries(dir.path()), ["file"], "the directory is unchanged");
 }
 
@@ -85,7 +85,7 @@ fn rejects_invalid_watch_arguments() {
         (&["--listen", "127.0.0.1:0", "--bytes", "4095"], "a multiple of 4096"),
         (&["--textfile", "/tmp/figures"], "names that end in .prom"),
         (&["--textfile", "/nonexistent/figures.prom"], "cannot be written"),
-        (&["--textfile", foreign.to_str().unwrap()], "exists and is not from a watch"),
+        (&["--textfile", foreign.to_str().unwrap()], "exists and was not written by graven-disk watch"),
     ];
     for (args, expected) in cases {
         assert_rejected(&disk(&["watch"]).arg(dir.path()).args(args).output().unwrap(), expected);
@@ -117,7 +117,7 @@ fn honesty_errors_give_advice() {
         assert_rejected(&disk(&["honesty"]).args(args).arg(dir.path()).output().unwrap(), expected);
     };
     rejected(&["verify"], "--record <FILE>|--witness <HOST:PORT>");
-    rejected(&["verify", "--witness", &closed], "or give a copy of that by --record");
+    rejected(&["verify", "--witness", &closed], "or give a copy of the record with --record");
     for command in ["verify", "write"] {
         rejected(&[command, "--witness", "foo"], "give HOST:PORT of the machine");
     }
@@ -135,7 +135,7 @@ fn never_touches_a_foreign_work_directory() {
     let output = quick(dir.path(), &["--phases", "environment"]);
     assert_eq!(output.status.code(), Some(2));
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(errors.contains("was not made by graven-disk: move it away"), "{errors}");
+    assert!(errors.contains("was not created by graven-disk: move it away"), "{errors}");
     assert_eq!(entries(&foreign), ["precious"]);
 }
 
@@ -174,7 +174,7 @@ fn rejects_a_read_only_mount() {
 #[test]
 fn rejects_tmpfs_unless_allowed() {
     let script = r#"mount -t tmpfs -o size=512m none "$1"; mkdir "$1/d"; exec "$2" qualify --quick "$1/d""#;
-    assert_rejected(&in_namespace(script), "lies on a tmpfs, which is memory");
+    assert_rejected(&in_namespace(script), "is on a tmpfs, which is in memory");
     let script = r#"mount -t tmpfs -o size=512m none "$1"; mkdir "$1/d"
         "$2" qualify --quick --phases environment --allow-tmpfs "$1/d"; ls -A "$1/d""#;
     let output = in_namespace(script);

@@ -13,7 +13,7 @@ use super::assert_rejected;
 /// that lists its JSON paths and value types.
 const REPORTS: [&str; 2] = ["qualify-1", "qualify-2"];
 /// Version 1 computed its prediction; version 2 measures it.
-const PREDICTED: [&str; 2] = ["Computed from a model", "Measured: a member in a process of its own"];
+const PREDICTED: [&str; 2] = ["Computed from a model", "Measured on a member in a separate process"];
 
 fn file(name: &str, ending: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reports").join(name).with_extension(ending)
@@ -122,8 +122,8 @@ fn prints_findings_below_the_table() {
     let output = disk(&["compare"], &[&good, &bad]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    let row = text.lines().find(|line| line.contains("found over time")).unwrap();
-    assert!(row.contains("2 things"), "{text}");
+    let row = text.lines().find(|line| line.contains("findings over time")).unwrap();
+    assert!(row.contains("2 findings"), "{text}");
     assert_eq!(text.matches("\nbad: ").count(), 2, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 130), "{text}");
 }
@@ -145,7 +145,10 @@ fn rejects_files_that_cannot_be_compared() {
         (with("foreign.json", "format", "graven-bench".into()), "is not a report"),
         (with("newer.json", "version", 3.into()), "use a newer graven-disk"),
         (with("corrupt.json", "commit", "none".into()), "is a corrupt report"),
-        (with("quick.json", "quick", (!report()["quick"].as_bool().unwrap()).into()), "measure both alike"),
+        (
+            with("quick.json", "quick", (!report()["quick"].as_bool().unwrap()).into()),
+            "measure both with the same",
+        ),
     ];
     for (other, expected) in &cases {
         assert_rejected(&disk(&["compare"], &[&good, other]), expected);

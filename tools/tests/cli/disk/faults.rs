@@ -131,7 +131,7 @@ fn exhausted_burst_credit_makes_the_disk_unfit() {
             figure("before_us") < 5_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
             "{fall}"
         );
-        ensure!(found.output.contains("lasting fall after"), "{}", found.output);
+        ensure!(found.output.contains("lasting slowdown after"), "{}", found.output);
         ensure!(found.code == Some(1), "{}", found.output);
         Ok(())
     });

@@ -179,7 +179,7 @@ fn an_honest_disk_always_passes() {
             fixture.write_until_cut(seed, None, syncs, cut);
             let (code, output) = fixture.after_cut();
             assert_eq!(code, Some(0), "{cut:?}, seed {seed}, {syncs} syncs: {output}");
-            assert!(output.contains("honest: everything"), "{output}");
+            assert!(output.contains("honest: all acknowledged"), "{output}");
         }
     }
 }
@@ -241,11 +241,11 @@ fn detects_a_disk_that_lost_everything() {
     fixture.layer = None;
     let (code, output) = fixture.after_cut();
     assert_eq!(code, Some(2), "a different location: {output}");
-    assert!(output.contains("mount it there"), "{output}");
+    assert!(output.contains("mount the disk there"), "{output}");
     fixture.mount(&[]);
     let (code, output) = fixture.verify(fixture.mountpoint.path(), &[]);
     assert_eq!(code, Some(1), "{output}");
-    assert!(output.contains("the folder itself is gone"), "{output}");
+    assert!(output.contains("the run's directory is missing"), "{output}");
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn killing_the_writer_loses_nothing() {
     // All data is present, but may be only in memory, because no power was cut.
     let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--clean"]);
     assert_eq!(code, Some(2), "{output}");
-    assert!(output.contains("no cut was seen"), "{output}");
+    assert!(output.contains("no power cut was detected"), "{output}");
     let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
     assert_eq!(code, Some(0), "{output}");
     // The files stay until `--clean` is given.
@@ -360,7 +360,7 @@ fn detects_a_rollback_to_an_earlier_run() {
     let json = fixture.witness_dir.path().join("found.json");
     let (code, output) = fixture.verify(fixture.backing.path(), &["--json", json.to_str().unwrap()]);
     assert_eq!(code, Some(1), "{output}");
-    assert!(output.contains("lies: the whole folder is from before run"), "{output}");
+    assert!(output.contains("lies: the whole directory is older than run"), "{output}");
     let found: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     assert_eq!(found["honest"], false);
     // A user who rolled the disk back on purpose names the earlier run, which verifies as intact.
@@ -482,7 +482,7 @@ fn invalid_requests_give_one_error_line_and_write_nothing() {
         (&["witness", "--listen", "127.0.0.1:0", "--record", "/nowhere/record"], "cannot be written"),
         (&["verify", dir, "--record", &garbage], "is not a witness's record"),
         (&["verify", dir, "--record", "/nowhere/record"], "cannot be read"),
-        (&["verify", dir, "--record", record], "the record no run there"),
+        (&["verify", dir, "--record", record], "has no run in that directory"),
         (&["verify", dir, "--record", record, "--run", "7"], "has no run"),
         (&["verify", dir, "--witness", &closed], "--witness"),
         (&["verify", dir], "--record"),

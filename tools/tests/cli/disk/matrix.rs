@@ -85,6 +85,6 @@ fn cleans_up_after_ctrl_c() {
     assert_eq!(child.wait().unwrap().code(), Some(130), "{rest:?}");
     let last = rest.last().map(String::as_str).unwrap_or_default();
     assert!(last.starts_with("graven-disk: interrupted before anything was measured; "), "{rest:?}");
-    assert!(last.ends_with("is removed"), "{rest:?}");
+    assert!(last.ends_with("were removed"), "{rest:?}");
     assert_eq!(entries(dir.path()), Vec::<String>::new());
 }

@@ -39,7 +39,7 @@ fn measure_server() -> anyhow::Result<()> {
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure_puts_were_measured(&errors)?;
     assert_eq!(output.status.code(), Some(0), "{errors}");
-    assert!(text.contains("A real Graven here") && text.contains("with one connection"), "{text}");
+    assert!(text.contains("A Graven member on this disk") && text.contains("with one connection"), "{text}");
     assert_eq!((entries(dir.path()), members(dir.path())), (Vec::new(), Vec::new()));
 
     let document: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
@@ -108,7 +108,7 @@ fn reports_the_exit_status_of_a_crashed_server() {
     let (code, text) = end(child, errors);
     let last = text.lines().last().unwrap();
     assert!(
-        code == Some(2) && last.contains("the server on this disk ended under load (signal 9)"),
+        code == Some(2) && last.contains("the server on this disk exited under load (signal 9)"),
         "{text}"
     );
     assert!(entries(dir.path()).is_empty());

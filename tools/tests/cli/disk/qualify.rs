@@ -131,8 +131,8 @@ fn every_output_marks_an_interrupted_run() {
     assert!(text.starts_with("The run was interrupted: ") && text.contains("file_system"), "{text}");
     for part in [
         "interrupted in the phase log; the phases before it are shown",
-        &format!(", {json} too, {html} too;"),
-        &format!("what was written to {} is removed", measured.display()),
+        &format!(" and written to {json} and {html};"),
+        &format!("the temporary files in {} were removed", measured.display()),
     ] {
         assert!(rest.contains(part), "{part} in {rest}");
     }
@@ -149,7 +149,7 @@ fn every_output_marks_an_interrupted_run() {
     let compared = String::from_utf8(compared.stdout).unwrap();
     let row = compared.lines().find(|line| line.contains("| run ")).unwrap_or_default();
     assert_eq!(row.matches("interrupted").count(), 2, "{compared}");
-    assert!(fs::read_to_string(beside).unwrap().contains("did not come to its end"));
+    assert!(fs::read_to_string(beside).unwrap().contains("did not finish"));
 }
 
 /// Without the time phase there is no basis for recommending timeouts.
@@ -160,5 +160,5 @@ fn recommends_no_timeouts_without_measurements() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("not measured") && !text.contains("--heartbeat-interval"), "{text}");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("on an ordinary disk, on a slow one twice that or more"), "{errors}");
+    assert!(errors.contains("or twice as long or more on a slow disk"), "{errors}");
 }

@@ -112,11 +112,7 @@ impl Svg {
             coordinate(self.width),
             coordinate(self.height),
             escaped(title),
-            escaped(if description.is_empty() {
-                "The table below holds the same figures."
-            } else {
-                description
-            }),
+            escaped(if description.is_empty() { "The table below has the same data." } else { description }),
             self.body
         )
     }

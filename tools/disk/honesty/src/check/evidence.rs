@@ -94,18 +94,15 @@ impl Evidence {
         let Probe { copy, direct, sync, syncs } = self.probe;
         let mut figures = vec![
             ("file system".to_owned(), format!("{} ({})", self.file_system, self.options.join(","))),
-            (
-                "machine".to_owned(),
-                self.virtualized.clone().unwrap_or_else(|| "not a virtual one".to_owned()),
-            ),
+            ("machine".to_owned(), self.virtualized.clone().unwrap_or_else(|| "not virtualized".to_owned())),
         ];
         for device in &self.devices {
             let cache = match device.cache {
                 Cache::Volatile => "a volatile write cache",
                 Cache::Safe => "no volatile write cache",
-                Cache::Unknown => "nothing known of a write cache",
+                Cache::Unknown => "write cache unknown",
             };
-            let spins = if device.rotational { ", says that it turns" } else { "" };
+            let spins = if device.rotational { ", rotational" } else { "" };
             figures.push((device.name.clone(), format!("{}, {cache}{spins}", device.model)));
             let counted = match device.counts {
                 Some(Counts { writes, flushes: Some(flushes), .. }) => {
@@ -114,7 +111,7 @@ impl Evidence {
                 Some(Counts { writes, flushes: None, .. }) => {
                     format!("{} writes; flushes are not counted", number(writes as f64))
                 }
-                None => "nothing".to_owned(),
+                None => "no counters".to_owned(),
             };
             figures.push((String::new(), format!("counted during {syncs} syncs: {counted}")));
             let Counts { writes, flushes, .. } = device.others;
@@ -122,12 +119,12 @@ impl Evidence {
                 let (writes, flushes) = (number(writes as f64), number(flushes.unwrap_or(0) as f64));
                 figures.push((
                     String::new(),
-                    format!("of others, by what they do without: some {writes} writes, {flushes} flushes"),
+                    format!("estimated I/O of other processes: {writes} writes, {flushes} flushes"),
                 ));
             }
         }
         figures.push(("copy".to_owned(), format!("{} (a write into memory, median)", micros(copy))));
-        let direct = direct.map_or_else(|| "refused".to_owned(), micros);
+        let direct = direct.map_or_else(|| "not supported".to_owned(), micros);
         figures.push(("write".to_owned(), format!("{direct} (4 KiB to the device, no sync)")));
         figures.push(("sync".to_owned(), format!("{} (4 KiB and fdatasync)", micros(sync))));
         figures
@@ -159,7 +156,7 @@ impl Device {
         let names = [vendor, file("device/model")].into_iter().flatten();
         let model = names.collect::<Vec<_>>().join(" ");
         Device {
-            model: if model.is_empty() { "a device that does not say its name".to_owned() } else { model },
+            model: if model.is_empty() { "unknown model".to_owned() } else { model },
             cache: cache(file("queue/write_cache")),
             reported_cache: cache(reported_cache.map(|word| word.trim().to_owned())),
             rotational: file("queue/rotational").as_deref() == Some("1"),

@@ -47,13 +47,15 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
     };
     if result != Plausibility::Suspicious {
         if let Some(file) = evidence.devices.iter().find_map(|device| device.backing_file.as_ref()) {
-            reasons.push(format!("The device is the file {file}: check the directory where that lies, too."));
+            reasons.push(format!(
+                "The device is backed by the file {file}: also check the directory of that file."
+            ));
         }
         if result == Plausibility::Plausible
             && let Some(name) = &evidence.virtualized
         {
             reasons.push(format!(
-                "That is what can be seen from within {name}: what the host does with a flush cannot."
+                "This check runs inside {name}, and cannot see what the host does with a flush."
             ));
         }
     }
@@ -67,21 +69,24 @@ fn opaque_file_system(evidence: &Evidence) -> RuleResult {
     let cannot =
         |reason: &str| Some((Plausibility::CannotTell, format!("{}: {reason}", evidence.file_system)));
     match evidence.file_system.as_str() {
-        "tmpfs" | "ramfs" => cannot("memory, where nothing survives."),
+        "tmpfs" | "ramfs" => cannot("the data is in memory and does not survive a power cut."),
         "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => {
-            cannot("a sync is as honest as the server, or the host, that does it.")
+            cannot("durability depends on the file server or the host.")
         }
-        "zfs" | "bcachefs" => {
-            cannot("several devices with a log of its own; the counters do not say whose writes they count.")
-        }
+        "zfs" | "bcachefs" => cannot(
+            "the file system has its own log and may span several devices, so the counters are inconclusive.",
+        ),
         "overlay" if evidence.options.iter().any(|option| option == "volatile") => {
             Some((Plausibility::Suspicious, "overlay, mounted with `volatile`: syncs do nothing.".to_owned()))
         }
-        kind if kind.starts_with("fuse") => cannot("a sync is as honest as the process that serves it."),
-        _ if evidence.devices.is_empty() => cannot("no device that the kernel names."),
-        _ if evidence.devices.iter().any(|device| device.link == Link::Memory) => {
-            Some((Plausibility::CannotTell, "The device is memory, where nothing survives.".to_owned()))
+        kind if kind.starts_with("fuse") => {
+            cannot("durability depends on the process that serves the file system.")
         }
+        _ if evidence.devices.is_empty() => cannot("the kernel reports no block device."),
+        _ if evidence.devices.iter().any(|device| device.link == Link::Memory) => Some((
+            Plausibility::CannotTell,
+            "The device is a RAM disk and does not survive a power cut.".to_owned(),
+        )),
         _ => None,
     }
 }
@@ -102,15 +107,12 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
     let writes: Option<u64> = evidence.devices.iter().map(|device| Some(device.counts?.writes)).sum();
     let syncs = evidence.probe.syncs;
     let Some(writes) = writes else {
-        return Some((
-            Plausibility::CannotTell,
-            "The kernel does not say what it counted on the device.".to_owned(),
-        ));
+        return Some((Plausibility::CannotTell, "The kernel has no I/O counters for the device.".to_owned()));
     };
     if writes < syncs / 2 {
         let text = format!(
-            "{syncs} syncs returned, and the device was written to {writes} times: something (eatmydata, a sandbox, a layer) \
-             answers in its place."
+            "{syncs} syncs returned, but the device received only {writes} writes: something (eatmydata, a sandbox, \
+             a layer) intercepts the syncs."
         );
         return Some((Plausibility::Suspicious, text));
     }
@@ -119,8 +121,8 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
     let own = writes.saturating_sub(others);
     if own < syncs / 2 {
         let text = format!(
-            "During {syncs} syncs the device was written to {} times, and others write to it {} times in as long: whether the \
-             syncs did cannot be seen. Run it again while they are quiet.",
+            "The device received {} writes during {syncs} syncs, and other processes cause about {} in that time, \
+             which hides the writes of the syncs. Run the check again on an idle machine.",
             count(writes),
             count(others)
         );
@@ -128,7 +130,7 @@ fn missing_writes(evidence: &Evidence) -> RuleResult {
     }
     (evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| {
         let text = format!(
-            "A sync takes {}, no more than a copy in memory ({}): no device answers so fast.",
+            "A sync takes {}, about as long as a copy in memory ({}): no device is that fast.",
             micros(evidence.probe.sync),
             micros(evidence.probe.copy)
         );
@@ -141,8 +143,8 @@ fn cache_overridden(evidence: &Evidence) -> RuleResult {
     let found = |device: &&Device| device.reported_cache == Cache::Volatile && device.cache == Cache::Safe;
     evidence.devices.iter().find(found).map(|device| {
         let text = format!(
-            "{} says that its write cache is on, and the kernel was told not to flush it (queue/write_cache is `write \
-             through`).",
+            "{} reports that its write cache is on, but the kernel is configured not to flush it (queue/write_cache \
+             is `write through`).",
             device.name
         );
         (Plausibility::Suspicious, text)
@@ -158,8 +160,7 @@ fn missing_flushes(evidence: &Evidence) -> RuleResult {
     }
     let flushes: Option<Vec<_>> = volatile.iter().map(|device| device.counts?.flushes).collect();
     let Some(flushes) = flushes else {
-        let text =
-            "The device has a volatile write cache, and this kernel does not count flushes (from 5.5 on).";
+        let text = "The device has a volatile write cache, and this kernel does not count flushes (that needs Linux 5.5).";
         return Some((Plausibility::CannotTell, text.to_owned()));
     };
     let enough = syncs - syncs / 10;
@@ -167,8 +168,8 @@ fn missing_flushes(evidence: &Evidence) -> RuleResult {
     let most = flushes.iter().copied().max().unwrap_or(0);
     if most < enough {
         let text = format!(
-            "{} has a volatile write cache, and {syncs} syncs flushed it {most} times: what a sync acknowledged may still \
-             be in there.",
+            "{} has a volatile write cache, and {syncs} syncs flushed it only {most} times: synced data may still be \
+             in the cache.",
             volatile[0].name
         );
         return Some((Plausibility::Suspicious, text));
@@ -183,8 +184,8 @@ fn missing_flushes(evidence: &Evidence) -> RuleResult {
     }
     let others = volatile.iter().filter_map(|device| device.others.flushes).max().unwrap_or(0);
     let text = format!(
-        "{} was flushed {} times during {syncs} syncs, and others flush it some {} times in as long: whether the syncs did \
-         cannot be seen. Run it again while they are quiet.",
+        "{} was flushed {} times during {syncs} syncs, and other processes cause about {} flushes in that time, \
+         which hides the flushes of the syncs. Run the check again on an idle machine.",
         volatile[0].name,
         count(most),
         count(others)
@@ -201,7 +202,7 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
         return Some(match device.link {
             Link::Ata | Link::Usb => {
                 let text = format!(
-                    "{} turns, and a write over the same place with a sync takes {}, less than half a turn: the disk \
+                    "{} is rotational, and a synced overwrite takes {}, less than half a rotation: the disk \
                      acknowledges from its cache.",
                     device.name,
                     micros(sync)
@@ -210,8 +211,8 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
             }
             _ => {
                 let text = format!(
-                    "{} turns, and a sync takes {}, less than half a turn: a controller's memory answers. That is honest \
-                     if a battery keeps it.",
+                    "{} is rotational, and a sync takes {}, less than half a rotation: a controller acknowledges \
+                     from its cache. That is safe if the cache has a battery.",
                     device.name,
                     micros(sync)
                 );
@@ -222,7 +223,7 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
     if evidence.devices.iter().any(|device| device.cache == Cache::Unknown) {
         return Some((
             Plausibility::CannotTell,
-            "The kernel does not say whether the device has a volatile cache.".to_owned(),
+            "The kernel does not report whether the device has a volatile cache.".to_owned(),
         ));
     }
     let volatile = evidence.devices.iter().any(|device| device.cache == Cache::Volatile);
@@ -239,13 +240,14 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
         return None;
     }
     if evidence.devices.iter().any(|device| device.link == Link::Usb) {
-        let text = "The device says nothing of a cache, which behind USB often means that nobody asked it: no flush is sent.";
+        let text = "The device reports no write cache, so the kernel sends no flushes. USB adapters often hide a cache that \
+             exists.";
         return Some((Plausibility::CannotTell, text.to_owned()));
     }
     (virtualized && sync < HOST_MEMORY_LATENCY).then(|| {
         let text = format!(
-            "The virtual disk announces no write cache, so that no flush is sent, and a sync takes {}: right if the host \
-             writes through to a fast device, wrong if it copies into its memory.",
+            "The virtual disk reports no write cache, so the kernel sends no flushes, and a sync takes {}. That is \
+             safe if the host writes through to a fast device, and unsafe if it only copies the data to its memory.",
             micros(sync)
         );
         (Plausibility::CannotTell, text)
@@ -262,7 +264,7 @@ fn plausible(evidence: &Evidence) -> String {
                 None => String::new(),
             };
             let others = match device.others.flushes {
-                Some(others @ 1..) => format!(" (some {} of them for others)", count(others)),
+                Some(others @ 1..) => format!(" (about {} of them by other processes)", count(others)),
                 _ => String::new(),
             };
             format!(
@@ -273,8 +275,8 @@ fn plausible(evidence: &Evidence) -> String {
             )
         }
         None => format!(
-            "The device has no volatile write cache (none, power-loss protection, or it is off), so that a write that is done \
-             is durable; {syncs} syncs wrote to it, each in {}.",
+            "The device has no volatile write cache (it has none, it is off, or it has power-loss protection), so a \
+             completed write is durable; {syncs} syncs wrote to it, each in {}.",
             micros(evidence.probe.sync)
         ),
     }

@@ -25,7 +25,7 @@ const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR"
 /// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Judgment> {
     guard::check_dir(dir, true)?;
-    guard::check_space(dir, probe::BYTES, "free some, or give another DIR")?;
+    guard::check_space(dir, probe::BYTES, "free some space, or give another DIR")?;
     let stop = Stop::listen()?;
     note(format_args!(
         "{}: writes and syncs one block for a few seconds; everything is removed at the end",
@@ -45,10 +45,10 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
         print_line(format_args!("  {reason}"));
     }
     print_line(match verdict.result {
-        Plausibility::Plausible => "plausible: nothing speaks against it; a power cut would prove it",
+        Plausibility::Plausible => "plausible: no problem found; only a power cut can prove durability",
         Plausibility::Suspicious => "suspicious: see above",
         Plausibility::CannotTell => {
-            "cannot tell: see above; a power cut would (graven-disk honesty write --help)"
+            "cannot tell: see above; test with a power cut (graven-disk honesty write --help)"
         }
     });
     Ok(match verdict.result {

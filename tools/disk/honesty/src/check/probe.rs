@@ -100,7 +100,7 @@ fn sample(
     while latencies.count() - before < times && started.elapsed() < time {
         stop.check()?;
         let start = Instant::now();
-        call(latencies.count()).map_err(Error::io("write", Path::new("the file of the measurement")))?;
+        call(latencies.count()).map_err(Error::io("write", Path::new("the test file")))?;
         latencies.record(start.elapsed());
     }
     Ok(())

@@ -164,13 +164,12 @@ fn honest_devices_are_never_suspicious() {
     // A battery-backed controller that reports a rotational disk and responds from memory, in either cache mode.
     for cache in ["write back", "write through"] {
         let raid = Machine { cache: Some(cache), reported_cache: None, vendor: Some("AVAGO"), ..SATA };
-        Machine { micros: (1.5, Some(40.0), 60.0), ..raid }.expect(CannotTell, "if a battery keeps it");
+        Machine { micros: (1.5, Some(40.0), 60.0), ..raid }.expect(CannotTell, "if the cache has a battery");
     }
     // A virtual disk without a cache is plausible only if it is slower than the host's memory.
     let through = Machine { cache: Some("write through"), flushes: 0.0, ..VIRTIO };
     through.expect(Plausible, "what the host does");
-    Machine { micros: (1.5, Some(20.0), 25.0), ..through }
-        .expect(CannotTell, "wrong if it copies into its memory");
+    Machine { micros: (1.5, Some(20.0), 25.0), ..through }.expect(CannotTell, "unsafe if it only copies");
     Machine { micros: (1.5, Some(24.0), 25.0), ..VIRTIO }.expect(CannotTell, "or they are ignored");
     // The rotational flag of a virtual disk is ignored.
     Machine { micros: (1.5, Some(20.0), 150.0), ..VIRTIO }.expect(Plausible, "flushed");
@@ -184,36 +183,35 @@ fn is_inconclusive_without_kernel_counters() {
     use Plausibility::CannotTell;
     for (file_system, text) in [
         ("tmpfs", "memory"),
-        ("nfs4", "as honest as the server"),
-        ("fuse.sshfs", "as honest as the process"),
-        ("9p", "as honest as the server, or the host"),
+        ("nfs4", "depends on the file server"),
+        ("fuse.sshfs", "depends on the process"),
+        ("9p", "the file server or the host"),
         ("zfs", "several devices"),
-        ("overlay", "no device"),
+        ("overlay", "no block device"),
     ] {
         Machine { file_system, disk: "none", source: "none", ..NVME }.expect(CannotTell, text);
     }
-    Machine { disk: "zram0", bus: "virtual", ..NVME }.expect(CannotTell, "is memory");
+    Machine { disk: "zram0", bus: "virtual", ..NVME }.expect(CannotTell, "is a RAM disk");
     Machine { old_kernel: true, ..NVME }.expect(CannotTell, "does not count flushes");
     Machine { cache: None, ..NVME }
-        .expect(CannotTell, "does not say whether the device has a volatile cache");
+        .expect(CannotTell, "does not report whether the device has a volatile cache");
     Machine { bus: "pci0/usb1/1-1/host6", cache: Some("write through"), flushes: 0.0, ..NVME }
-        .expect(CannotTell, "behind USB");
+        .expect(CannotTell, "USB adapters");
 }
 
 /// If other processes flush the disk, the raw count cannot show whether our syncs do.
 #[test]
 fn foreign_flushes_do_not_hide_missing_ones() {
     use Plausibility::{CannotTell, Plausible, Suspicious};
-    Machine { others: 477.0, ..NVME }.expect(Plausible, "877 times (some 477 of them for others)");
-    Machine { others: 100.0, flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it 100 times");
+    Machine { others: 477.0, ..NVME }.expect(Plausible, "877 times (about 477 of them by other processes)");
+    Machine { others: 100.0, flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it only 100 times");
     for (others, flushes) in [(400.0, 0.0), (700.0, 0.0), (400.0, 0.5), (5_000.0, 0.0), (5_000.0, 1.0)] {
-        Machine { others, flushes, ..NVME }.expect(CannotTell, "Run it again while they are quiet");
+        Machine { others, flushes, ..NVME }.expect(CannotTell, "hides the flushes of the syncs");
     }
     // The same applies to their writes.
     let through = Machine { cache: Some("write through"), flushes: 0.0, ..NVME };
     Machine { others: 400.0, ..through.clone() }.expect(Plausible, "no volatile write cache");
-    Machine { others: 400.0, writes: 0.0, ..through }
-        .expect(CannotTell, "whether the syncs did cannot be seen");
+    Machine { others: 400.0, writes: 0.0, ..through }.expect(CannotTell, "hides the writes of the syncs");
 }
 
 #[test]
@@ -221,13 +219,13 @@ fn reports_each_kind_of_dishonest_setup() {
     use Plausibility::Suspicious;
     Machine { options: "rw,nobarrier", ..NVME }.expect(Suspicious, "Mounted with nobarrier");
     Machine { file_system: "overlay", options: "rw,volatile", ..NVME }.expect(Suspicious, "syncs do nothing");
-    Machine { flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it 0 times");
-    Machine { flushes: 0.5, ..NVME }.expect(Suspicious, "flushed it 200 times");
-    Machine { writes: 0.0, flushes: 0.0, ..NVME }.expect(Suspicious, "was written to 0 times");
-    Machine { micros: (1.5, None, 2.5), ..NVME }.expect(Suspicious, "no more than a copy in memory");
+    Machine { flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it only 0 times");
+    Machine { flushes: 0.5, ..NVME }.expect(Suspicious, "flushed it only 200 times");
+    Machine { writes: 0.0, flushes: 0.0, ..NVME }.expect(Suspicious, "received only 0 writes");
+    Machine { micros: (1.5, None, 2.5), ..NVME }.expect(Suspicious, "about as long as a copy in memory");
     Machine { cache: Some("write through"), flushes: 0.0, ..SATA }
-        .expect(Suspicious, "was told not to flush");
-    Machine { micros: (1.5, Some(50.0), 120.0), ..SATA }.expect(Suspicious, "less than half a turn");
+        .expect(Suspicious, "is configured not to flush");
+    Machine { micros: (1.5, Some(50.0), 120.0), ..SATA }.expect(Suspicious, "less than half a rotation");
     let usb = Machine { bus: "pci0/usb1/1-1/host6", vendor: Some("WD"), reported_cache: None, ..SATA };
     Machine { cache: Some("write through"), flushes: 0.0, micros: (1.5, Some(200.0), 220.0), ..usb }
         .expect(Suspicious, "acknowledges from its cache");

@@ -53,7 +53,7 @@ impl LaneWriter {
         let Some((_, Target::Log(file))) = &self.open else { return Ok(None) };
         let chosen = file.chosen();
         let method = WalMethod::from(chosen.method).name();
-        Ok(chosen.refused.map(|why| format!("{}: {why}; {method} instead", self.lane.name())))
+        Ok(chosen.refused.map(|why| format!("{}: {why}; using {method} instead", self.lane.name())))
     }
 
     /// Performs one durable write and returns its ack.

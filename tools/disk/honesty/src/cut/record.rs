@@ -149,7 +149,10 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
         let line = match read_line(from) {
             Ok(line) => line,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(record_error(name, "is not a witness's record: give the file of --record"));
+                return Err(record_error(
+                    name,
+                    "is not a witness's record: give the file that the witness wrote with --record",
+                ));
             }
             Err(error) => return Err(record_error(name, &format!("cannot be read: {error}"))),
         };
@@ -172,7 +175,10 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
             }
             Err(what) if number == 1 && what.starts_with("a newer") => return Err(record_error(name, &what)),
             _ if number == 1 => {
-                return Err(record_error(name, "is not a witness's record: give the file of --record"));
+                return Err(record_error(
+                    name,
+                    "is not a witness's record: give the file that the witness wrote with --record",
+                ));
             }
             Ok(Line::Recorded(lines))
                 if source == Source::Witness && lines == number - 1 && bad.is_none() =>
@@ -195,7 +201,7 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
             (_, Some((number, what))) => {
                 return Err(record_error(
                     name,
-                    &format!("is corrupt at line {number} ({what}): it proves nothing"),
+                    &format!("is corrupt at line {number} ({what}) and cannot be used"),
                 ));
             }
         }

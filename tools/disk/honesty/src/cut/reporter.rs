@@ -329,7 +329,8 @@ pub(crate) fn fetch(address: &str) -> Result<Runs> {
     let stream = dial(address, &Line::Fetch).map_err(|error| {
         let advice = match error {
             ConnectError::BadAddress(_) => ADDRESS_ADVICE,
-            _ => "start `graven-disk honesty witness` there with its record, or give a copy of that by --record",
+            _ => "start `graven-disk honesty witness` there with its record, or give a copy of the record with \
+                 --record",
         };
         Error::Usage(format!("--witness {address}: {}: {advice}", error.text()))
     })?;

@@ -289,12 +289,12 @@ fn classify(
     };
     let mut found = match (&observed.no_file, observed.sectors[first_bad]) {
         (Some(why), _) => why.clone(),
-        (_, Content::Of { sequence: 0, .. }) => "what was there before the first write".to_owned(),
-        (_, Content::Of { sequence, time }) => format!("write {sequence}, begun at {}", seconds(time)),
+        (_, Content::Of { sequence: 0, .. }) => "the data from before the first write".to_owned(),
+        (_, Content::Of { sequence, time }) => format!("write {sequence}, started at {}", seconds(time)),
         (_, Content::Zeros) => "zeros".to_owned(),
         (_, Content::Garbage) => "garbage".to_owned(),
-        (_, Content::Foreign) => "a sector of another place or run".to_owned(),
-        (_, Content::Nothing) => "the file ends before it".to_owned(),
+        (_, Content::Foreign) => "a sector from another offset or run".to_owned(),
+        (_, Content::Nothing) => "the end of the file".to_owned(),
         (_, Content::Unreadable) => "a read error".to_owned(),
     };
     if kind == Kind::Torn {
@@ -304,10 +304,13 @@ fn classify(
                 bad == 0 || bad == sectors.len()
             });
         let unit = if whole_pages { "4 KiB" } else { "512 B" };
-        found =
-            format!("{} of {} sectors, torn at {unit}; there is {found}", bad.len(), observed.sectors.len());
+        found = format!(
+            "{} of {} sectors wrong, torn at {unit}; the first has {found}",
+            bad.len(),
+            observed.sectors.len()
+        );
     } else if kind == Kind::Reordered {
-        found = format!("{found}, although {} (begun at {}) is there", newest.1, seconds(newest.0));
+        found = format!("{found}, although {} (started at {}) is present", newest.1, seconds(newest.0));
     }
     Some(Finding {
         kind,

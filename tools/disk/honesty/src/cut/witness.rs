@@ -24,7 +24,9 @@ const MAX_BATCH_LINES: usize = 512;
 pub(crate) fn run(listen: &str, record: &Path, limit: u64) -> Result<()> {
     let stop = Stop::listen()?;
     let listener = TcpListener::bind(listen).map_err(|error| {
-        Error::Usage(format!("--listen {listen}: {error}: give an address of this machine, as 0.0.0.0:7357"))
+        Error::Usage(format!(
+            "--listen {listen}: {error}: give an address of this machine, such as 0.0.0.0:7357"
+        ))
     })?;
     let record_file = RecordFile::open(record, limit)?;
     let address = listener.local_addr().map_err(Error::io("listen on", Path::new(listen)))?;
@@ -157,6 +159,6 @@ fn read_handshake(from: &mut BufReader<&TcpStream>) -> std::result::Result<Optio
     match (next()?, next()?) {
         (Line::Head, Line::Run(run)) => Ok(Some(run)),
         (Line::Head, Line::Fetch) => Ok(None),
-        _ => Err(HandshakeError::Reason("begin with the version and the run".to_owned())),
+        _ => Err(HandshakeError::Reason("the first lines must be the version and the run".to_owned())),
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     guard::check_space(
         &request.dir,
         request.size.saturating_sub(freed),
-        "free some, or give a smaller --size",
+        "free some space, or give a smaller --size",
     )?;
     let stop = Stop::listen()?;
     let run = Run {
@@ -91,14 +91,18 @@ pub(crate) fn run(request: &Request) -> Result<()> {
         // Treat it like a power cut: the acknowledged writes must still exist.
         let recorded = reporter.recorded();
         return Err(Error::Wrong(format!(
-            "lane {lane} cannot write ({error}) after {recorded} recorded writes: what is there can still be verified"
+            "lane {lane} cannot write ({error}) after {recorded} recorded writes: these can still be verified"
         )));
     }
     let recorded = reporter
         .finish()
-        .map_err(|why| Error::Wrong(format!("{why}: what was written until then can still be verified")));
+        .map_err(|why| Error::Wrong(format!("{why}: the earlier writes can still be verified")));
     recorded?;
-    note(format_args!("run {:016x} ended without a cut; {} stays for verify", run.id, run_dir.display()));
+    note(format_args!(
+        "run {:016x} ended without a power cut; {} is kept for verify",
+        run.id,
+        run_dir.display()
+    ));
     Ok(())
 }
 
