@@ -1,15 +1,11 @@
 //! The results of a comparison as JSON. The table and the HTML page are rendered from it.
 
 use measure::machine::Machine;
-use measure::report::Page;
 use measure::{Latencies, Probe, Timeline, median};
 use serde::{Deserialize, Serialize};
 
 use super::parity::{Durability, ParitySample, Verdict};
-use super::{page, table};
-use crate::document;
 use crate::load::{Ending, FailureCount};
-use crate::terminal::print_line;
 
 pub(crate) const KIND: &str = "compare";
 /// The kinds of requests that the loads of a comparison send.
@@ -222,37 +218,6 @@ impl Document {
     /// Whether a server acknowledges puts before they are durable, which invalidates the comparison.
     pub(super) fn has_non_durable_server(&self) -> bool {
         self.servers.iter().any(|server| server.durability.verdict == Verdict::DoesNotSync)
-    }
-}
-
-impl document::Document for Document {
-    fn print(&self) {
-        print_line(self.machine.line());
-        print_line(table::baseline(self));
-        print_line(table::loads(self));
-        print_line("");
-        if let Some(kinds) = table::kinds(self) {
-            print_line(kinds);
-            print_line("");
-        }
-        print_line(table::durability(self));
-        print_line("");
-        for text in table::leader_changes(self) {
-            print_line(format_args!("CAUTION: {text}"));
-        }
-        if let Some(text) = table::early_end_text(self) {
-            print_line(format_args!("CAUTION: {text}"));
-        }
-        if let Some(complaint) = &self.complaint {
-            print_line(format_args!("CAUTION: {complaint}"));
-        }
-        if !self.has_non_durable_server() {
-            print_line(page::headline(self));
-        }
-    }
-
-    fn page(&self) -> Page {
-        page::page(self)
     }
 }
 

@@ -32,6 +32,7 @@ use disks::Disks;
 pub(crate) use document::{Document, KIND};
 use document::{Load, RoundResult, Sample, Server, Settings, load_of};
 use measure::machine::WriteCache;
+use measure::report::Page;
 use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
 use placement::ClientsAt;
 use rounds::Rounds;
@@ -40,7 +41,7 @@ use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
 use crate::load::Ending;
 use crate::server::Reaper;
-use crate::terminal::note;
+use crate::terminal::{note, print_line};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
 const MEMBER_DIR_OWNER: DirOwner = DirOwner { option: "other --member-dirs", ..DIR_OWNER };
@@ -267,4 +268,35 @@ fn servers(
         });
     }
     servers
+}
+
+impl crate::document::Document for Document {
+    fn print(&self) {
+        print_line(self.machine.line());
+        print_line(table::baseline(self));
+        print_line(table::loads(self));
+        print_line("");
+        if let Some(kinds) = table::kinds(self) {
+            print_line(kinds);
+            print_line("");
+        }
+        print_line(table::durability(self));
+        print_line("");
+        for text in table::leader_changes(self) {
+            print_line(format_args!("CAUTION: {text}"));
+        }
+        if let Some(text) = table::early_end_text(self) {
+            print_line(format_args!("CAUTION: {text}"));
+        }
+        if let Some(complaint) = &self.complaint {
+            print_line(format_args!("CAUTION: {complaint}"));
+        }
+        if !self.has_non_durable_server() {
+            print_line(page::headline(self));
+        }
+    }
+
+    fn page(&self) -> Page {
+        page::page(self)
+    }
 }

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use measure::machine::Machine;
-use measure::report::Page;
 use measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +11,7 @@ use super::plan::{End, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
 use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats, Streamed};
-use super::{page, table};
-use crate::document::{self, FORMAT, VERSION};
+use crate::document::{FORMAT, VERSION};
 
 pub(crate) const KIND: &str = "load";
 
@@ -411,21 +409,5 @@ impl Document {
     pub(crate) fn lost_a_server(&self) -> bool {
         let Results { wrong, lost_connections, .. } = &self.results;
         matches!(self.ending, Ending::Lost(_)) || *wrong == 0 && *lost_connections > 0
-    }
-}
-
-impl document::Document for Document {
-    fn print(&self) {
-        table::print(self);
-    }
-
-    fn page(&self) -> Page {
-        page::page(self)
-    }
-
-    fn timelines(&self) -> Option<(SystemTime, Vec<(&str, &Timeline)>)> {
-        let started = Duration::try_from_secs_f64(self.started).unwrap_or_default();
-        let kinds = self.results.kinds.iter().map(|kind| (kind.name.as_str(), &kind.timeline));
-        Some((SystemTime::UNIX_EPOCH + started, kinds.collect()))
     }
 }

@@ -8,6 +8,7 @@ use measure::{Arrivals, Stop, cpu};
 use super::live::LiveLatencies;
 use super::plan::End;
 use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::schedule::Clock;
 use super::stats::{EMPTY_READS, Stats};
 use crate::client::{Client, Event, Events, Until};
 use crate::error::{Error, Result};
@@ -31,14 +32,6 @@ pub(super) struct ThreadShare {
     pub(super) end: End,
     /// The due times, relative to the start of the warm-up. `None` in a closed loop.
     pub(super) arrivals: Option<Arrivals>,
-}
-
-/// The start times that all threads share.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
-    /// The start of the warm-up.
-    pub(super) begin: Instant,
-    pub(super) start: Instant,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

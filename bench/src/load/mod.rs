@@ -35,6 +35,11 @@ mod values;
 mod watching;
 mod workload;
 
+use std::time::{Duration, SystemTime};
+
+use measure::Timeline;
+use measure::report::Page;
+
 pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     parse_duration, parse_duration_or_zero, rate,
@@ -54,3 +59,19 @@ pub(crate) use stm::StmArguments;
 pub(crate) use values::ValueSizes;
 pub(crate) use watching::{WatchArguments, WatchGetArguments, WatchLatencyArguments};
 pub(crate) use workload::ReadOptions;
+
+impl crate::document::Document for Document {
+    fn print(&self) {
+        table::print(self);
+    }
+
+    fn page(&self) -> Page {
+        page::page(self)
+    }
+
+    fn timelines(&self) -> Option<(SystemTime, Vec<(&str, &Timeline)>)> {
+        let started = Duration::try_from_secs_f64(self.started).unwrap_or_default();
+        let kinds = self.results.kinds.iter().map(|kind| (kind.name.as_str(), &kind.timeline));
+        Some((SystemTime::UNIX_EPOCH + started, kinds.collect()))
+    }
+}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use measure::{Latencies, Progress, Stop};
 
 use super::document::{Document, Ending, ProcessResults};
-use super::driver::{self, Clock, Driver, ThreadResult, ThreadShare};
+use super::driver::{self, Driver, ThreadResult, ThreadShare};
 use super::keys::Distribution;
 use super::kubernetes::ControlPlane;
 use super::lease::Leases;
@@ -17,7 +17,7 @@ use super::login::Logins;
 use super::plan::{End, Files, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
 use super::scenario::{Scenario, SingleCalls};
-use super::schedule;
+use super::schedule::{self, Clock};
 use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
 use super::stats::Stats;
 use super::stm::{self, Stm};

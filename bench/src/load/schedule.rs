@@ -1,11 +1,23 @@
-//! Derives independent random streams from the seed, one for each thread and purpose. Request contents are unrelated to
+//! When a load starts, and when its requests are due.
+//!
+//! The seed gives independent random streams, one for each thread and purpose. Request contents are unrelated to
 //! arrival times, and no stream of one seed repeats a stream of another.
+
+use std::time::Instant;
 
 use measure::Arrivals;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::plan::Pace;
+
+/// The start times that all threads share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Clock {
+    /// The start of the warm-up.
+    pub(super) begin: Instant,
+    pub(super) start: Instant,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RngPurpose {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use measure::Stop;
 
-use super::driver::Clock;
+use super::schedule::Clock;
 use super::stats::Stats;
 use super::workload::Violation;
 use crate::client::Client;

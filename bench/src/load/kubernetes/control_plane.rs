@@ -9,10 +9,10 @@ use measure::Stop;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::driver::Clock;
 use super::super::plan::Plan;
 use super::super::response;
 use super::super::scenario::{FinishedOp, OpResult, Scenario};
+use super::super::schedule::Clock;
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::watching::{Response, WatchMessage, create, parse_event};

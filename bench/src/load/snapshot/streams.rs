@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use measure::{Stop, cpu};
 
-use super::super::driver::{Clock, Ending, ThreadResult};
+use super::super::driver::{Ending, ThreadResult};
 use super::super::live::LiveLatencies;
 use super::super::plan::End;
+use super::super::schedule::Clock;
 use super::super::stats::{Stats, Streamed};
 use super::super::workload::Violation;
 use super::check::Verifier;

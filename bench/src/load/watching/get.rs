@@ -11,9 +11,9 @@ use measure::Stop;
 use prost::Message;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::driver::Clock;
 use super::super::plan::Plan;
 use super::super::scenario::{FinishedOp, Scenario, SingleCalls};
+use super::super::schedule::Clock;
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::driver::Clock;
 use super::super::keys::Keys;
 use super::super::plan::Plan;
 use super::super::response;
 use super::super::scenario::{FinishedOp, OpResult, Scenario};
+use super::super::schedule::Clock;
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
