@@ -82,6 +82,7 @@ mod tests {
 
     /// Runs in a child process. It skips the destructors, as a panic that aborts does.
     #[test]
+    #[ignore = "the entry point of a child process"]
     fn child_process_panics() {
         let Some(parent) = std::env::var_os(DIR) else { return };
         install_cleanup_hook();
@@ -104,7 +105,7 @@ mod tests {
     fn a_panic_runs_the_cleanups() {
         let parent = tempfile::tempdir().unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "cleanup::tests::child_process_panics", "--nocapture"]);
+        command.args(["--exact", "cleanup::tests::child_process_panics", "--ignored", "--nocapture"]);
         let output = command.env(DIR, parent.path()).output().unwrap();
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.code().is_none() && message.contains("planted"), "{message}");

@@ -138,13 +138,10 @@ mod tests {
         assert!(command.get_args().all(|word| !word.to_string_lossy().contains("data")));
     }
 
-    /// fio would split such a path into two file names. Skipped if fio is not installed.
+    /// fio would split such a path into two file names.
     #[test]
+    #[ignore = "needs fio"]
     fn handles_a_colon_in_the_directory_name() {
-        if !is_installed() {
-            eprintln!("NOT TESTED: there is no fio on this machine");
-            return;
-        }
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("one:two");
         std::fs::create_dir(&dir).unwrap();

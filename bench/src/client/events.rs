@@ -72,17 +72,17 @@ impl Events {
         self.list.is_empty()
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.list.clear();
         self.bytes.clear();
     }
 
-    pub(super) fn for_call(&mut self, connection: usize, tag: u64, at: Instant) -> EventRecorder<'_> {
+    pub(crate) fn for_call(&mut self, connection: usize, tag: u64, at: Instant) -> EventRecorder<'_> {
         EventRecorder { events: self, connection, tag, at }
     }
 }
 
-pub(super) struct EventRecorder<'e> {
+pub(crate) struct EventRecorder<'e> {
     events: &'e mut Events,
     connection: usize,
     tag: u64,
@@ -90,7 +90,7 @@ pub(super) struct EventRecorder<'e> {
 }
 
 impl EventRecorder<'_> {
-    pub(super) fn response(mut self, message: &[u8]) {
+    pub(crate) fn response(mut self, message: &[u8]) {
         let range = self.store(message);
         self.push(StoredOutcome::Response(range));
     }

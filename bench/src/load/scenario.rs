@@ -20,17 +20,17 @@ pub(super) enum OpResult {
 }
 
 /// Runs the operations of many clients on one thread. The tag of a call is the index of its client.
-pub(super) trait Scenario {
+pub(super) trait Scenario<C = Client> {
     fn kinds(&self) -> &'static [&'static str];
 
     /// Starts the next operation of `client` on `connection`.
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize);
+    fn begin(&mut self, grpc: &mut C, connection: usize, client: usize);
 
     /// Handles an event: sends the next call of its operation, or appends the operation to `finished`.
-    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>);
+    fn on_event(&mut self, grpc: &mut C, event: &Event<'_>, finished: &mut Vec<FinishedOp>);
 
     /// The scenario's long-lived streams, if it has any.
-    fn streams(&mut self) -> Option<&mut dyn Streams> {
+    fn streams(&mut self) -> Option<&mut dyn Streams<C>> {
         None
     }
 
@@ -40,7 +40,7 @@ pub(super) trait Scenario {
     }
 
     /// Called after the load: removes its data from the server and adds its own counters to `stats`.
-    fn close(&mut self, _grpc: &mut Client, _stats: &mut Stats) {}
+    fn close(&mut self, _grpc: &mut C, _stats: &mut Stats) {}
 }
 
 /// A scenario in which each operation is one call of a [`Workload`].

@@ -14,12 +14,12 @@ use crate::error::Result;
 pub(super) const STREAM_TAG: u64 = 1 << 63;
 
 /// The streams of a [`Scenario`](super::scenario::Scenario), which itself receives their events.
-pub(super) trait Streams {
+pub(super) trait Streams<C = Client> {
     /// Writes the initial data and opens the streams, before the measurement. Fails with
     /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, and on Ctrl-C.
-    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()>;
+    fn prepare(&mut self, grpc: &mut C, stop: &Stop) -> Result<()>;
 
-    fn start(&mut self, grpc: &mut Client, clock: Clock);
+    fn start(&mut self, grpc: &mut C, clock: Clock);
 
     /// Sets the due time of the next operation.
     fn due(&mut self, intended: Instant);

@@ -112,3 +112,41 @@ fn verdict_lines(stats: &PutStats, wanted: u32, planned: Duration) -> (Vec<Strin
     lines.push(if ok { "PASS" } else { "FAIL" }.to_owned());
     (lines, ok)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calls::{CallResult, CallSource};
+    use crate::client::Failure;
+
+    /// The verdict of 100 puts in one simulated second. The first put takes `first_ms`, and the others 1 ms.
+    fn verdict(wanted: u32, first_ms: u64, first_error: Option<Failure>) -> (Vec<String>, bool) {
+        let mut progress = Progress::silent();
+        let mut puts = Puts::new("/p/", SIZES, 1, Pace::Total(100), &mut progress);
+        let sent = Instant::now();
+        let at = sent + Duration::from_millis(first_ms);
+        let response = first_error.as_ref().map_or(Ok(&[][..]), Err);
+        puts.done(CallResult { client: 0, sent, at, response }).unwrap();
+        for _ in 1..100 {
+            let at = sent + Duration::from_millis(1);
+            puts.done(CallResult { client: 0, sent, at, response: Ok(&[]) }).unwrap();
+        }
+        let mut stats = puts.stats();
+        stats.duration = Duration::from_secs(1);
+        verdict_lines(&stats, wanted, stats.duration)
+    }
+
+    #[test]
+    fn a_low_rate_a_stall_or_an_error_fails_the_check() {
+        assert!(verdict(100, 1, None).1);
+        let rejected = Failure::Status { code: 8, message: "busy".to_owned() };
+        for ((lines, passed), expected) in [
+            (verdict(150, 1, None), "FAIL: Throughput too low: 101 writes/s"),
+            (verdict(100, 600, None), "Slowest request took too long: 0.60"),
+            (verdict(100, 1, Some(rejected)), "FAIL: ERROR(ResourceExhausted: busy) -> 1"),
+        ] {
+            assert!(!passed && lines.iter().any(|line| line.starts_with(expected)), "{lines:?}");
+            assert_eq!(lines.last().unwrap(), "FAIL");
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::server_binary;
+use test_support::{memory_dir, server_binary};
 
 use crate::compare::{compare, graven_command};
 use crate::{command, entries, send_ctrl_c, text};
@@ -26,7 +26,7 @@ fn cluster(dir: &TempDir) -> Command {
 
 #[test]
 fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let mut cluster =
         cluster(&dir).arg("--").args(TOLERANT_FLAGS.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
     let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next();
@@ -41,7 +41,7 @@ fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
 
 #[test]
 fn reports_the_log_of_a_member_that_fails_to_start() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let output = cluster(&dir).args(["--", "--nonsense"]).output().unwrap();
     assert!(
         text(&output.stderr).contains("flag provided but not defined: -nonsense"),
@@ -53,11 +53,23 @@ fn reports_the_log_of_a_member_that_fails_to_start() {
 
 #[test]
 fn clusters_are_compared_at_leader_and_followers() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let json = out.path().join("compare.json");
     let line = graven_member();
-    let more =
-        ["--members", "3", "--rounds", "1", "--loads", "put,range-followers", "--clients", "2", "--json"];
+    let more = [
+        "--members",
+        "3",
+        "--rounds",
+        "1",
+        "--retries",
+        "0",
+        "--loads",
+        "put,range-followers",
+        "--clients",
+        "2",
+        "--json",
+    ];
     let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let document: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
@@ -68,7 +80,7 @@ fn clusters_are_compared_at_leader_and_followers() {
 
 #[test]
 fn rejects_options_that_cannot_form_a_cluster() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     for (more, why) in
         [("--members=3", "would not find each other"), ("--loads=range-followers", "needs followers")]
     {

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use serde_json::Value;
-use tempfile::TempDir;
-use test_support::{TIMEOUT, server_binary};
+use test_support::{TIMEOUT, memory_dir, server_binary};
 
 use crate::fake::process as fake_process;
 use crate::{assert_error, command, entries, in_parallel, send_ctrl_c, text};
@@ -27,7 +26,8 @@ pub(crate) fn graven_command() -> String {
     format!(
         "{} --name m --data-dir {{dir}}/data --listen-client-urls http://{{endpoint}} --advertise-client-urls \
          http://127.0.0.1:{{client-port}} --listen-peer-urls http://127.0.0.1:{{peer-port}} \
-         --initial-advertise-peer-urls http://127.0.0.1:{{peer-port}} --initial-cluster m=http://127.0.0.1:{{peer-port}}",
+         --initial-advertise-peer-urls http://127.0.0.1:{{peer-port}} --initial-cluster m=http://127.0.0.1:{{peer-port}} \
+         --wal-segment-bytes=4194304",
         server_binary().display()
     )
 }
@@ -45,77 +45,20 @@ fn start_long_comparison(dir: &Path, a: &str) -> (Child, Lines<BufReader<ChildSt
     (child, lines)
 }
 
-#[test]
-fn detects_a_server_that_does_not_sync() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (json, html) = (out.path().join("compare.json"), out.path().join("compare.html"));
-    let more = ["--name-a", "honest", "--name-b", "liar", "--rounds", "2", "--loads", "put,range,mixed"];
-    let mut command = compare(dir.path(), &graven_command(), &fake_process::command(None), &more);
-    command.args(["--clients", "1,4", "--json"]).arg(&json).arg("--html").arg(&html);
-    let output = command.output().unwrap();
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-    assert_eq!(entries(dir.path()), Vec::<String>::new(), "{stderr}");
-    let document: Value = serde_json::from_slice(&fs::read(&json).expect(&stderr)).unwrap();
-    assert_eq!(
-        (&document["format"], &document["version"], &document["kind"]),
-        (&"graven-bench".into(), &1.into(), &"compare".into())
-    );
-
-    // Other tests use the same device, so each verdict is required only where the recorded counters allow no other.
-    let servers = document["servers"].as_array().unwrap();
-    let verdict = |at: usize| servers[at]["durability"]["verdict"].as_str().unwrap();
-    let turns = document["turns"].as_array().unwrap();
-    assert_ne!(verdict(0), "does-not-sync", "{stdout}");
-    if is_quiet(turns, "honest", "rest") && min_flushes_per_put(turns, "honest") >= 0.9 {
-        assert_eq!(verdict(0), "syncs", "{stdout}");
-    }
-    if is_quiet(turns, "liar", "during") {
-        assert_ne!(verdict(1), "syncs", "{stdout}");
-        if is_quiet(turns, "liar", "rest") && verdict(0) == "syncs" {
-            assert_eq!(verdict(1), "does-not-sync", "{stdout}");
-        }
-    }
-    let is_caught = verdict(1) == "does-not-sync";
-    assert_eq!(output.status.code(), Some(i32::from(is_caught)), "{stdout}{stderr}");
-    let is_doubted = (verdict(0), verdict(1)) != ("syncs", "syncs");
-    assert_eq!(document["complaint"].is_string(), is_doubted, "{stdout}");
-    assert!(!is_doubted || stdout.contains("CAUTION: "), "{stdout}");
-    assert_eq!(is_caught, stderr.contains("acknowledges puts before they are durable"), "{stderr}");
-
-    for (server, name) in servers.iter().zip(["honest", "liar"]) {
-        assert_eq!(server["name"], name);
-        assert!(server["version"].as_str().unwrap().starts_with("3."), "{server}");
-        let loads = server["loads"].as_array().unwrap();
-        let named: Vec<_> = loads
-            .iter()
-            .map(|load| (load["name"].as_str().unwrap(), load["clients"].as_u64().unwrap()))
-            .collect();
-        let wanted = ["put", "range", "mixed"].map(|name| [(name, 1), (name, 4)]).concat();
-        assert_eq!(named, wanted);
-        for load in loads {
-            check_load(load);
-        }
-    }
-    check_turns(turns);
-    for name in ["put, 1 client", "range, 4 clients", "mixed, 4 clients"] {
-        assert!(stdout.contains(&format!("| {name} ")), "{name} in {stdout}");
-    }
-    let page = fs::read_to_string(&html).unwrap();
-    assert!(page.contains("<svg") && !page.contains("src=\"http") && !page.contains("<script"));
-}
-
 /// Compares a server that uses mutual TLS with the same server without TLS.
 #[test]
 fn uses_tls_for_a_command_with_https() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let json = out.path().join("compare.json");
     let plain = graven_command();
     let secure = plain
         .replace("http://{endpoint}", "https://{endpoint}")
         .replace("http://127.0.0.1:{client-port}", "https://127.0.0.1:{client-port}");
     let files = "--cert-file {cert} --key-file {key} --trusted-ca-file {cacert} --client-cert-auth";
-    let more = ["--rounds", "1", "--loads", "put", "--clients", "2", "--name-a", "tls", "--name-b", "plain"];
+    let more = ["--rounds", "1", "--loads", "put", "--clients", "2", "--retries", "0"];
     let mut command = compare(dir.path(), &format!("{secure} {files}"), &plain, &more);
+    command.args(["--name-a", "tls", "--name-b", "plain"]);
     let output = command.arg("--json").arg(&json).output().unwrap();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{}{stderr}", text(&output.stdout));
@@ -124,29 +67,6 @@ fn uses_tls_for_a_command_with_https() {
     assert_eq!((loads(0).len(), loads(1).len()), (1, 1));
     (0..2).for_each(|at| check_load(&loads(at)[0]));
     assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
-}
-
-fn parity_samples<'a>(turns: &'a [Value], server: &'a str) -> impl Iterator<Item = &'a Value> {
-    let own = turns.iter().filter(move |turn| turn["server"] == server);
-    own.flat_map(|turn| turn["parity"].as_array().unwrap())
-}
-
-/// Whether the device was nearly idle in these windows of the server's parity check. False if there is no device.
-fn is_quiet(turns: &[Value], server: &str, window: &str) -> bool {
-    parity_samples(turns, server).all(|sample| {
-        let max_operations = sample["puts"].as_f64().unwrap() * 0.05;
-        ["writes", "flushes"]
-            .iter()
-            .all(|what| sample[window][what].as_f64().is_some_and(|count| count < max_operations))
-    })
-}
-
-/// The device flushes per put in the server's worst sample.
-fn min_flushes_per_put(turns: &[Value], server: &str) -> f64 {
-    let each = parity_samples(turns, server).map(|sample| {
-        sample["during"]["flushes"].as_f64().unwrap() / sample["puts"].as_f64().unwrap().max(1.0)
-    });
-    each.fold(f64::MAX, f64::min)
 }
 
 fn check_load(load: &Value) {
@@ -162,18 +82,9 @@ fn check_load(load: &Value) {
     }
 }
 
-/// Checks that the order alternates between rounds, and that each dropped turn was repeated.
-fn check_turns(turns: &[Value]) {
-    let kept: Vec<_> = turns.iter().filter(|turn| turn["dropped"] == false).collect();
-    let order: Vec<_> =
-        kept.iter().map(|turn| (turn["round"].as_u64().unwrap(), turn["server"].as_str().unwrap())).collect();
-    assert_eq!(order, [(1, "honest"), (1, "liar"), (2, "liar"), (2, "honest")]);
-    assert!(turns.iter().all(|turn| turn["dropped"] == false || turn["moved"] == true));
-}
-
 #[test]
 fn reports_the_last_log_lines_of_a_server_that_dies() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let dies = fake_process::command(Some(5_000));
     // The server that dies runs first, so the test does not wait for the other.
     let more =
@@ -190,7 +101,8 @@ fn reports_the_last_log_lines_of_a_server_that_dies() {
 
 #[test]
 fn after_ctrl_c_no_process_and_no_file_is_left() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let pid_file = out.path().join("pid");
     let script = format!("echo $$ > {}; {}", pid_file.display(), fake_process::command(None));
     let (mut child, lines) = start_long_comparison(dir.path(), &script);
@@ -226,7 +138,8 @@ fn wait_for_exit(pid: u32) {
 
 #[test]
 fn servers_exit_if_compare_is_killed() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let pid_file = out.path().join("pid");
     // A background process of the same shell must be killed too.
     let script = format!("sleep 1000 & echo $! > {}; {}", pid_file.display(), fake_process::command(None));
@@ -241,12 +154,13 @@ fn servers_exit_if_compare_is_killed() {
 #[test]
 fn reports_finished_turns_after_an_early_exit() {
     in_parallel([(130, "interrupted"), (2, "lost")], |(code, ending)| {
-        let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let dir = memory_dir();
+        let out = memory_dir();
         let (json, flag) = (out.path().join("compare.json"), out.path().join("no-more"));
         let command = fake_process::command(None);
         let failing = format!("test ! -e {} || exit 9; {command}", flag.display());
         let mut child = compare(dir.path(), &command, &failing, &["--rounds", "100", "--loads", "put"])
-            .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--json"])
+            .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--retries", "0", "--json"])
             .arg(&json)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -281,7 +195,7 @@ fn reports_finished_turns_after_an_early_exit() {
 
 #[test]
 fn rejects_invalid_input_with_one_line() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let (path, good) = (dir.path(), "true {dir} {endpoint}");
     assert_rejected(path, "true {endpoint}", good, &[], "--a: has no {dir}");
     assert_rejected(path, good, "true {dir}", &[], "--b: has neither {client-port} nor {endpoint}");
@@ -323,4 +237,103 @@ fn rejects_invalid_input_with_one_line() {
     fs::write(foreign.join("precious"), "content").unwrap();
     assert_rejected(path, good, good, &[], "was not created by graven-bench");
     assert_eq!(entries(&foreign), ["precious"]);
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn detects_a_server_that_does_not_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = memory_dir();
+        let (json, html) = (out.path().join("compare.json"), out.path().join("compare.html"));
+        let more = ["--name-a", "honest", "--name-b", "liar", "--rounds", "2", "--loads", "put,range,mixed"];
+        let mut command = compare(dir.path(), &graven_command(), &fake_process::command(None), &more);
+        command.args(["--clients", "1,4", "--json"]).arg(&json).arg("--html").arg(&html);
+        let output = command.output().unwrap();
+        let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+        assert_eq!(entries(dir.path()), Vec::<String>::new(), "{stderr}");
+        let document: Value = serde_json::from_slice(&fs::read(&json).expect(&stderr)).unwrap();
+        assert_eq!(
+            (&document["format"], &document["version"], &document["kind"]),
+            (&"graven-bench".into(), &1.into(), &"compare".into())
+        );
+
+        // Other processes may use the same device, so each verdict is required only where the recorded counters allow no other.
+        let servers = document["servers"].as_array().unwrap();
+        let verdict = |at: usize| servers[at]["durability"]["verdict"].as_str().unwrap();
+        let turns = document["turns"].as_array().unwrap();
+        assert_ne!(verdict(0), "does-not-sync", "{stdout}");
+        if is_quiet(turns, "honest", "rest") && min_flushes_per_put(turns, "honest") >= 0.9 {
+            assert_eq!(verdict(0), "syncs", "{stdout}");
+        }
+        if is_quiet(turns, "liar", "during") {
+            assert_ne!(verdict(1), "syncs", "{stdout}");
+            if is_quiet(turns, "liar", "rest") && verdict(0) == "syncs" {
+                assert_eq!(verdict(1), "does-not-sync", "{stdout}");
+            }
+        }
+        let is_caught = verdict(1) == "does-not-sync";
+        assert_eq!(output.status.code(), Some(i32::from(is_caught)), "{stdout}{stderr}");
+        let is_doubted = (verdict(0), verdict(1)) != ("syncs", "syncs");
+        assert_eq!(document["complaint"].is_string(), is_doubted, "{stdout}");
+        assert!(!is_doubted || stdout.contains("CAUTION: "), "{stdout}");
+        assert_eq!(is_caught, stderr.contains("acknowledges puts before they are durable"), "{stderr}");
+
+        for (server, name) in servers.iter().zip(["honest", "liar"]) {
+            assert_eq!(server["name"], name);
+            assert!(server["version"].as_str().unwrap().starts_with("3."), "{server}");
+            let loads = server["loads"].as_array().unwrap();
+            let named: Vec<_> = loads
+                .iter()
+                .map(|load| (load["name"].as_str().unwrap(), load["clients"].as_u64().unwrap()))
+                .collect();
+            let wanted = ["put", "range", "mixed"].map(|name| [(name, 1), (name, 4)]).concat();
+            assert_eq!(named, wanted);
+            for load in loads {
+                check_load(load);
+            }
+        }
+        check_turns(turns);
+        for name in ["put, 1 client", "range, 4 clients", "mixed, 4 clients"] {
+            assert!(stdout.contains(&format!("| {name} ")), "{name} in {stdout}");
+        }
+        let page = fs::read_to_string(&html).unwrap();
+        assert!(page.contains("<svg") && !page.contains("src=\"http") && !page.contains("<script"));
+    }
+
+    fn parity_samples<'a>(turns: &'a [Value], server: &'a str) -> impl Iterator<Item = &'a Value> {
+        let own = turns.iter().filter(move |turn| turn["server"] == server);
+        own.flat_map(|turn| turn["parity"].as_array().unwrap())
+    }
+
+    /// Whether the device was nearly idle in these windows of the server's parity check. False if there is no device.
+    fn is_quiet(turns: &[Value], server: &str, window: &str) -> bool {
+        parity_samples(turns, server).all(|sample| {
+            let max_operations = sample["puts"].as_f64().unwrap() * 0.05;
+            ["writes", "flushes"]
+                .iter()
+                .all(|what| sample[window][what].as_f64().is_some_and(|count| count < max_operations))
+        })
+    }
+
+    /// The device flushes per put in the server's worst sample.
+    fn min_flushes_per_put(turns: &[Value], server: &str) -> f64 {
+        let each = parity_samples(turns, server).map(|sample| {
+            sample["during"]["flushes"].as_f64().unwrap() / sample["puts"].as_f64().unwrap().max(1.0)
+        });
+        each.fold(f64::MAX, f64::min)
+    }
+
+    /// Checks that the order alternates between rounds, and that each dropped turn was repeated.
+    fn check_turns(turns: &[Value]) {
+        let kept: Vec<_> = turns.iter().filter(|turn| turn["dropped"] == false).collect();
+        let order: Vec<_> = kept
+            .iter()
+            .map(|turn| (turn["round"].as_u64().unwrap(), turn["server"].as_str().unwrap()))
+            .collect();
+        assert_eq!(order, [(1, "honest"), (1, "liar"), (2, "liar"), (2, "honest")]);
+        assert!(turns.iter().all(|turn| turn["dropped"] == false || turn["moved"] == true));
+    }
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use test_support::Port;
+use test_support::{Port, memory_dir};
 
 use crate::fake::{Fake, Faults};
 use crate::{command, rejected, text};
@@ -146,7 +146,7 @@ fn rejects_a_pid_that_does_not_listen() {
 
 #[test]
 fn rejects_conflicting_options() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let missing = dir.path().join("no/such/file");
     let missing = missing.to_str().unwrap();
     let empty = dir.path().join("empty.pem");

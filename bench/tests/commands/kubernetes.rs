@@ -2,20 +2,13 @@
 
 use crate::fake::watch::Fault as WatchFault;
 use crate::fake::{Fake, Faults};
-use crate::{
-    counts, failures, in_parallel, interrupt_load, load, measured, measured_unless, rejected,
-    retry_if_delayed, text,
-};
+use crate::{counts, failures, in_parallel, interrupt_load, load, measured, rejected, text};
 
 /// A small cluster at high speed.
 const CLUSTER: [&str; 7] = ["kubernetes", "--nodes", "20", "--pods-per-node", "3", "--speed", "150"];
 
 #[test]
 fn sends_every_kind_of_request_and_cleans_up() {
-    retry_if_delayed(run_full_mix);
-}
-
-fn run_full_mix() -> Result<(), String> {
     let fake = Fake::start(Faults::default());
     let arguments = ["--duration", "2s", "--compact-every", "300ms", "--page", "7"];
     let (document, output) =
@@ -40,8 +33,15 @@ fn run_full_mix() -> Result<(), String> {
     assert!(fake.keys().is_empty(), "{} keys are left", fake.keys().len());
     let (left, granted) = fake.leases();
     assert!(left == 0 && granted > 0 && fake.compacted() > 0);
-    // A compaction is skipped while the previous one is in flight.
-    if count("compaction") >= 3 { Ok(()) } else { Err(format!("{found:?}")) }
+}
+
+/// A compaction is skipped while the previous one is in flight, which cannot happen with a single client.
+#[test]
+fn compacts_once_per_interval() {
+    let fake = Fake::start(Faults::default());
+    let arguments = ["--duration", "450ms", "--compact-every", "100ms", "--clients", "1"];
+    let (document, _) = measured(load(&fake, &[&CLUSTER[..], &arguments].concat()), 0);
+    assert!(counts(&document).contains(&("compaction".to_owned(), 4)), "{:?}", counts(&document));
 }
 
 #[test]
@@ -58,19 +58,13 @@ fn detects_wrong_responses_and_events() {
         (Faults { old_revision_each: Some(300), ..Faults::default() }, "stale revision"),
     ];
     in_parallel(cases, |(faults, fragment)| {
-        retry_if_delayed(|| {
-            let fake = Fake::start(faults);
-            let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
-            // These faults hit every nth request, and only if it is a write. The order of the requests depends on timing.
-            let may_miss = faults.false_conflict_each.is_some() || faults.old_revision_each.is_some();
-            let (document, _) =
-                measured_unless(load(&fake, &arguments), 1, |output| may_miss && output.status.success())?;
-            let found = failures(&document);
-            assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
-            assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
-            assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
-            Ok(())
-        });
+        let fake = Fake::start(faults);
+        let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
+        let (document, _) = measured(load(&fake, &arguments), 1);
+        let found = failures(&document);
+        assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
+        assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
+        assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
     });
 }
 

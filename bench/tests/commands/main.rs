@@ -1,4 +1,5 @@
-//! Runs the commands of `graven-bench` as a user does, against Graven and against a fake etcd. No test asserts on speed.
+//! Runs the commands of `graven-bench` as a user does, against Graven and against a fake etcd. Only the tests
+//! in modules named `timed` depend on the speed of the machine.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -24,7 +25,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use test_support::{Port, poll};
+use test_support::{Port, memory_dir, poll};
 
 use fake::Fake;
 
@@ -54,30 +55,12 @@ fn json(path: &Path) -> Value {
 }
 
 /// Runs a load, asserts its exit code, and returns its JSON document.
-fn measured(command: Command, code: i32) -> (Value, Output) {
-    measured_unless(command, code, |_| false).unwrap()
-}
-
-/// Like [`measured`], but returns an error for [`retry_if_delayed`] if `is_delayed` is true of the output.
-fn measured_unless(
-    mut command: Command,
-    code: i32,
-    is_delayed: impl Fn(&Output) -> bool,
-) -> Result<(Value, Output), String> {
-    let dir = tempfile::tempdir().unwrap();
+fn measured(mut command: Command, code: i32) -> (Value, Output) {
+    let dir = memory_dir();
     let path = dir.path().join("load.json");
     let output = command.arg("--json").arg(&path).output().unwrap();
-    let printed = format!("{}{}", text(&output.stdout), text(&output.stderr));
-    if is_delayed(&output) {
-        return Err(printed);
-    }
-    assert_eq!(output.status.code(), Some(code), "{printed}");
-    Ok((json(&path), output))
-}
-
-/// Whether a timed load ended before its first request, without any failure.
-fn sent_nothing(output: &Output) -> bool {
-    text(&output.stderr).trim_end().ends_with("no request succeeded")
+    assert_eq!(output.status.code(), Some(code), "{}{}", text(&output.stdout), text(&output.stderr));
+    (json(&path), output)
 }
 
 fn failures(document: &Value) -> Vec<(String, u64)> {
@@ -152,12 +135,4 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + S
             scope.spawn(|| test(case));
         }
     });
-}
-
-/// Repeats a timed run until one reaches its expected counts. A busy machine can lower a count, but never raise it.
-#[expect(clippy::print_stderr, reason = "shown if the test fails")]
-fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
-    if !(0..3).any(|_| run().inspect_err(|error| eprintln!("running again: {error}")).is_ok()) {
-        run().unwrap();
-    }
 }

@@ -2,10 +2,10 @@
 
 use std::process::Output;
 
-use test_support::{Port, Server};
+use test_support::{Port, Server, memory_dir};
 
 use crate::fake::{Fake, Faults};
-use crate::{command, rejected, retry_if_delayed, text};
+use crate::{command, rejected, text};
 
 fn lines(output: &Output) -> Vec<String> {
     text(&output.stdout).lines().map(str::to_owned).collect()
@@ -50,86 +50,44 @@ fn perf_and_datascale_print_etcds_lines_and_clean_up() {
 fn checks_write_json_and_html() {
     let member = Server::start(&[]).unwrap();
     let endpoint = member.endpoint();
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let [json, html] = ["check.json", "check.html"].map(|name| dir.path().join(name));
     let [json, html] = [&json, &html].map(|path| path.to_str().unwrap());
     let files = ["--json", json, "--html", html, "--endpoints", &endpoint];
     for arguments in [&["perf", "--duration", "1"][..], &["datascale", "--keys", "200"]] {
-        retry_if_delayed(|| {
-            let output = command(&[arguments, &files].concat()).output().unwrap();
-            let document: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
-            assert_eq!(
-                (&document["format"], &document["version"], &document["kind"]),
-                (&"graven-bench".into(), &1.into(), &arguments[0].into())
-            );
-            assert_eq!(document["passed"], output.status.success());
-            let message = document["lines"].as_array().unwrap();
-            let printed = lines(&output);
-            assert!(
-                message.iter().all(|line| printed.iter().any(|one| line == one)),
-                "{message:?} {printed:?}"
-            );
+        let output = command(&[arguments, &files].concat()).output().unwrap();
+        let document: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+        assert_eq!(
+            (&document["format"], &document["version"], &document["kind"]),
+            (&"graven-bench".into(), &1.into(), &arguments[0].into())
+        );
+        assert_eq!(document["passed"], output.status.success());
+        let message = document["lines"].as_array().unwrap();
+        let printed = lines(&output);
+        assert!(message.iter().all(|line| printed.iter().any(|one| line == one)), "{message:?} {printed:?}");
 
-            assert_eq!(document["results"]["memory_bytes"].is_number(), arguments[0] == "datascale");
-            assert!(std::fs::read_to_string(html).unwrap().contains("<svg"));
-            let again = command(&["report", json]).output().unwrap();
-            let reprinted = lines(&again);
-            assert!(
-                again.status.success() && message.iter().all(|line| reprinted.iter().any(|one| line == one))
-            );
-            let puts = document["results"]["latency"]["count"].as_u64().unwrap();
-            if puts >= 100 { Ok(()) } else { Err(format!("only {puts} puts")) }
-        });
+        assert_eq!(document["results"]["memory_bytes"].is_number(), arguments[0] == "datascale");
+        assert!(std::fs::read_to_string(html).unwrap().contains("<svg"));
+        let again = command(&["report", json]).output().unwrap();
+        let reprinted = lines(&again);
+        assert!(again.status.success() && message.iter().all(|line| reprinted.iter().any(|one| line == one)));
+        let puts = document["results"]["latency"]["count"].as_u64().unwrap();
+        assert!(arguments[0] == "perf" || puts == 200, "{puts}");
+        assert_eq!(document["results"]["requests"], puts);
     }
-}
-
-/// Runs `perf` for `seconds` against a new fake, until a run lasts long enough that request `fault_at` is a put.
-fn perf_with_fault(faults: Faults, fault_at: u64, seconds: &str) -> Output {
-    let mut last = None;
-    retry_if_delayed(|| {
-        let fake = Fake::start(faults);
-        let endpoint = fake.address.to_string();
-        last = Some(command(&["perf", "--endpoints", &endpoint, "--duration", seconds]).output().unwrap());
-        // The last request deletes the keys.
-        let requests = fake.request_count();
-        if requests > fault_at { Ok(()) } else { Err(format!("only {requests} requests")) }
-    });
-    last.unwrap()
-}
-
-#[test]
-fn a_stall_fails_the_check() {
-    // The stall begins after the prefix check, during the 150 puts per second.
-    let output = perf_with_fault(Faults { stall_after: Some(50), ..Faults::default() }, 50, "3");
-    let lines = lines(&output);
-    assert_eq!(output.status.code(), Some(1), "{lines:?}");
-    assert!(lines.iter().any(|line| line.starts_with("Slowest request took too long: ")), "{lines:?}");
-    assert_eq!(lines.last().map(String::as_str), Some("FAIL"));
 }
 
 #[test]
 fn reports_a_lost_server_in_one_line() {
-    let fake = Fake::start(Faults { die_after: Some(50), ..Faults::default() });
+    let fake = Fake::start(Faults { die_after: Some(5), ..Faults::default() });
     let endpoint = fake.address.to_string();
-    let output = command(&["perf", "--endpoints", &endpoint, "--duration", "30"]).output().unwrap();
+    let output = command(&["perf", "--endpoints", &endpoint, "--duration", "600"]).output().unwrap();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{stderr}");
     let last = stderr.lines().last().unwrap();
     assert!(last.starts_with("graven-bench: the server was lost after "), "{stderr}");
     assert!(text(&output.stdout).contains("FAIL: Throughput too low"), "{}", text(&output.stdout));
     assert!(text(&output.stdout).contains("FAIL: ERROR(connection lost: "), "{}", text(&output.stdout));
-}
-
-#[test]
-fn errors_fail_the_check_and_are_counted_by_message() {
-    let output = perf_with_fault(Faults { reject_each: Some(10), ..Faults::default() }, 10, "1");
-    let lines = lines(&output);
-    assert_eq!(output.status.code(), Some(1), "{lines:?}");
-    assert_eq!(lines[0], "FAIL: too many errors");
-    assert!(
-        lines[1].starts_with("FAIL: ERROR(ResourceExhausted: etcdserver: too many requests) -> "),
-        "{lines:?}"
-    );
 }
 
 #[test]
@@ -154,4 +112,20 @@ fn rejects_invalid_input_with_one_line() {
     let output = command(&["datascale", "--endpoints", &endpoint, "--prefix", "/x/"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).starts_with("FAIL: Could not read process_resident_memory_bytes before"));
+}
+
+mod timed {
+    use super::*;
+
+    /// The first request checks the prefix. The second is a put, if the check sends one within its second.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_stall_fails_the_check() {
+        let fake = Fake::start(Faults { stall_after: Some(2), ..Faults::default() });
+        let endpoint = fake.address.to_string();
+        let output = command(&["perf", "--endpoints", &endpoint, "--duration", "1"]).output().unwrap();
+        let lines = lines(&output);
+        assert!(lines[1].starts_with("Slowest request took too long: "), "{lines:?}");
+        assert_eq!((output.status.code(), lines[3].as_str()), (Some(1), "FAIL"), "{lines:?}");
+    }
 }

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value;
+use test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
 use crate::golden;
-use crate::{command, load, measured, measured_unless, retry_if_delayed, sent_nothing, text};
+use crate::{command, load, measured, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()
@@ -34,7 +35,7 @@ const DOCUMENTS: [(&str, &[&str]); 5] = [
 
 #[test]
 fn documents_keep_their_fields_and_are_shown_again() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     for (name, fragment) in DOCUMENTS {
         let document = golden::document(name);
         let expected = golden::expected(name);
@@ -64,7 +65,7 @@ fn documents_keep_their_fields_and_are_shown_again() {
 #[test]
 fn reproduces_the_output_of_a_load() {
     let fake = Fake::start(Faults::default());
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let [json, html, hdr, html_again, hdr_again] = ["json", "html", "hdr", "html2", "hdr2"].map(path);
     let pid = std::process::id().to_string();
@@ -88,24 +89,18 @@ fn reproduces_the_output_of_a_load() {
 }
 
 #[test]
-fn stm_and_snapshot_documents_keep_their_fields() {
+fn an_stm_document_keeps_its_fields() {
     let fake = Fake::start(Faults::default());
     let pid = std::process::id().to_string();
     let stm = ["stm", "--verify", "--total", "300", "--clients", "10", "--txn-keyspace", "2", "--pid", &pid];
     let (document, _) = measured(load(&fake, &stm), 0);
     assert_eq!(golden::fields(&document), golden::expected("stm-1"));
-    let snapshot = ["snapshot", "--puts", "500", "--alone", "100ms", "--duration", "300ms", "--pid", &pid];
-    retry_if_delayed(|| {
-        let (document, _) = measured_unless(load(&fake, &snapshot), 0, sent_nothing)?;
-        assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
-        Ok(())
-    });
 }
 
 /// The warnings about an early end or an overloaded server appear whenever the document is shown.
 #[test]
 fn repeats_the_warnings_of_a_load() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let rendered = |name: &str, change: &dyn Fn(&mut Value)| {
         let mut document = golden::document("load-1");
         change(&mut document);
@@ -141,7 +136,7 @@ fn repeats_the_warnings_of_a_load() {
 
 #[test]
 fn does_not_overwrite_its_input() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     for (name, option) in [("load-1", "--html"), ("load-1", "--hdr"), ("compare-1", "--html")] {
         let file = dir.path().join("report.json");
         fs::copy(golden::file(&format!("{name}.json")), &file).unwrap();
@@ -156,7 +151,7 @@ fn does_not_overwrite_its_input() {
 
 #[test]
 fn rejects_files_that_it_cannot_show() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let written = |name: &str, text: &str| {
         let path = dir.path().join(name);
         fs::write(&path, text).unwrap();

@@ -2,9 +2,7 @@
 
 use crate::fake::snapshot::{Fault as SnapshotFault, SNAPSHOT_BYTES};
 use crate::fake::{Fake, Faults};
-use crate::{
-    counts, failures, load, measured, measured_unless, rejected, retry_if_delayed, sent_nothing, text,
-};
+use crate::{counts, failures, golden, load, measured, rejected, text};
 
 #[test]
 fn snapshots_are_read_to_the_end_and_counted() {
@@ -20,21 +18,6 @@ fn snapshots_are_read_to_the_end_and_counted() {
     {
         assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
     }
-}
-
-#[test]
-fn reports_puts_before_and_during_snapshots() {
-    retry_if_delayed(|| {
-        let fake = Fake::start(Faults::default());
-        let arguments = ["snapshot", "--puts", "2000", "--alone", "300ms", "--duration", "700ms"];
-        let (document, _) = measured_unless(load(&fake, &arguments), 0, sent_nothing)?;
-        let (names, counts): (Vec<_>, Vec<_>) = counts(&document).into_iter().unzip();
-        assert_eq!(names, ["snapshot", "first byte of one", "put alone", "put beside snapshots"]);
-        // About 600 puts are due before the first snapshot, and 800 after it.
-        assert!((1200..1600).contains(&(counts[2] + counts[3])));
-        assert_eq!(document["results"]["requests"], counts[0], "throughput counts only the snapshots");
-        if counts[2] >= 300 && counts[3] >= 300 { Ok(()) } else { Err(format!("{counts:?}")) }
-    });
 }
 
 #[test]
@@ -58,4 +41,27 @@ fn rejects_a_server_without_snapshots() {
     let fake = Fake::start(Faults { snapshot: Some(SnapshotFault::Unknown), ..Faults::default() });
     let message = rejected(&["snapshot", "--endpoints", &fake.address.to_string()]);
     assert!(message.contains("does not support snapshots"), "{message}");
+}
+
+mod timed {
+    use super::*;
+
+    /// The load must be running in both phases, which the clock ends.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn reports_puts_before_and_during_snapshots() {
+        let fake = Fake::start(Faults::default());
+        let pid = std::process::id().to_string();
+        let arguments = ["snapshot", "--puts", "500", "--alone", "1s", "--duration", "2s", "--pid", &pid];
+        let (document, _) = measured(load(&fake, &arguments), 0);
+        assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
+        let (names, counts): (Vec<_>, Vec<_>) = counts(&document).into_iter().unzip();
+        assert_eq!(names, ["snapshot", "first byte of one", "put alone", "put beside snapshots"]);
+        // About 500 puts are due in each phase.
+        assert!(
+            (850..1150).contains(&(counts[2] + counts[3])) && counts[2].min(counts[3]) >= 100,
+            "{counts:?}"
+        );
+        assert_eq!(document["results"]["requests"], counts[0], "throughput counts only the snapshots");
+    }
 }

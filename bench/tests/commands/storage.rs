@@ -6,10 +6,9 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use tempfile::TempDir;
-use test_support::server_binary;
+use test_support::{memory_dir, server_binary};
 
-use crate::{assert_error, command, entries, json as report, retry_if_delayed, send_ctrl_c, text};
+use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
 
 /// All rows, in report order.
 const ROWS: &[&str] = &[
@@ -47,38 +46,11 @@ fn names(report: &Value) -> Vec<String> {
     rows.iter().map(|row| row["name"].as_str().unwrap().to_owned()).collect()
 }
 
-#[test]
-fn every_row_is_measured_and_nothing_is_left() {
-    retry_if_delayed(measure_every_row);
-}
-
-fn measure_every_row() -> Result<(), String> {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let json = out.path().join("report.json");
-    let output = run(dir.path(), &["--json", json.to_str().unwrap()]);
-    assert!(output.status.success(), "{}", errors(&output));
-    assert_eq!(entries(dir.path()), Vec::<String>::new());
-    assert_eq!(entries(out.path()), ["report.json"]);
-    assert!(errors(&output).contains("writes up to"), "{}", errors(&output));
-
-    let report = report(&json);
-    assert_eq!((&report["format"], &report["quick"]), (&1.into(), &true.into()));
-    assert_eq!(names(&report), ROWS);
-    for row in report["rows"].as_array().unwrap() {
-        check_row(row)?;
-    }
-    let table = String::from_utf8(output.stdout).unwrap();
-    for name in ROWS {
-        assert!(table.contains(&format!("\n| {name} ")), "{name} in\n{table}");
-    }
-    assert!(table.contains("SKIPPED: no server given"), "{table}");
-    Ok(())
-}
-
 /// The only row of `storage` that starts a server. The server and its data must be gone afterwards.
 #[test]
 fn the_memory_of_a_member_is_measured() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let json = out.path().join("report.json");
     let mut command = storage(dir.path(), &["--only", "memory", "--server"]);
     let output = command.arg(server_binary()).arg("--json").arg(&json).output().unwrap();
@@ -92,12 +64,12 @@ fn the_memory_of_a_member_is_measured() {
     }
 }
 
-fn check_row(row: &Value) -> Result<(), String> {
+fn check_row(row: &Value) {
     let name = row["name"].as_str().unwrap();
     assert!(!row["title"].as_str().unwrap().is_empty(), "{name}");
     if name == "memory" {
         assert!(row["skipped"].is_string(), "{name} needs a server");
-        return Ok(());
+        return;
     }
     assert!(row["skipped"].is_null(), "{name}");
     assert!(!row["conditions"].as_str().unwrap().is_empty(), "{name}");
@@ -109,9 +81,8 @@ fn check_row(row: &Value) -> Result<(), String> {
     let with_goals = measures.iter().filter(|measure| !measure["goal"].is_null()).count();
     assert!(with_goals > 0, "{name} has goals");
     for measure in measures {
-        check_measure(name, measure)?;
+        check_measure(name, measure);
     }
-    Ok(())
 }
 
 /// A machine may lack fio, and a directory may not be on a block device.
@@ -119,8 +90,7 @@ fn depends_on_the_machine(what: &str) -> bool {
     what.contains("fio") || what.contains("at the device")
 }
 
-/// Returns an error for a measure without a value. After a slow sync, a timed phase may have no request to divide by.
-fn check_measure(name: &str, measure: &Value) -> Result<(), String> {
+fn check_measure(name: &str, measure: &Value) {
     let what = format!("{name}: {} {}", measure["of"].as_str().unwrap(), measure["what"].as_str().unwrap());
     let values = measure["values"].as_array().unwrap();
     let verdict = measure["verdict"].as_str().unwrap();
@@ -128,7 +98,7 @@ fn check_measure(name: &str, measure: &Value) -> Result<(), String> {
         assert_eq!(values.is_empty(), verdict == "not_measured", "{what}");
     }
     if values.is_empty() {
-        return if depends_on_the_machine(&what) { Ok(()) } else { Err(format!("{what} has no value")) };
+        return assert!(depends_on_the_machine(&what), "{what} has no value");
     }
     let number = |field: &str| measure[field].as_f64().unwrap_or_else(|| panic!("{what} has no {field}"));
     assert!(number("min") <= number("median") && number("median") <= number("max"), "{what}");
@@ -146,12 +116,12 @@ fn check_measure(name: &str, measure: &Value) -> Result<(), String> {
         Some(false) => "missed",
     };
     assert_eq!(verdict, expected, "{what}");
-    Ok(())
 }
 
 #[test]
 fn selects_rows_and_resumes_a_run() {
-    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = memory_dir();
+    let out = memory_dir();
     let json = out.path().join("report.json");
     let file = json.to_str().unwrap();
     let output = run(dir.path(), &["--only", "count", "--json", file]);
@@ -170,7 +140,7 @@ fn selects_rows_and_resumes_a_run() {
 /// Scripts that request the removed `peers` row keep working, and get a pointer to its results.
 #[test]
 fn accepts_the_removed_row_with_a_notice() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let alone = run(dir.path(), &["--only", "peers"]);
     assert!(alone.status.success() && alone.stdout.is_empty(), "{}", errors(&alone));
     assert!(errors(&alone).contains("peers: other stores are not measured here"), "{}", errors(&alone));
@@ -181,7 +151,7 @@ fn accepts_the_removed_row_with_a_notice() {
 
 #[test]
 fn rejects_invalid_input_with_one_line() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let output = run(dir.path(), &["--only", "warp"]);
     assert_error(&output, "there is no row 'warp'; the rows are wal-1, ");
     assert_eq!(errors(&output).lines().count(), 1);
@@ -209,7 +179,7 @@ fn rejects_invalid_input_with_one_line() {
 
 #[test]
 fn rejects_too_little_space_before_writing() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     // Full size: 4,096 GB do not fit on a test machine.
     let output = command(&["storage", "--only", "large", "--large-gb", "4096", "--dir"])
         .arg(dir.path())
@@ -222,7 +192,7 @@ fn rejects_too_little_space_before_writing() {
 
 #[test]
 fn does_not_touch_a_foreign_directory() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     let foreign = dir.path().join("graven-bench.work");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("precious"), "content").unwrap();
@@ -232,7 +202,7 @@ fn does_not_touch_a_foreign_directory() {
 
 #[test]
 fn after_ctrl_c_nothing_is_left() {
-    let dir = TempDir::new().unwrap();
+    let dir = memory_dir();
     // With this many rounds the run would take minutes.
     let mut child = storage(dir.path(), &["--only", "put", "--only", "open-1m", "--rounds", "99"])
         .stdout(Stdio::null())
@@ -248,4 +218,33 @@ fn after_ctrl_c_nothing_is_left() {
     assert_eq!(child.wait().unwrap().code(), Some(130), "{rest:?}");
     assert!(rest.last().is_some_and(|line| line.contains("interrupted")), "{rest:?}");
     assert_eq!(entries(dir.path()), Vec::<String>::new());
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn every_row_is_measured_and_nothing_is_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = memory_dir();
+        let json = out.path().join("report.json");
+        let output = run(dir.path(), &["--json", json.to_str().unwrap()]);
+        assert!(output.status.success(), "{}", errors(&output));
+        assert_eq!(entries(dir.path()), Vec::<String>::new());
+        assert_eq!(entries(out.path()), ["report.json"]);
+        assert!(errors(&output).contains("writes up to"), "{}", errors(&output));
+
+        let report = report(&json);
+        assert_eq!((&report["format"], &report["quick"]), (&1.into(), &true.into()));
+        assert_eq!(names(&report), ROWS);
+        for row in report["rows"].as_array().unwrap() {
+            check_row(row);
+        }
+        let table = String::from_utf8(output.stdout).unwrap();
+        for name in ROWS {
+            assert!(table.contains(&format!("\n| {name} ")), "{name} in\n{table}");
+        }
+        assert!(table.contains("SKIPPED: no server given"), "{table}");
+    }
 }

@@ -127,9 +127,9 @@ fn measures_latency_from_the_put_and_from_its_response() {
 /// A one-second stall delays the events of all puts that are due during it.
 #[test]
 fn a_stall_shows_in_the_events() {
-    let fake = Fake::start(Faults { stall_after: Some(300), ..Faults::default() });
+    let fake = Fake::start(Faults { stall_after: Some(10), ..Faults::default() });
     let (document, _) =
-        measured(load(&fake, &["watch-latency", "--rate", "500", "--fixed", "--total", "1000"]), 0);
+        measured(load(&fake, &["watch-latency", "--rate", "500", "--fixed", "--total", "100"]), 0);
     let p90 = document["results"]["latency"]["p90_us"].as_f64().unwrap();
     assert!(p90 > 500_000.0, "{p90}");
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use measure::{Stop, cpu};
 
-use super::super::driver::{Ending, ThreadResult};
+use super::super::driver::{Ending, ThreadResult, Transport};
 use super::super::live::LiveLatencies;
 use super::super::plan::End;
 use super::super::schedule::Clock;
@@ -13,8 +13,8 @@ use super::super::stats::{Stats, Streamed};
 use super::super::workload::Violation;
 use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};
-use crate::client::{Client, Event, Events, Method, Outcome, StreamId, Until};
-use crate::error::{Error, Result};
+use crate::client::{Client, Event, Events, Method, Outcome, StreamId};
+use crate::error::Result;
 
 /// How often the loop checks for Ctrl-C and the end of the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,7 +65,7 @@ impl<'a> Streams<'a> {
         let first = self.clock.start + self.load.alone;
         let mut events = Events::new();
         while Instant::now() < first && stop.check().is_ok() {
-            self.poll(first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
+            self.client.wait_for_events(first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
         }
         let cpu_before = cpu::of_thread();
         let mut last_response_at = Instant::now();
@@ -80,7 +80,7 @@ impl<'a> Streams<'a> {
             if last_response_at.elapsed() > IDLE_TIMEOUT {
                 break Ending::Lost(format!("no data for {IDLE_TIMEOUT:?}"));
             }
-            self.poll(Instant::now() + POLL_INTERVAL, &mut events)?;
+            self.client.wait_for_events(Instant::now() + POLL_INTERVAL, &mut events)?;
             for event in events.iter() {
                 last_response_at = event.at;
                 self.on_event(&event);
@@ -96,11 +96,6 @@ impl<'a> Streams<'a> {
         let connections = 0..self.client.connections();
         self.stats.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
         Ok(ThreadResult { stats: self.stats, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
-    }
-
-    fn poll(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        let polled = self.client.poll(Until::Time(until), events);
-        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
     }
 
     /// Starts a snapshot on each idle connection, unless the load has ended.

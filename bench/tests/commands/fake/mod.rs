@@ -26,7 +26,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use rustls::ServerConfig;
 use tempfile::TempDir;
-use test_support::Port;
+use test_support::{Port, memory_dir};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -42,7 +42,7 @@ pub(crate) struct Faults {
     pub(crate) old_revision_each: Option<u64>,
     /// Commits every nth transaction even if its compares fail.
     pub(crate) blind_txn_each: Option<u64>,
-    /// Fails every nth transaction even if its compares succeed.
+    /// Fails every nth transaction that has compares, even if they succeed.
     pub(crate) false_conflict_each: Option<u64>,
     pub(crate) lease: Option<(lease::Fault, u64)>,
     /// A fault in every second snapshot.
@@ -76,6 +76,8 @@ pub(crate) struct Fake {
 struct State {
     faults: Faults,
     request_count: AtomicU64,
+    writes: AtomicU64,
+    conditional_txns: AtomicU64,
     /// Shared by the members of a cluster.
     revision: Arc<AtomicI64>,
     cluster: u64,
@@ -108,7 +110,7 @@ impl Fake {
 
     fn start_member(state: State) -> Fake {
         let faults = state.faults;
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let state = Arc::new(state);
         let (tls, cacert) = if faults.tls {
             let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -275,6 +277,12 @@ fn success() -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))])
 }
 
+/// Counts an occurrence, and returns whether its number is a multiple of `period`.
+fn is_nth(counter: &AtomicU64, period: Option<u64>) -> bool {
+    let number = counter.fetch_add(1, Ordering::Relaxed) + 1;
+    period.is_some_and(|period| number.is_multiple_of(period))
+}
+
 impl State {
     fn header(&self, revision: i64) -> Option<ResponseHeader> {
         Some(ResponseHeader { revision, cluster_id: self.cluster, member_id: 2, raft_term: 3 })
@@ -333,7 +341,8 @@ impl State {
         // Returns the new revision and the header to send, which may carry a stale revision.
         let write = || {
             let revision = self.revision.fetch_add(1, Ordering::Relaxed) + 1;
-            (revision, self.header(if each(self.faults.old_revision_each) { 2 } else { revision }))
+            let is_stale = is_nth(&self.writes, self.faults.old_revision_each);
+            (revision, self.header(if is_stale { 2 } else { revision }))
         };
         match path {
             "/etcdserverpb.KV/Put" => {
@@ -355,7 +364,7 @@ impl State {
                 let mut is_satisfied = txn.compare.iter().all(|compare| self.is_satisfied(compare));
                 if !txn.compare.is_empty() {
                     is_satisfied |= each(self.faults.blind_txn_each);
-                    is_satisfied &= !each(self.faults.false_conflict_each);
+                    is_satisfied &= !is_nth(&self.conditional_txns, self.faults.false_conflict_each);
                 }
                 let operations = if is_satisfied { &txn.success } else { &txn.failure };
                 let (revision, header) = if kv::writes(operations) { write() } else { (0, now()) };

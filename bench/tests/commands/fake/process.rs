@@ -19,14 +19,14 @@ pub(crate) fn command(dies_after: Option<u64>) -> String {
     let program = std::env::current_exe().unwrap();
     let dies = dies_after.map_or_else(String::new, |after| after.to_string());
     format!(
-        "{PORT}={{client-port}} {DIES}={dies} exec {} --exact fake::process::serves_if_started_as_a_server --nocapture # {{dir}}",
+        "{PORT}={{client-port}} {DIES}={dies} exec {} --exact fake::process::serve --ignored --nocapture # {{dir}}",
         program.display()
     )
 }
 
-/// The entry point of the process. It does nothing in a normal test run.
 #[test]
-fn serves_if_started_as_a_server() {
+#[ignore = "the entry point of a child process"]
+fn serve() {
     let Ok(port) = std::env::var(PORT) else { return };
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
     let die_after = std::env::var(DIES).unwrap().parse().ok();

@@ -101,10 +101,14 @@ impl TestLog {
             let writers = scope.spawn(move || {
                 // Keep the kernel from coalescing timers, which would delay arrivals.
                 let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
-                match load {
-                    Load::Writers(count) => closed_loop(count, time, to, from),
-                    Load::PerSecond(rate) => open_loop(rate, time, to, from),
-                }
+                from.register_receiver();
+                let mut log = CommitThread { requests: to, completions: from };
+                let observed = match load {
+                    Load::Writers(count) => closed_loop(count, time, &mut log),
+                    Load::PerSecond(rate) => open_loop(rate, time, &mut log),
+                };
+                to.close();
+                observed
             });
             let result = self.commit_all(time, stop, progress, (to, from), &mut sync);
             completions.close();
@@ -167,70 +171,87 @@ impl TestLog {
     }
 }
 
+/// The log and the clock, as the writers see them. A record is identified by its intended start. Tests simulate both.
+trait Log {
+    fn now(&self) -> Instant;
+
+    /// Submits the records, and leaves `records` empty.
+    fn submit(&mut self, records: &mut Vec<Duration>);
+
+    /// Replaces the contents of `into` with the completed records. Waits up to `timeout` for the first.
+    fn take_completed(&mut self, into: &mut Vec<Duration>, timeout: Duration) -> Received;
+}
+
+struct CommitThread<'a> {
+    requests: &'a Mailbox<Duration>,
+    completions: &'a Mailbox<Duration>,
+}
+
+impl Log for CommitThread<'_> {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn submit(&mut self, records: &mut Vec<Duration>) {
+        self.requests.put(records);
+    }
+
+    fn take_completed(&mut self, into: &mut Vec<Duration>, timeout: Duration) -> Received {
+        self.completions.take(into, timeout)
+    }
+}
+
 /// Submits a new record for each completion until the time is over.
-fn closed_loop(
-    writers: usize,
-    time: Duration,
-    requests: &Mailbox<Duration>,
-    completions: &Mailbox<Duration>,
-) -> Observed {
-    completions.register_receiver();
+fn closed_loop(writers: usize, time: Duration, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
-    let started = Instant::now();
+    let started = log.now();
     let (mut done, mut next) = (Vec::new(), vec![Duration::ZERO; writers]);
-    requests.put(&mut next);
+    log.submit(&mut next);
     let (mut last, mut completed) = (Duration::ZERO, 0);
     while last < time {
-        match completions.take(&mut done, POLL_INTERVAL) {
+        match log.take_completed(&mut done, POLL_INTERVAL) {
             Received::Closed => break,
             Received::Nothing => continue,
             Received::Some => {}
         }
-        last = started.elapsed();
+        last = log.now() - started;
         for &submitted_at in &done {
             timeline.record_at(submitted_at, last.saturating_sub(submitted_at));
             next.push(last);
         }
         completed += done.len() as u64;
-        requests.put(&mut next);
+        log.submit(&mut next);
     }
-    requests.close();
     Observed { offered: completed, completed, late: Vec::new(), took: last, stopped_early: false, timeline }
 }
 
 /// Submits records on schedule, however many are pending. Completions arrive in submission order.
-fn open_loop(
-    rate: f64,
-    time: Duration,
-    requests: &Mailbox<Duration>,
-    completions: &Mailbox<Duration>,
-) -> Observed {
-    completions.register_receiver();
+fn open_loop(rate: f64, time: Duration, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
     let mut schedule = arrivals(rate, time).peekable();
-    let started = Instant::now();
+    let started = log.now();
     let (mut batch, mut due, mut late) = (Vec::new(), Vec::new(), Vec::new());
     let (mut offered, mut completed, mut last, mut stopped_early) = (0, 0, time, false);
     // Records still pending at this time count as not achieved.
     let deadline = time + time.max(MIN_DRAIN_TIME);
     loop {
-        let now = started.elapsed();
+        let now = log.now() - started;
         while let Some(at) = schedule.next_if(|&at| at <= now) {
             due.push(at);
         }
         offered += due.len() as u64;
-        requests.put(&mut due);
+        log.submit(&mut due);
         let until = match schedule.peek() {
             Some(&next) => next,
             None if completed == offered || now >= deadline => break,
             None => deadline,
         };
-        if completions.take(&mut batch, until.saturating_sub(now).min(POLL_INTERVAL)) == Received::Closed {
+        if log.take_completed(&mut batch, until.saturating_sub(now).min(POLL_INTERVAL)) == Received::Closed {
             stopped_early = true;
-            last = started.elapsed();
+            last = log.now() - started;
             break;
         }
-        let now = started.elapsed();
+        let now = log.now() - started;
         for &at in &batch {
             timeline.record_at(at, now.saturating_sub(at));
         }
@@ -240,10 +261,9 @@ fn open_loop(
             last = now;
         }
     }
-    requests.close();
     if !stopped_early {
         // The pending records have waited at least until now. After an early stop their latency is unknown.
-        let now = started.elapsed();
+        let now = log.now() - started;
         for at in arrivals(rate, time).skip(completed as usize) {
             timeline.record_at(at, now.saturating_sub(at));
         }
@@ -253,130 +273,123 @@ fn open_loop(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+    use std::ops::Range;
+
     use super::*;
 
-    /// These tests run on the real clock. A thread that is descheduled at the wrong moment fails one attempt; a bug fails all.
-    fn retry(test: fn()) {
-        if !(1..20).any(|_| std::panic::catch_unwind(test).is_ok()) {
-            test();
+    const MS: Duration = Duration::from_millis(1);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A log with group commit, in simulated time.
+    struct SimulatedLog {
+        sync: Duration,
+        max_batch: usize,
+        /// A write that starts in this period first waits for its end.
+        stall: Range<Duration>,
+        /// When the log reaches its write limit.
+        closes_at: Duration,
+        origin: Instant,
+        now: Duration,
+        queue: VecDeque<Duration>,
+        /// The completion time and the record count of the write in flight. Its records lead the queue.
+        write: Option<(Duration, usize)>,
+    }
+
+    fn log(sync: Duration) -> SimulatedLog {
+        SimulatedLog {
+            sync,
+            max_batch: usize::MAX,
+            stall: Range::default(),
+            closes_at: Duration::MAX,
+            origin: Instant::now(),
+            now: Duration::ZERO,
+            queue: VecDeque::new(),
+            write: None,
         }
     }
 
-    /// Runs an open loop against a fake log that completes records immediately, except during one stall.
-    fn stalled(rate: f64, stall: Duration) -> Observed {
-        let (requests, completions) = (Mailbox::new(), Mailbox::new());
-        thread::scope(|scope| {
-            let offering = scope.spawn(|| open_loop(rate, Duration::from_secs(2), &requests, &completions));
-            requests.register_receiver();
-            let started = Instant::now();
-            let mut stalled = false;
-            let mut batch = Vec::new();
-            while requests.take(&mut batch, POLL_INTERVAL) != Received::Closed {
-                if !stalled && started.elapsed() > Duration::from_millis(300) {
-                    stalled = true;
-                    thread::sleep(stall);
-                }
-                completions.put(&mut batch);
+    impl Log for SimulatedLog {
+        fn now(&self) -> Instant {
+            self.origin + self.now
+        }
+
+        fn submit(&mut self, records: &mut Vec<Duration>) {
+            self.queue.extend(records.drain(..));
+            if self.write.is_none() && !self.queue.is_empty() {
+                let start = if self.stall.contains(&self.now) { self.stall.end } else { self.now };
+                self.write = Some((start + self.sync, self.queue.len().min(self.max_batch)));
             }
-            offering.join().unwrap()
-        })
+        }
+
+        fn take_completed(&mut self, into: &mut Vec<Duration>, timeout: Duration) -> Received {
+            into.clear();
+            if self.now >= self.closes_at {
+                return Received::Closed;
+            }
+            let Some((at, count)) = self.write.take_if(|(at, _)| *at <= self.now + timeout) else {
+                self.now += timeout;
+                return Received::Nothing;
+            };
+            self.now = at;
+            into.extend(self.queue.drain(..count));
+            Received::Some
+        }
     }
 
-    /// Runs an open loop against a fake log with 20 ms syncs of at most `max_batch` records.
-    fn slow(rate: f64, max_batch: usize, stop_after: Option<Duration>) -> (Observed, (f64, f64)) {
-        const SYNC: Duration = Duration::from_millis(20);
-        const TIME: Duration = Duration::from_millis(400);
-        let (requests, completions) = (Mailbox::new(), Mailbox::new());
-        let observed = thread::scope(|scope| {
-            let offering = scope.spawn(|| open_loop(rate, TIME, &requests, &completions));
-            requests.register_receiver();
-            let started = Instant::now();
-            let mut batch = Vec::new();
-            'run: while requests.take(&mut batch, POLL_INTERVAL) != Received::Closed {
-                for chunk in batch.chunks(max_batch) {
-                    if stop_after.is_some_and(|stopped_early| started.elapsed() > stopped_early) {
-                        break 'run;
-                    }
-                    thread::sleep(SYNC);
-                    completions.put(&mut chunk.to_vec());
-                }
-            }
-            completions.close();
-            offering.join().unwrap()
-        });
-        // The long grace period absorbs the oversleeping of the fake log.
-        let rates = observed.rates(rate, TIME, 5 * SYNC);
-        (observed, rates)
+    fn quantile_ms(observed: &Observed, share: f64) -> f64 {
+        (observed.timeline.total().micros(share) / 1e3).round()
     }
 
     #[test]
     fn the_last_batch_counts_as_achieved_but_a_backlog_does_not() {
-        retry(|| {
-            let (observed, (offered, achieved)) = slow(1_000.0, usize::MAX, None);
-            assert!(achieved >= offered * 0.99, "{achieved} of {offered}");
-            // Measured up to the last completion, the rate would be 5 % too low.
-            assert!(
-                (observed.completed as f64 / observed.took.as_secs_f64()) < offered * 0.99,
-                "{:?}",
-                observed.took
-            );
-            // The log can serve only half of the offered rate.
-            let (observed, (offered, achieved)) = slow(1_000.0, 10, None);
-            assert_eq!(observed.offered, observed.completed, "the log had time to catch up");
-            assert!(achieved < offered * 0.9, "{achieved} of {offered}");
-        });
+        let time = 400 * MS;
+        let observed = open_loop(1_000.0, time, &mut log(20 * MS));
+        let (offered, achieved) = observed.rates(1_000.0, time, 40 * MS);
+        assert!(observed.took > time + 10 * MS, "{:?}", observed.took);
+        assert_eq!(achieved, offered);
+        // This log serves only half of the offered rate.
+        let observed = open_loop(1_000.0, time, &mut SimulatedLog { max_batch: 10, ..log(20 * MS) });
+        let (offered, achieved) = observed.rates(1_000.0, time, 40 * MS);
+        assert_eq!(observed.offered, observed.completed, "the log had time to catch up");
+        assert!(achieved < offered * 0.6, "{achieved} of {offered}");
     }
 
     #[test]
     fn ignores_records_in_flight_at_an_early_stop() {
-        retry(|| {
-            let (observed, (offered, achieved)) = slow(1_000.0, usize::MAX, Some(Duration::from_millis(200)));
-            assert!(
-                observed.stopped_early && observed.offered > observed.completed,
-                "{} of {}",
-                observed.completed,
-                observed.offered
-            );
-            assert_eq!(observed.timeline.total().count(), observed.completed);
-            let shortest = observed.timeline.total().quantile(0.0);
-            assert!(shortest > Duration::from_millis(15), "no record can complete in {shortest:?}");
-            assert!(achieved >= offered * 0.99 && offered > 500.0, "{achieved} of {offered}");
-        });
+        let observed =
+            open_loop(1_000.0, 400 * MS, &mut SimulatedLog { closes_at: 200 * MS, ..log(20 * MS) });
+        assert!(observed.stopped_early && observed.offered > observed.completed);
+        assert_eq!(observed.timeline.total().count(), observed.completed);
+        assert_eq!(quantile_ms(&observed, 0.0), 20.0);
+        let (offered, achieved) = observed.rates(1_000.0, 400 * MS, 40 * MS);
+        assert!(achieved == offered && (800.0..1_200.0).contains(&offered), "{achieved} of {offered}");
     }
 
     #[test]
     fn an_incomplete_record_counts_from_its_intended_start() {
-        let (requests, completions) = (Mailbox::new(), Mailbox::new());
-        let time = Duration::from_millis(100);
-        // No thread reads the requests.
-        let observed = open_loop(500.0, time, &requests, &completions);
+        let time = 100 * MS;
+        let observed = open_loop(500.0, time, &mut log(60 * SECOND));
         assert!(observed.offered > 20 && observed.completed == 0 && !observed.stopped_early);
         assert_eq!(observed.timeline.total().count(), observed.offered);
-        let total = observed.timeline.total();
-        let (shortest, longest) = (total.quantile(0.0), total.max());
-        // The histogram has three significant digits.
-        assert!(
-            shortest > MIN_DRAIN_TIME.mul_f64(0.99) && longest > shortest + time / 2,
-            "{shortest:?} to {longest:?}"
-        );
+        // The load waits for two more seconds after its 100 ms.
+        assert!((2_000.0..2_020.0).contains(&quantile_ms(&observed, 0.0)));
+        assert!((2_080.0..2_102.0).contains(&quantile_ms(&observed, 1.0)));
         assert_eq!(observed.rates(500.0, time, GRACE).1, 0.0);
     }
 
     #[test]
-    fn a_stall_delays_every_record_that_arrives_during_it() {
-        retry(|| {
-            let observed = stalled(2_000.0, Duration::from_secs(1));
-            assert_eq!(observed.offered, observed.completed);
-            assert!((3_600..4_400).contains(&observed.offered), "{}", observed.offered);
-            // Half of the records arrived during the stall. A closed loop would show only one long wait.
-            let p99 = observed.timeline.total().quantile(0.99);
-            assert!(p99 > Duration::from_millis(900), "{p99:?}");
-            assert!(observed.timeline.total().quantile(0.75) > Duration::from_millis(300));
-            let control = stalled(2_000.0, Duration::ZERO);
-            assert!(
-                control.timeline.total().quantile(0.5) < Duration::from_millis(100),
-                "without a stall the median is low"
-            );
-        });
+    fn a_stall_shows_in_an_open_loop_and_hides_in_a_closed_one() {
+        let stalling = || SimulatedLog { stall: 300 * MS..1_300 * MS, ..log(MS) };
+        let open = open_loop(2_000.0, 2 * SECOND, &mut stalling());
+        assert_eq!(open.offered, open.completed);
+        assert!((3_800..4_200).contains(&open.offered), "{}", open.offered);
+        // Half of the records arrive during the stall, and wait for half of it on average.
+        assert!((450.0..550.0).contains(&quantile_ms(&open, 0.75)) && quantile_ms(&open, 0.99) > 950.0);
+        assert_eq!(quantile_ms(&open_loop(2_000.0, 2 * SECOND, &mut log(MS)), 1.0), 2.0);
+
+        let closed = closed_loop(4, 2 * SECOND, &mut stalling());
+        assert_eq!((closed.completed, closed.took), (4_000, 2 * SECOND));
+        assert_eq!([0.99, 1.0].map(|share| quantile_ms(&closed, share)), [1.0, 1_001.0]);
     }
 }

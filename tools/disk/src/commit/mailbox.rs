@@ -134,6 +134,7 @@ mod tests {
                     to.put(&mut vec![sent]);
                 }
                 from.take(&mut items, LONG);
+                assert!(items.is_empty() || items == [sent], "{items:?} after {sent}");
                 received += items.len();
             }
             to.close();

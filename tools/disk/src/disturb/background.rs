@@ -185,14 +185,10 @@ mod tests {
 
     #[test]
     fn each_load_runs_until_stopped() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         for mut load in BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap() {
-            let started = Instant::now();
             let first = |moved: &AtomicU64| {
-                while moved.load(Ordering::Relaxed) == 0 {
-                    assert!(started.elapsed() < Duration::from_secs(60), "the load makes no progress");
-                    thread::yield_now();
-                }
+                test_support::wait_until("the load makes progress", || moved.load(Ordering::Relaxed) > 0);
             };
             let ((), moved) = load.beside(first).unwrap();
             assert!(moved > 0.0, "{:?}", load.kind());
@@ -201,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_error_names_a_missing_file() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         let mut loads = BackgroundLoad::prepare(dir.path(), &Stop::default()).unwrap();
         std::fs::remove_file(dir.path().join("reader")).unwrap();
         let error = loads[1].beside(|_| ()).unwrap_err().to_string();

@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn never_reuses_an_unwritten_block() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         for extents in [Extents::Unwritten, Extents::Sparse] {
             let mut test_file = TestFile::create(dir.path(), extents, true).unwrap();
             let mut blocks = BTreeSet::new();
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_reset_sparse_file_has_no_blocks() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         let mut test_file = TestFile::create(dir.path(), Extents::Sparse, false).unwrap();
         let check_full_write = (UNWRITTEN_BYTES >> 20) as usize;
         let first = test_file.offsets(check_full_write, 1 << 20).unwrap();

@@ -109,7 +109,7 @@ fn replace(next: &Path, path: &Path, metrics: &Metrics) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use test_support::{memory_dir, wait_until};
 
     use super::*;
 
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn the_file_shows_a_hanging_write() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let path = dir.path().join("watch.prom");
         let metrics = metrics();
         let mut file = TextFile::new(&path).unwrap();
@@ -138,10 +138,7 @@ mod tests {
         assert_eq!(in_flight(&path), 0.0);
         metrics.begin();
         // The write never completes.
-        let started = Instant::now();
-        while in_flight(&path) < 0.05 {
-            assert!(started.elapsed() < Duration::from_secs(60), "the file is not kept up to date");
-        }
+        wait_until("the file shows the write", || in_flight(&path) >= 0.05);
         file.check().unwrap();
         drop(file);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -149,7 +146,7 @@ mod tests {
 
     #[test]
     fn never_replaces_or_removes_a_foreign_file() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let path = dir.path().join("node.prom");
         for content in ["# HELP node_boot_time_seconds\n", "", "# HELP graven_disk"] {
             fs::write(&path, content).unwrap();
@@ -167,15 +164,12 @@ mod tests {
 
     #[test]
     fn reports_a_failed_update() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let inner = dir.path().join("inner");
         fs::create_dir(&inner).unwrap();
         let mut file = TextFile::new(&inner.join("watch.prom")).unwrap();
         file.start_with_interval(Duration::from_millis(5), metrics()).unwrap();
         fs::rename(&inner, dir.path().join("gone")).unwrap();
-        let started = Instant::now();
-        while file.check().is_ok() {
-            assert!(started.elapsed() < Duration::from_secs(60), "the error is never reported");
-        }
+        wait_until("the error is reported", || file.check().is_err());
     }
 }

@@ -1,5 +1,8 @@
 //! Runs a scenario on one thread, in a closed or an open loop, and records the results.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -26,6 +29,38 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the operations in flight may take to finish, in a scenario that needs draining.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The connections that the driver waits on, and its source of time. Tests simulate both.
+pub(super) trait Transport {
+    fn now(&self) -> Instant;
+
+    /// Sends the queued requests, waits for an event or for `until`, and replaces the contents of `events`.
+    fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()>;
+
+    /// The number of connections, including lost ones.
+    fn connections(&self) -> usize;
+
+    fn is_alive(&self, connection: usize) -> bool;
+}
+
+impl Transport for Client {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()> {
+        let polled = self.poll(Until::Time(until), events);
+        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
+    }
+
+    fn connections(&self) -> usize {
+        Client::connections(self)
+    }
+
+    fn is_alive(&self, connection: usize) -> bool {
+        Client::is_alive(self, connection)
+    }
+}
+
 pub(super) struct ThreadShare {
     /// The limit on operations in flight.
     pub(super) clients: usize,
@@ -49,8 +84,8 @@ pub(super) struct ThreadResult {
     pub(super) cpu: Duration,
 }
 
-pub(super) struct Driver<'a, W> {
-    client: &'a mut Client,
+pub(super) struct Driver<'a, C, W> {
+    client: &'a mut C,
     scenario: W,
     part: ThreadShare,
     clock: Clock,
@@ -69,8 +104,8 @@ pub(super) struct Driver<'a, W> {
     lost: Option<String>,
 }
 
-impl<'a, W: Scenario> Driver<'a, W> {
-    pub(super) fn new(client: &'a mut Client, scenario: W, part: ThreadShare, clock: Clock) -> Driver<'a, W> {
+impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
+    pub(super) fn new(client: &'a mut C, scenario: W, part: ThreadShare, clock: Clock) -> Self {
         let stats = Stats::new(scenario.kinds());
         let left = match part.end {
             End::Total(total) => total,
@@ -99,8 +134,9 @@ impl<'a, W: Scenario> Driver<'a, W> {
         let is_open = due.is_some();
         let (mut events, mut finished_ops) = (Events::new(), Vec::new());
         let mut cpu_before = cpu::of_thread();
-        let (mut is_measuring, mut last_response_at, mut next_show) =
-            (false, Instant::now(), self.clock.begin + PROGRESS_INTERVAL);
+        let mut is_measuring = false;
+        let mut last_response_at = self.client.now();
+        let mut next_show = self.clock.begin + PROGRESS_INTERVAL;
         let mut ending = Ending::Done;
         let mut catch_up_by: Option<Instant> = None;
         if let Some(streams) = self.scenario.streams() {
@@ -110,7 +146,7 @@ impl<'a, W: Scenario> Driver<'a, W> {
             self.fill_slots(self.clock.begin);
         }
         loop {
-            let now = Instant::now();
+            let now = self.client.now();
             if !is_measuring && now >= self.clock.start {
                 is_measuring = true;
                 cpu_before = cpu::of_thread();
@@ -169,7 +205,7 @@ impl<'a, W: Scenario> Driver<'a, W> {
             }
             let tick = now + POLL_INTERVAL;
             let until = due.map_or(tick, |due| due.min(tick));
-            self.poll(until, &mut events)?;
+            self.client.wait_for_events(until, &mut events)?;
             for event in events.iter() {
                 last_response_at = event.at;
                 self.on_event(&event, &mut finished_ops, is_open);
@@ -178,7 +214,7 @@ impl<'a, W: Scenario> Driver<'a, W> {
                 streams.flush_to(&mut self.stats);
             }
             if self.outstanding + pending == 0 {
-                last_response_at = Instant::now();
+                last_response_at = self.client.now();
             }
         }
         let cpu = cpu::of_thread().saturating_sub(cpu_before);
@@ -320,21 +356,16 @@ impl<'a, W: Scenario> Driver<'a, W> {
 
     /// Waits for the operations in flight, without recording them.
     fn drain(&mut self, events: &mut Events) -> Result<()> {
-        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let deadline = self.client.now() + DRAIN_TIMEOUT;
         let mut finished = Vec::new();
-        while self.outstanding > 0 && Instant::now() < deadline {
-            self.poll(deadline, events)?;
+        while self.outstanding > 0 && self.client.now() < deadline {
+            self.client.wait_for_events(deadline, events)?;
             for event in events.iter() {
                 self.scenario.on_event(self.client, &event, &mut finished);
                 self.outstanding -= finished.drain(..).count();
             }
         }
         Ok(())
-    }
-
-    fn poll(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        let polled = self.client.poll(Until::Time(until), events);
-        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
     }
 
     fn launch_anywhere(&mut self, slot: usize, at: Instant) {
