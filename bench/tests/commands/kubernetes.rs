@@ -2,20 +2,13 @@
 
 use crate::fake::watch::Fault as WatchFault;
 use crate::fake::{Fake, Faults};
-use crate::{
-    counts, failures, in_parallel, interrupt_load, load, measured, measured_unless, rejected,
-    retry_if_delayed, text,
-};
+use crate::{counts, failures, in_parallel, interrupt_load, load, measured, rejected, text};
 
 /// A small cluster at high speed.
 const CLUSTER: [&str; 7] = ["kubernetes", "--nodes", "20", "--pods-per-node", "3", "--speed", "150"];
 
 #[test]
 fn sends_every_kind_of_request_and_cleans_up() {
-    retry_if_delayed(run_full_mix);
-}
-
-fn run_full_mix() -> Result<(), String> {
     let fake = Fake::start(Faults::default());
     let arguments = ["--duration", "2s", "--compact-every", "300ms", "--page", "7"];
     let (document, output) =
@@ -40,37 +33,38 @@ fn run_full_mix() -> Result<(), String> {
     assert!(fake.keys().is_empty(), "{} keys are left", fake.keys().len());
     let (left, granted) = fake.leases();
     assert!(left == 0 && granted > 0 && fake.compacted() > 0);
-    // A compaction is skipped while the previous one is in flight.
-    if count("compaction") >= 3 { Ok(()) } else { Err(format!("{found:?}")) }
+}
+
+/// A compaction is skipped while the previous one is in flight, which cannot happen with a single client.
+#[test]
+fn compacts_once_per_interval() {
+    let fake = Fake::start(Faults::default());
+    let arguments = ["--duration", "450ms", "--compact-every", "100ms", "--clients", "1"];
+    let (document, _) = measured(load(&fake, &[&CLUSTER[..], &arguments].concat()), 0);
+    assert!(counts(&document).contains(&("compaction".to_owned(), 4)), "{:?}", counts(&document));
 }
 
 #[test]
 fn detects_wrong_responses_and_events() {
     let watch = |fault| Faults { watch: Some((fault, 60)), ..Faults::default() };
     let cases = [
-        (watch(WatchFault::Dropped), "an event did not come"),
-        (watch(WatchFault::Twice), "a watch told of an event twice"),
-        (watch(WatchFault::Late), "or after a later one"),
-        (watch(WatchFault::OtherRevision), "is beyond the revision of its response"),
-        (watch(WatchFault::NoPrevKv), "brings something else than what was there before"),
-        (Faults { hides_key: true, ..Faults::default() }, "found more or fewer objects than were written"),
-        (Faults { false_conflict_each: Some(350), ..Faults::default() }, "found another mod_revision"),
-        (Faults { old_revision_each: Some(300), ..Faults::default() }, "older than one that was answered"),
+        (watch(WatchFault::Dropped), "a watch missed an event"),
+        (watch(WatchFault::Twice), "delivered an event twice"),
+        (watch(WatchFault::Late), "or out of order"),
+        (watch(WatchFault::OtherRevision), "is newer than the revision of its response"),
+        (watch(WatchFault::NoPrevKv), "has the wrong prev_kv"),
+        (Faults { hides_key: true, ..Faults::default() }, "found more or fewer objects than existed"),
+        (Faults { false_conflict_each: Some(350), ..Faults::default() }, "found an unexpected mod_revision"),
+        (Faults { old_revision_each: Some(300), ..Faults::default() }, "stale revision"),
     ];
     in_parallel(cases, |(faults, fragment)| {
-        retry_if_delayed(|| {
-            let fake = Fake::start(faults);
-            let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
-            // These faults hit every nth request, and only if it is a write. The order of the requests depends on timing.
-            let may_miss = faults.false_conflict_each.is_some() || faults.old_revision_each.is_some();
-            let (document, _) =
-                measured_unless(load(&fake, &arguments), 1, |output| may_miss && output.status.success())?;
-            let found = failures(&document);
-            assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
-            assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
-            assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
-            Ok(())
-        });
+        let fake = Fake::start(faults);
+        let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
+        let (document, _) = measured(load(&fake, &arguments), 1);
+        let found = failures(&document);
+        assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
+        assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
+        assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
     });
 }
 
@@ -80,7 +74,7 @@ fn counts_rejections_and_continues() {
     // A rejection during the setup is fatal.
     let output = load(&fake, &[&CLUSTER[..], &["--duration", "1s"]].concat()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("can't be created: ResourceExhausted"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("objects: ResourceExhausted"), "{}", text(&output.stderr));
     let arguments =
         ["kubernetes", "--nodes", "5", "--pods-per-node", "1", "--speed", "200", "--duration", "1s"];
     let (document, _) = measured(load(&fake, &arguments), 0);
@@ -97,10 +91,7 @@ fn does_not_touch_existing_keys() {
     let output = load(&fake, &CLUSTER).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     let message = text(&output.stderr);
-    assert!(
-        message.contains("--prefix /registry: ") && message.contains("keys are there already"),
-        "{message}"
-    );
+    assert!(message.contains("--prefix /registry: ") && message.contains("keys exist already"), "{message}");
     assert_eq!(fake.keys(), keys);
     let elsewhere = ["--prefix", "/elsewhere", "--duration", "300ms"];
     measured(load(&fake, &[&CLUSTER[..], &elsewhere].concat()), 0);
@@ -129,16 +120,19 @@ fn ctrl_c_deletes_all_keys_and_leases() {
 fn rejects_conflicting_options() {
     let cases: &[(&[&str], &str)] = &[
         (&["kubernetes", "--rate", "5"], "give --speed"),
-        (&["kubernetes", "--threads", "2", "--connections", "2"], "--threads does not go with kubernetes"),
+        (&["kubernetes", "--threads", "2", "--connections", "2"], "--threads cannot be used with kubernetes"),
         (&["kubernetes", "--key-space", "5"], "give --nodes"),
-        (&["kubernetes", "--prefix", "registry/"], "wants something like /registry"),
-        (&["watch", "--streams", "5", "--watchers", "4", "--watched-keys", "1"], "some would carry nothing"),
+        (&["kubernetes", "--prefix", "registry/"], "must start with /"),
+        (
+            &["watch", "--streams", "5", "--watchers", "4", "--watched-keys", "1"],
+            "some streams would have no watcher",
+        ),
         (&["watch", "--watchers", "20", "--watched-keys", "30"], "some keys would have no watcher"),
         (
             &["watch", "--threads", "3", "--connections", "3", "--watched-keys", "2"],
-            "each thread has its own",
+            "each thread needs at least one",
         ),
-        (&["watch", "--value-size", "8"], "can't tell puts apart"),
+        (&["watch", "--value-size", "8"], "too small to identify the put"),
         (&["watch-latency", "--key-space", "8"], "give --watched-keys"),
     ];
     for (arguments, fragment) in cases {

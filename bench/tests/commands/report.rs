@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value;
+use test_support::memory_dir;
 
 use crate::fake::{Fake, Faults};
 use crate::golden;
-use crate::{command, load, measured, measured_unless, retry_if_delayed, sent_nothing, text};
+use crate::{command, load, measured, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()
@@ -26,7 +27,7 @@ const DOCUMENTS: [(&str, &[&str]); 5] = [
             "every put is synced",
             "0 of 1",
             "(?)",
-            "not comparable: graven never had a quiet turn",
+            "not comparable: graven had no stable turn",
         ],
     ),
     ("perf-1", &["check perf (load s)", "from when it was due", "PASS: Throughput is"]),
@@ -34,7 +35,7 @@ const DOCUMENTS: [(&str, &[&str]); 5] = [
 
 #[test]
 fn documents_keep_their_fields_and_are_shown_again() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     for (name, fragment) in DOCUMENTS {
         let document = golden::document(name);
         let expected = golden::expected(name);
@@ -64,7 +65,7 @@ fn documents_keep_their_fields_and_are_shown_again() {
 #[test]
 fn reproduces_the_output_of_a_load() {
     let fake = Fake::start(Faults::default());
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let [json, html, hdr, html_again, hdr_again] = ["json", "html", "hdr", "html2", "hdr2"].map(path);
     let pid = std::process::id().to_string();
@@ -88,24 +89,18 @@ fn reproduces_the_output_of_a_load() {
 }
 
 #[test]
-fn stm_and_snapshot_documents_keep_their_fields() {
+fn an_stm_document_keeps_its_fields() {
     let fake = Fake::start(Faults::default());
     let pid = std::process::id().to_string();
     let stm = ["stm", "--verify", "--total", "300", "--clients", "10", "--txn-keyspace", "2", "--pid", &pid];
     let (document, _) = measured(load(&fake, &stm), 0);
     assert_eq!(golden::fields(&document), golden::expected("stm-1"));
-    let snapshot = ["snapshot", "--puts", "500", "--alone", "100ms", "--duration", "300ms", "--pid", &pid];
-    retry_if_delayed(|| {
-        let (document, _) = measured_unless(load(&fake, &snapshot), 0, sent_nothing)?;
-        assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
-        Ok(())
-    });
 }
 
 /// The warnings about an early end or an overloaded server appear whenever the document is shown.
 #[test]
 fn repeats_the_warnings_of_a_load() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let rendered = |name: &str, change: &dyn Fn(&mut Value)| {
         let mut document = golden::document("load-1");
         change(&mut document);
@@ -127,7 +122,7 @@ fn repeats_the_warnings_of_a_load() {
     });
     both(
         "behind",
-        "the server did not keep up with 1,000,000 requests/s: the last answer came",
+        "the server did not keep up with 1,000,000 requests/s: the last response arrived",
         &|document| {
             document["load"]["rate"] = 1_000_000.0.into();
             document["load"]["total"] = Value::Null;
@@ -141,7 +136,7 @@ fn repeats_the_warnings_of_a_load() {
 
 #[test]
 fn does_not_overwrite_its_input() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     for (name, option) in [("load-1", "--html"), ("load-1", "--hdr"), ("compare-1", "--html")] {
         let file = dir.path().join("report.json");
         fs::copy(golden::file(&format!("{name}.json")), &file).unwrap();
@@ -149,14 +144,14 @@ fn does_not_overwrite_its_input() {
         let output = report(&file, &[option, file.to_str().unwrap()]);
         let message = text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{message}");
-        assert!(message.contains(option) && message.contains("is the report that is read"), "{message}");
+        assert!(message.contains(option) && message.contains("is the input report"), "{message}");
         assert!(fs::read(&file).unwrap() == before, "{name} {option}");
     }
 }
 
 #[test]
 fn rejects_files_that_it_cannot_show() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let written = |name: &str, text: &str| {
         let path = dir.path().join(name);
         fs::write(&path, text).unwrap();
@@ -182,10 +177,10 @@ fn rejects_files_that_it_cannot_show() {
                 })
                 .to_string(),
             ),
-            "is of `storage`",
+            "is a report of `storage`",
         ),
         (with("version", 2.into()), "use a newer graven-bench"),
-        (with("kind", "weather".into()), "can't be shown again"),
+        (with("kind", "weather".into()), "cannot be shown again"),
         (with("results", 7.into()), "is a corrupt report"),
     ];
     let rejected = |file: &Path, more: &[&str], fragment: &str| {

@@ -9,10 +9,10 @@ use measure::Stop;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::driver::Clock;
 use super::super::plan::Plan;
 use super::super::response;
 use super::super::scenario::{FinishedOp, OpResult, Scenario};
+use super::super::schedule::Clock;
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::watching::{Response, WatchMessage, create, parse_event};
@@ -28,9 +28,8 @@ use super::{clean, kind, prepare, requests};
 use crate::client::{self, Client, Method, Outcome, Target};
 use crate::error::Result;
 
-const CONFLICT: Violation =
-    "wrong answer: a transaction found another mod_revision than the one its object has";
-const COUNT_HAS_KEYS: Violation = "wrong answer: a count brought keys";
+const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
+const COUNT_HAS_KEYS: Violation = "wrong response: a count-only range returned keys";
 
 /// This load always runs on a single thread.
 pub(crate) struct ControlPlane {

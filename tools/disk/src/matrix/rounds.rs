@@ -166,7 +166,7 @@ fn visit(
 fn reason(error: &io::Error, samples: &CellSamples) -> String {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::INVAL) if samples.way.is_direct() && samples.bytes < 4096 => {
-            format!("O_DIRECT refuses {} bytes here: its blocks are larger", samples.bytes)
+            format!("O_DIRECT rejects writes of {} bytes here: the block size is larger", samples.bytes)
         }
         Some(Errno::OPNOTSUPP) => "RWF_DSYNC is not supported here".to_owned(),
         _ => error.to_string(),
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn every_cell_has_a_figure_or_a_reason() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
         rounds.round(0, Duration::from_millis(1), &Stop::default()).unwrap();
         let cells = rounds.results();
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_unsupported_cell_records_the_reason() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = test_support::memory_dir();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
         // Simulate an extent state that the file system does not support.
         for (extents, _, test_file) in &mut rounds.files {

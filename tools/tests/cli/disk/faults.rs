@@ -137,7 +137,7 @@ mod timed {
                 figure("before_us") < 5_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
                 "{fall}"
             );
-            ensure!(found.output.contains("lasting fall after"), "{}", found.output);
+            ensure!(found.output.contains("lasting slowdown after"), "{}", found.output);
             ensure!(found.code == Some(1), "{}", found.output);
             Ok(())
         });
