@@ -1,7 +1,7 @@
 //! Feeds every parser of external input with seeded mutations of valid input.
 //!
-//! `GRAVEN_PARSERS_SEED` overrides the seed, and `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. A failing
-//! input is printed as a literal that can be pasted into the examples.
+//! `GRAVEN_PARSERS_SEED` overrides the seed, and `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. Without it
+//! a parser gets a fifth of its inputs. A failing input is printed as a literal to paste into the examples.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -51,7 +51,7 @@ fn mutate(rng: &mut SeededRng, input: &mut Vec<u8>, others: &[Vec<u8>]) {
 }
 
 /// Mutations accumulate for eight rounds, then start again from an example.
-fn feed(target: &Target, seed: u64, times: u32) -> Result<(), String> {
+fn feed(target: &Target, seed: u64, rounds: u32) -> Result<(), String> {
     let (mut rng, examples) = (SeededRng::new(seed), (target.examples)());
     let try_one = |input: &[u8]| {
         catch_unwind(AssertUnwindSafe(|| (target.feed)(input)))
@@ -59,7 +59,7 @@ fn feed(target: &Target, seed: u64, times: u32) -> Result<(), String> {
     };
     examples.iter().try_for_each(|example| try_one(example))?;
     let mut input = Vec::new();
-    for round in 0..target.rounds * times {
+    for round in 0..rounds {
         if round % 8 == 0 {
             input.clone_from(rng.pick(&examples));
         }
@@ -71,9 +71,9 @@ fn feed(target: &Target, seed: u64, times: u32) -> Result<(), String> {
 
 #[test]
 fn no_parser_panics_on_mutated_input() {
-    let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let seed = number("GRAVEN_PARSERS_SEED", 27);
-    let times = u32::try_from(number("GRAVEN_PARSERS_ROUNDS", 1)).unwrap();
+    let seed = std::env::var("GRAVEN_PARSERS_SEED").map_or(27, |text| text.parse().unwrap());
+    let times: Option<u32> = std::env::var("GRAVEN_PARSERS_ROUNDS").ok().map(|text| text.parse().unwrap());
+    let rounds = |target: &Target| times.map_or(target.rounds / 5, |times| target.rounds * times);
     println!("seed {seed}");
     let failed: Vec<String> = std::thread::scope(|scope| {
         let half = |from: usize| {
@@ -81,7 +81,7 @@ fn no_parser_panics_on_mutated_input() {
                 ALL.iter()
                     .skip(from)
                     .step_by(2)
-                    .filter_map(|target| feed(target, seed, times).err())
+                    .filter_map(|target| feed(target, seed, rounds(target)).err())
                     .collect::<Vec<_>>()
             }
         };
@@ -100,5 +100,5 @@ fn finds_a_parser_that_panics() {
         examples: || vec![b"harmless".to_vec()],
         rounds: 1000,
     };
-    assert!(feed(&weak, 1, 1).unwrap_err().starts_with("weak, seed 1: b\""));
+    assert!(feed(&weak, 1, weak.rounds / 5).unwrap_err().starts_with("weak, seed 1: b\""));
 }

@@ -13,6 +13,11 @@ pub(crate) fn scaled(amount: u64) -> u64 {
     (amount as f64 * scale).ceil() as u64
 }
 
+/// `full` if `GRAVEN_CRASH_SCALE` is set, and else `smoke`: for the suites that would take most of `cargo test`.
+pub(crate) fn smoke_or(smoke: u64, full: u64) -> u64 {
+    if std::env::var_os("GRAVEN_CRASH_SCALE").is_some() { full } else { smoke }
+}
+
 /// Runs `work` for every seed on all cores, with the fault that is planted in this thread. Returns the results in any
 /// order, or the first failure.
 pub(crate) fn on_all_cores<T: Send>(

@@ -1,7 +1,7 @@
 //! The memory budget for responses, and the reads that leave the event loops.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
@@ -12,7 +12,7 @@ use api::etcdserverpb::*;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3electionpb::{CampaignRequest, LeaderRequest};
 use front::grpc::{LARGE_RESPONSE_BYTES, MemoryBudget};
-use test_support::{TIMEOUT, until};
+use test_support::until;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -362,7 +362,7 @@ fn the_long_reads_of_one_connection_do_not_fill_the_queue() {
         }
         let started = format!("grpc_server_started_total{RANGE_LABELS}");
         until("only 16 of the first connection wait", async || {
-            Ok({ metric(&member, &started) == 101.0 && budget.waiting() == 17 })
+            Ok(metric(&member, &started) == 101.0 && budget.waiting() == 17)
         })
         .await
         .unwrap();

@@ -15,6 +15,7 @@
 //! is unreadable and the WAL still covers it; a missing or empty database is rebuilt from a complete WAL.
 //!
 //! Every case runs `check`. The server runs for the individual cases, and for one in `SERVER_SAMPLE` of the bulk cases.
+//! Of the other bulk cases, one in `GRAVEN_DAMAGE_STRIDE` runs: by default one in seven, and all in `tests/campaigns`.
 //! The seed that selects the locations is fixed; `GRAVEN_DAMAGE_SEED` overrides it.
 
 mod access;
@@ -136,7 +137,12 @@ fn check_and_the_server_agree_on_every_kind_of_corruption() {
     let seed = std::env::var("GRAVEN_DAMAGE_SEED").map_or(14, |text| text.parse().unwrap());
     println!("seed {seed}");
     let bases = Bases::make().unwrap();
-    let cases = catalog(&bases, &mut SeededRng::new(seed));
+    let stride = std::env::var("GRAVEN_DAMAGE_STRIDE").map_or(7, |text| text.parse().unwrap());
+    let all = catalog(&bases, &mut SeededRng::new(seed)).into_iter().enumerate();
+    let cases: Vec<_> = all
+        .filter(|(number, case)| case.serve || number.is_multiple_of(stride))
+        .map(|(_, case)| case)
+        .collect();
     let served = cases.iter().filter(|case| case.serve).count();
     println!("{} cases, {served} of them with a server", cases.len());
     let failures = run_cases(&bases, &cases, Checker::Real);

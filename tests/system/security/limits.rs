@@ -265,10 +265,7 @@ async fn s16_many_watchers_on_one_stream_use_little_memory() {
     let (mut responses, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     let request = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-    let request = framed(&request);
-    for _ in 0..WATCHERS {
-        sending.send_data(request.clone(), false).unwrap();
-    }
+    sending.send_data(framed(&request).repeat(WATCHERS as usize).into(), false).unwrap();
     for number in 0..WATCHERS {
         let response = WatchResponse::decode(responses.next().await.unwrap().unwrap()).unwrap();
         assert_eq!((response.watch_id, response.created, response.canceled), (number, true, false));

@@ -21,7 +21,10 @@ async fn start_snapshot(address: std::net::SocketAddr) -> Result<Messages, Rejec
 #[tokio::test]
 async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
     let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
+    let mut command = graven(dir.path());
+    // What the snapshots retain is known after a checkpoint.
+    command.arg("--snapshot-count=1");
+    let mut member = Member::start(command);
     let address = member.address();
     let other = Client::connect(address).await;
     for number in 0..6 {

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::Arena;
+use crate::tests::campaign::smoke_or;
 
 /// By page: whether it is free.
 fn free_pages(file: &dyn File) -> Vec<bool> {
@@ -49,7 +50,7 @@ fn every_flipped_bit_is_found() {
     let free = free_pages(&*file);
     assert!(free.iter().any(|free| *free) && free.iter().filter(|free| !**free).count() > 20);
     let newest = 0;
-    let stride = env_size("GRAVEN_TREE_FLIP_STRIDE", 5) as usize;
+    let stride = env_size("GRAVEN_TREE_FLIP_STRIDE", smoke_or(23, 5)) as usize;
     let image = {
         let map = file.map(1 << 30).unwrap();
         map.bytes(0, file.len().unwrap() as usize).to_vec()

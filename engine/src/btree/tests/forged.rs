@@ -15,6 +15,7 @@ use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::schema::{self, Bucket};
+use crate::tests::campaign::smoke_or;
 
 /// The pages from a bucket's root to a leaf, with the index chosen in each.
 struct Path(Vec<(u32, usize)>);
@@ -125,7 +126,7 @@ fn forged_pages_are_errors_or_harmless() {
     let intact = image(random);
     let bucket = schema::KEYS;
     let (mut rejected, mut harmless) = (0, 0);
-    for round in 0..env_size("GRAVEN_TREE_FORGED", 3000) {
+    for round in 0..env_size("GRAVEN_TREE_FORGED", smoke_or(600, 3000)) {
         let mut image = intact.clone();
         let path = random_path(random, &image, bucket);
         let depth = random.random_range(0..path.0.len());

@@ -13,7 +13,7 @@ use super::{
 use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
-use crate::tests::campaign::{on_all_cores, scaled};
+use crate::tests::campaign::{on_all_cores, scaled, smoke_or};
 
 fn run(seed: u64, steps: u64, keys: u64) {
     let random = &mut random(seed);
@@ -164,12 +164,13 @@ const OPERATIONS: u64 = 100_000;
 #[test]
 fn agrees_with_a_map() {
     let seeds = scaled(SEEDS);
+    let length = smoke_or(OPERATIONS / 5, OPERATIONS);
     on_all_cores(0..seeds, |seed| {
-        run(seed, OPERATIONS, [1200, 200, 60, 20][seed as usize % 4]);
+        run(seed, length, [1200, 200, 60, 20][seed as usize % 4]);
         Ok(())
     })
     .unwrap();
-    println!("{seeds} seeds, {} operations", seeds * OPERATIONS);
+    println!("{seeds} seeds, {} operations", seeds * length);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::btree::{ReadTxn, Tree};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::schema::Bucket;
+use crate::tests::campaign::smoke_or;
 
 /// Counts the arena pages that are reachable from `page`.
 fn in_memory(tree: &Tree, page: Ref) -> usize {
@@ -107,12 +108,13 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64) -> Result<u64, String>
 #[test]
 fn a_swap_may_stop_anywhere() {
     let mut slices = 0;
-    for seed in 0..env_size("GRAVEN_TREE_SWAP_SEEDS", 12) {
+    let seeds = env_size("GRAVEN_TREE_SWAP_SEEDS", smoke_or(3, 12));
+    for seed in 0..seeds {
         let keys = if seed % 3 == 0 { 200 } else { 3000 };
         slices += run(seed, 12, keys).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
     println!("{slices} slices");
-    assert!(slices > 1000);
+    assert!(slices as u64 > 84 * seeds);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{NoLog, Runner, fingerprint, options};
-use crate::campaign::{memory_file, on_all_cores, plant, scaled};
+use crate::campaign::{memory_file, on_all_cores, plant, scaled, smoke_or};
 use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
@@ -270,7 +270,8 @@ pub(crate) fn campaign(corruptions: u64) -> Result<Tally, String> {
 #[test]
 fn corruption_is_detected_before_use() {
     plant(EngineFault::DenseLabels);
-    let tally = campaign(scaled(TRIED)).unwrap();
+    let tried = smoke_or(30_000, scaled(TRIED));
+    let tally = campaign(tried).unwrap();
     println!("{} corruptions detected, {} in unused pages", tally.detected, tally.unused);
-    assert!(tally.detected >= scaled(MIN_DETECTED), "{tally:?}");
+    assert!(tally.detected >= MIN_DETECTED * tried / TRIED, "{tally:?}");
 }

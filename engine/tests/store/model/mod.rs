@@ -7,7 +7,7 @@ mod check;
 mod naive;
 mod run;
 
-use crate::campaign::{on_all_cores, scaled};
+use crate::campaign::{on_all_cores, scaled, smoke_or};
 use run::{Run, Shape};
 
 const SEEDS: u64 = 20;
@@ -16,6 +16,7 @@ const OPERATIONS: u64 = 100_000;
 #[test]
 fn random_histories_agree_with_the_model() {
     let first = std::env::var("GRAVEN_MVCC_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let length = smoke_or(OPERATIONS / 5, OPERATIONS);
     let done = on_all_cores(first..first + scaled(SEEDS), |seed| {
         let shape = Shape {
             keys: [3, 40, 150][seed as usize % 3],
@@ -29,10 +30,10 @@ fn random_histories_agree_with_the_model() {
             repack: [0.02, 0.0][seed as usize % 2],
         };
         let mut run = Run::new(seed, shape);
-        run.operations(OPERATIONS).map_err(|error| format!("{shape:?}: {error}"))?;
+        run.operations(length).map_err(|error| format!("{shape:?}: {error}"))?;
         Ok(run.operations)
     })
     .unwrap();
     println!("{} seeds, {} operations", done.len(), done.iter().sum::<u64>());
-    assert!(done.len() as u64 == scaled(SEEDS) && done.iter().all(|operations| *operations >= OPERATIONS));
+    assert!(done.len() as u64 == scaled(SEEDS) && done.iter().all(|operations| *operations >= length));
 }

@@ -168,10 +168,10 @@ impl Fixture {
     }
 }
 
-/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut. The default is five.
+/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut. The default is two.
 #[test]
 fn an_honest_disk_always_passes() {
-    let seeds = std::env::var("GRAVEN_HONESTY_SEEDS").map_or(5, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("GRAVEN_HONESTY_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
     for cut in [Cut::Lost, Cut::Reordered, Cut::Torn, Cut::Nothing] {
         for seed in 1..=seeds {
             let fixture = Fixture::new(&[]);
