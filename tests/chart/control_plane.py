@@ -7,35 +7,23 @@ import os
 import ssl
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from certificates import KEY, openssl, sign
-from programs import TIMEOUT, ProcessGroup
+from programs import TIMEOUT, ProcessGroup, wait_until
 
 # The address of the bridge, in the network namespace that tests/chart/run creates.
 ADDRESS, PORT = "10.99.0.1", 6443
 TOKEN = "administrator"
 CONTROLLERS = "statefulset,disruption,garbagecollector,serviceaccount,root-ca-cert-publisher,pvc-protection"
 
-T = TypeVar("T")
-
 
 def run(*args: str, stdin: str | None = None) -> str:
     result = subprocess.run(args, input=stdin, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
     assert result.returncode == 0, f"{' '.join(args)}: {result.stdout}{result.stderr}"
     return result.stdout
-
-
-def wait(what: str, ready: Callable[[], T]) -> T:
-    """Polls until `ready` returns a truthy value, and returns that value."""
-    deadline = time.monotonic() + TIMEOUT
-    while not (result := ready()):
-        assert time.monotonic() < deadline, f"{TIMEOUT} s timeout: {what}"
-        time.sleep(0.2)
-    return result
 
 
 def custom_resource(kind: str) -> dict[str, Any]:
@@ -77,11 +65,11 @@ class ControlPlane:
             f"--token-auth-file={directory}/tokens.csv", "--service-account-issuer=https://localhost",
             f"--service-account-key-file={accounts}", f"--service-account-signing-key-file={accounts}",
             "--service-cluster-ip-range=10.98.0.0/24", "--enable-priority-and-fairness=false"])
-        wait("the API server is ready", self.is_ready)
+        wait_until("the API server is ready", self.is_ready)
         for kind in ("Issuer", "Certificate"):
             self.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", custom_resource(kind))
-        wait("cert-manager's kinds are served",
-             lambda: len((self.request("GET", "/apis/cert-manager.io/v1") or {}).get("resources", [])) == 2)
+        wait_until("cert-manager's kinds are served",
+                   lambda: len((self.request("GET", "/apis/cert-manager.io/v1") or {}).get("resources", [])) == 2)
         programs.start("the controller manager", [
             "kube-controller-manager", f"--kubeconfig={config}", f"--controllers={CONTROLLERS}", f"--root-ca-file={ca}",
             "--leader-elect=false", "--secure-port=0", f"--flex-volume-plugin-dir={directory}/plugins"])

@@ -12,9 +12,10 @@ import threading
 import time
 from typing import Any
 
-from control_plane import issue, run, wait
+from control_plane import issue, run
 from kubelet import Kubelet, Pod
 from manifests import CHART
+from programs import wait_until
 
 NAME = "graven"
 ELECTION_ERRORS = re.compile("etcdserver: (leader changed|no leader|request timed out)")
@@ -36,7 +37,7 @@ class Release:
             assert not self.kubelet.failures, "\n".join(self.kubelet.failures)
             return ready()
 
-        return wait(what, checked)
+        return wait_until(what, checked, interval=0.2)
 
     def helm(self, *args: str, stdin: str | None = None) -> str:
         return run("helm", "--namespace", self.namespace, *args, stdin=stdin)

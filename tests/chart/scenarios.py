@@ -17,7 +17,7 @@ sys.path.append(str(Path(__file__).parents[1] / "compat" / "ctl"))
 
 from control_plane import ControlPlane, issue
 from kubelet import Kubelet, Pod
-from programs import ProcessGroup
+from programs import ProcessGroup, metric_values
 from release import NAME, Release, Writer
 
 PASSWORD = "the application's password"
@@ -249,8 +249,8 @@ def disasters(release: Release) -> None:
     release.step("a majority has lost its volumes; the cluster continues from the survivor")
 
     def is_backed_up() -> bool:
-        metrics = "".join(pod.get("metrics", "/metrics", 5)[1] for pod in release.pods().values())
-        return bool(re.search(r"^graven_backup_revision \d{10}", metrics, re.MULTILINE))
+        pages = [pod.get("metrics", "/metrics", 5)[1] for pod in release.pods().values()]
+        return any(metric_values(page, "graven_backup_revision").get("", 0) >= 10**9 for page in pages)
 
     release.wait("the new cluster has a backup", is_backed_up)
     release.delete_pods(0, 1, 2, with_volumes=True)

@@ -18,8 +18,8 @@ import tempfile
 import time
 import urllib.request
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
@@ -28,7 +28,7 @@ from stores import BUCKET, SECRET
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests/programs"))
-from programs import TIMEOUT, Process, ProcessGroup, free_ports, member_flags  # noqa: E402
+from programs import Process, ProcessGroup, free_ports, member_flags, metric_values, wait_until  # noqa: E402
 
 KEY_ID = "dummy"
 LOCK = (
@@ -38,14 +38,8 @@ LOCK = (
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while time.monotonic() < deadline:
-        with suppress(OSError, subprocess.CalledProcessError):
-            if condition():
-                return
-        time.sleep(0.1)
-    raise TimeoutError(what)
+def is_request_error(error: Exception) -> bool:
+    return isinstance(error, OSError | subprocess.CalledProcessError)
 
 
 @contextmanager
@@ -75,11 +69,11 @@ class Member:
         return int(found["header"]["revision"]), found.get("kvs", [])
 
     def metric(self, name: str) -> float:
-        lines = DIRECT.open(f"{self.url}/metrics").read().decode().splitlines()
-        return next(float(line.split()[1]) for line in lines if line.startswith(f"graven_backup_{name} "))
+        return metric_values(DIRECT.open(f"{self.url}/metrics").read().decode(), f"graven_backup_{name}")[""]
 
     def wait_for_backup(self) -> None:
-        until("the backup", lambda: self.metric("revision") == self.state()[0] and self.metric("healthy"))
+        wait_until("the backup", lambda: self.metric("revision") == self.state()[0] and self.metric("healthy"),
+                   is_request_error)
 
 
 class Site:
@@ -107,7 +101,8 @@ class Site:
         settings = {"ROOT_USER": KEY_ID, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "UPDATE": "off"}
         environment = self.base | {f"MINIO_{name}": value for name, value in settings.items()}
         with running("minio", [*command, self.directory / "objects"], environment):
-            until("the bucket", lambda: self.s3("", "-XPUT", "-Hx-amz-bucket-object-lock-enabled: true") == b"")
+            wait_until("the bucket", lambda: self.s3("", "-XPUT", "-Hx-amz-bucket-object-lock-enabled: true") == b"",
+                       is_request_error)
             md5 = base64.b64encode(hashlib.md5(LOCK.encode()).digest()).decode()
             self.s3("?object-lock=", "-XPUT", f"-HContent-MD5: {md5}", "--data-binary", LOCK)
             yield
@@ -128,7 +123,7 @@ class Site:
         command = [(programs or self.programs) / "graven", *member_flags(self.directory / name, url), *flags]
         with running(name, command, self.environment | variables) as process:
             member = Member(process, url)
-            until("the member", member.state)
+            wait_until("the member", member.state, is_request_error)
             yield member
 
     def restore(self, prefix: str, *flags: str) -> subprocess.CompletedProcess:
@@ -179,7 +174,7 @@ def expires_under_the_lock(site: Site, rng: random.Random) -> None:
         member.wait_for_backup()
         write(member, rng)
         state = member.state()
-        until("expiry", lambda: "deleted expired objects" in "".join(member.process.log))
+        wait_until("expiry", lambda: "deleted expired objects" in "".join(member.process.log))
         member.wait_for_backup()
     assert site.ranges("expiry")[0][0] > 1
     site.assert_restores("expiry", f"--to-revision={state[0]}", state)

@@ -12,7 +12,6 @@ import argparse
 import http.client
 import json
 import os
-import re
 import signal
 import ssl
 import subprocess
@@ -27,7 +26,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "compat", "ctl"))
 
 import certificates
-from programs import ProcessGroup, free_ports
+from programs import ProcessGroup, free_ports, metric_values
 
 TOKEN = "letmein"
 WRITERS = 8
@@ -118,10 +117,7 @@ class Cluster:
 
     def compact_revision(self) -> int:
         """Returns the first member's compact revision."""
-        text = self.member_page(0, "/metrics")
-        found = re.search(r"^etcd_debugging_mvcc_compact_revision (\S+)$", text, re.MULTILINE)
-        assert found, "the member does not export its compact revision"
-        return int(float(found[1]))
+        return int(metric_values(self.member_page(0, "/metrics"), "etcd_debugging_mvcc_compact_revision")[""])
 
 
 class Writers:

@@ -6,15 +6,15 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
 from pages import REPOSITORY, blocks
 
-# Bounds every wait, in seconds. Generous: the machine may be busy.
-TIMEOUT = 120
+sys.path.append(str(REPOSITORY / "tests" / "programs"))
+from programs import TIMEOUT, wait_until  # noqa: E402
+
 PASTED = "pasted: "
 
 # What systemd gives to every service. No leader may change on a busy machine, because the procedures do not retry.
@@ -51,17 +51,8 @@ def sh(script: str) -> None:
 
 def eventually(what: str, attempt: Callable[[], object], error: str = "") -> None:
     """Repeats `attempt` while it returns False, or fails with output that contains `error`."""
-    deadline, last = time.monotonic() + TIMEOUT, None
-    while time.monotonic() < deadline:
-        try:
-            if attempt() is not False:
-                return
-        except Failed as failure:
-            if error not in failure.output:
-                raise
-            last = failure
-        time.sleep(0.3)
-    raise AssertionError(f"{TIMEOUT} s timeout: {what}\n{last or ''}")
+    wait_until(what, lambda: attempt() is not False,
+               lambda failure: isinstance(failure, Failed) and error in failure.output, interval=0.3)
 
 
 class Site:

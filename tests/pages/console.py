@@ -20,6 +20,7 @@ from look import CHECK_SCRIPT, VIEWPORTS
 
 # isort: split
 from harness import GRAVENCTL, TIMEOUTS, run
+from programs import wait_until
 
 POD = "/registry/pods/shop/web-1"
 SECRET = "/registry/secrets/shop/db"
@@ -39,10 +40,7 @@ def records_times(member):
 
 
 def fill(member):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not records_times(member):
-        assert time.monotonic() < deadline, "the member does not record the times of revisions"
-        time.sleep(0.05)
+    wait_until("the member records the times of revisions", lambda: records_times(member))
     for release in ("one", "two"):
         put(member, {POD: protobuf_object("Pod", "shop", "web-1", {"app": "web", "release": release})})
     put(member, {SECRET: "password=hunter2"})

@@ -1,9 +1,10 @@
-"""Starts child processes for a test and waits for conditions without sleeping. A waiter rechecks its condition after
-each log line of a process and each call of `notify`.
+"""Starts child processes for a test, and waits for conditions. `ProcessGroup.wait` does not sleep: it rechecks its
+condition after each log line of a process and each call of `notify`. `wait_until` polls what no log line announces.
 """
 
 import collections
 import contextlib
+import re
 import signal
 import socket
 import subprocess
@@ -31,6 +32,29 @@ def free_ports(count: int) -> list[int]:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     _port_holders.extend(holders)
     return [holder.getsockname()[1] for holder in holders]
+
+
+def wait_until(what: str, ready: Callable[[], T], retry_if: Callable[[Exception], bool] = lambda _: False, *,
+               interval: float = 0.1) -> T:
+    """Polls until `ready` returns a truthy value, and returns that value. `retry_if` selects exceptions to ignore."""
+    deadline = time.monotonic() + TIMEOUT
+    failure = ""
+    while True:
+        try:
+            if result := ready():
+                return result
+        except Exception as error:
+            if not retry_if(error):
+                raise
+            failure = f"\n{error}"
+        assert time.monotonic() < deadline, f"{TIMEOUT} s timeout: {what}{failure}"
+        time.sleep(interval)
+
+
+def metric_values(page: str, name: str) -> dict[str, float]:
+    """The series of one metric on a `/metrics` page, by the text of their labels: `To="a"`, or empty."""
+    series = re.findall(rf"^{name}(?:\{{(.*)\}})? (\S+)$", page, re.MULTILINE)
+    return {labels: float(value) for labels, value in series}
 
 
 def member_flags(data_dir: object, *client_urls: str, peer_url: str = "") -> list[str]:

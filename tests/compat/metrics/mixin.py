@@ -14,15 +14,12 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import free_ports  # noqa: E402
-
-TIMEOUT = 120
+from programs import TIMEOUT, free_ports, wait_until  # noqa: E402
 
 CONFIG = """
 global: {{scrape_interval: 500ms, scrape_timeout: 400ms}}
@@ -60,18 +57,6 @@ def query(address, expression):
         return json.load(response)["data"]["result"]
 
 
-def await_series(address):
-    start_time = time.monotonic()
-    while time.monotonic() - start_time < TIMEOUT:
-        try:
-            if query(address, "count_over_time(up[10s]) > 2 and up == 1"):
-                return
-        except OSError:
-            pass
-        time.sleep(0.1)
-    sys.exit("Prometheus has not scraped the member")
-
-
 def selectors(expression):
     """Returns the metric names and label selectors in an expression, except Prometheus's own `up`."""
     return re.findall(r"\b((?:etcd|grpc|process)_\w+)(\{[^}]*\})", expression)
@@ -107,7 +92,9 @@ def scraping(prometheus, member):
         with open(os.path.join(home, "log"), "wb") as log:
             server = subprocess.Popen([prometheus, *flags], stdout=log, stderr=log)
         try:
-            await_series(address)
+            is_scraped = "count_over_time(up[10s]) > 2 and up == 1"
+            wait_until("Prometheus scrapes the member", lambda: query(address, is_scraped),
+                       lambda error: isinstance(error, OSError))
             yield address
         finally:
             server.send_signal(signal.SIGTERM)

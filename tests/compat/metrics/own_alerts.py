@@ -15,18 +15,17 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import urllib.request
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-from mixin import TIMEOUT, query, scraping  # noqa: E402
+from mixin import query, scraping  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 MONITORING = ROOT / "tools/package/monitoring"
 sys.path.insert(0, str(ROOT / "tests/programs"))
-from programs import ProcessGroup, free_ports  # noqa: E402
+from programs import TIMEOUT, ProcessGroup, free_ports, metric_values, wait_until  # noqa: E402
 
 DRIFT_SECONDS = -3600
 VARIABLES = {"$namespace": ".*", "$job": "etcd", "$instance": ".*", "$__rate_interval": "5m"}
@@ -70,15 +69,6 @@ def check_rules(promtool):
         assert named == set(alerts()), f"{path} and the rules differ in {named ^ set(alerts())}"
 
 
-def eventually(what, ready):
-    """Polls, because neither the member nor Prometheus logs a new sample."""
-    deadline = time.monotonic() + TIMEOUT
-    while not (result := ready()):
-        assert time.monotonic() < deadline, f"{TIMEOUT} s timeout: {what}"
-        time.sleep(0.1)
-    return result
-
-
 def start_member(group, graven, home):
     """Returns the addresses for clients and for metrics."""
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "1", "-subj", "/CN=member",
@@ -97,7 +87,7 @@ def check_series(address):
     for expression in expressions:
         query(address, expression)
         for selector in re.findall(r"\b(?:graven|etcd|process)_\w+(?:\{[^}]*\})?", expression):
-            eventually(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
+            wait_until(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
     print(f"{len(expressions)} expressions evaluated")
 
     def holding():
@@ -105,7 +95,7 @@ def check_series(address):
 
     expected = {"GravenCertificateExpires", "GravenClockDrift"}
     try:
-        eventually("the expected alerts", lambda: holding() == expected)
+        wait_until("the expected alerts", lambda: holding() == expected)
     except AssertionError:
         sys.exit(f"DIFFERENCE: the conditions of {holding()} hold, instead of {expected}")
 
@@ -125,17 +115,17 @@ def main():
 
         def drifts():
             with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=TIMEOUT) as response:
-                return re.findall(r'^graven_peer_clock_drift_seconds\{To="(\w+)"\} (.*)', response.read().decode(), re.M)
+                return metric_values(response.read().decode(), "graven_peer_clock_drift_seconds")
 
         added = member_command("add", "late", "--learner", f"--peer-urls=http://127.0.0.1:{peer.server_port}")
         peer_id = f"{added['member']['ID']:x}"
         with scraping(tools / "prometheus", metrics) as address:
             check_series(address)
-        [(label, seconds)] = eventually("the peer's drift", drifts)
+        [(labels, seconds)] = wait_until("the peer's drift", drifts).items()
         # The round trip hides a part of the drift.
-        assert label == peer_id and DRIFT_SECONDS - 1 < float(seconds) < DRIFT_SECONDS + TIMEOUT, (label, seconds)
+        assert labels == f'To="{peer_id}"' and DRIFT_SECONDS - 1 < seconds < DRIFT_SECONDS + TIMEOUT, (labels, seconds)
         member_command("remove", peer_id)
-        eventually("a removed peer has no drift", lambda: not drifts())
+        wait_until("a removed peer has no drift", lambda: not drifts())
 
 
 if __name__ == "__main__":

@@ -11,10 +11,13 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "programs"))
+from programs import TIMEOUT, wait_until  # noqa: E402
 
 OWN_FLAGS = {"gateway": {"discovery-srv-resolver"}, "grpc-proxy": {"discovery-srv-resolver", "cache-max-age"}}
 LOG_LINES = {
@@ -44,7 +47,6 @@ COMMANDS = [
     "alarm list",
     "user list",
 ]
-TIMEOUT = 120
 
 differences = []
 checks = 0
@@ -55,14 +57,6 @@ def compare(what, of_etcd, of_graven):
     checks += 1
     if of_etcd != of_graven:
         differences.append(f"DIFFERENCE in {what}:\n  etcd:   {of_etcd!r}\n  Graven: {of_graven!r}")
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        if time.monotonic() > deadline:
-            sys.exit(f"not within {TIMEOUT} s: {what}")
-        time.sleep(0.05)
 
 
 def flags(program, kind):
