@@ -26,4 +26,5 @@ mod terminal;
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
 pub use login::Login;
+pub use preset::read_local_metrics;
 pub use put_load::{PutFigures, PutLoad};

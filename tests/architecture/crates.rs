@@ -7,7 +7,7 @@ use crate::{members, product_members, read, root};
 
 /// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
 const ALLOWED: &[(&str, &str)] = &[
-    ("bench", "api engine http2 measure resolver state tls wal"),
+    ("bench", "api dial engine http2 measure resolver state text tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
@@ -47,10 +47,10 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt convert diagnosis discovery engine etcd files pflag replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis dial discovery engine etcd files pflag replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
-    ("tools/disk", "bench honesty measure server wal"),
+    ("tools/disk", "bench front honesty measure peers server text wal"),
     ("tools/disk/honesty", "files measure wal"),
     ("tools/package", "bench ctl disk pflag proxy server"),
     ("wal", "mutants"),

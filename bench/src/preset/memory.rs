@@ -1,54 +1,57 @@
-//! Reads the server's memory use from its metrics.
+//! Reads the server's metrics, and its memory use from them.
 
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
-use rustls::{ClientConnection, StreamOwned};
+use tokio_rustls::TlsConnector;
 
 use crate::client::Target;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More than the size of all metrics of a server.
-const MAX_BYTES: u64 = 64 << 20;
-const RESIDENT: &str = "process_resident_memory_bytes ";
+const MAX_BYTES: usize = 64 << 20;
+const RESIDENT: &str = "process_resident_memory_bytes";
 
 /// The resident memory of the first endpoint's process, or an error message.
 pub(super) fn resident_bytes(target: &Target) -> Result<f64, String> {
-    let endpoint = target.endpoint(0);
-    let text = fetch(target).map_err(|error| format!("{}/metrics: {error}", target.name(0)))?;
-    let line = text.lines().find_map(|line| line.strip_prefix(RESIDENT));
-    line.and_then(|value| value.trim().parse().ok())
-        .ok_or_else(|| format!("{endpoint}/metrics has no {}", RESIDENT.trim()))
+    let page = match read_metrics(target) {
+        // A port that serves only gRPC has no metrics.
+        Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
+        page => page.map_err(|error| format!("{}/metrics: {error}", target.name(0)))?,
+    };
+    text::metric_value(&page, RESIDENT)
+        .ok_or_else(|| format!("{}/metrics has no {RESIDENT}", target.endpoint(0)))
 }
 
-fn fetch(target: &Target) -> std::io::Result<String> {
+/// The body of `/metrics` of a server on this machine.
+#[doc(hidden)]
+pub fn read_local_metrics(port: u16) -> io::Result<String> {
+    read_metrics(&Target::local(port, None))
+}
+
+fn read_metrics(target: &Target) -> io::Result<String> {
     let endpoint = target.endpoint(0);
     let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    match &target.tls {
-        None => exchange(stream, &endpoint.to_string()),
-        Some(config) => {
-            let mut config = config.as_ref().clone();
-            config.alpn_protocols = vec![b"http/1.1".to_vec()];
-            let session = ClientConnection::new(Arc::new(config), target.server_name(0))
-                .map_err(std::io::Error::other)?;
-            exchange(StreamOwned::new(session, stream), &endpoint.to_string())
-        }
-    }
-}
-
-/// Uses HTTP/1.0, so that the body is not chunked and ends with the connection.
-fn exchange(mut stream: impl Read + Write, host: &str) -> std::io::Result<String> {
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
-    stream.flush()?;
-    let mut response = Vec::new();
-    let read = stream.take(MAX_BYTES).read_to_end(&mut response);
-    // A missing TLS close_notify is an error, but the body may still contain the metric.
-    if response.is_empty() {
-        read?;
-    }
-    Ok(String::from_utf8_lossy(&response).into_owned())
+    stream.set_nonblocking(true)?;
+    let get = async {
+        let stream = tokio::net::TcpStream::from_std(stream)?;
+        let host = endpoint.to_string();
+        let Some(config) = &target.tls else {
+            return dial::http_get(stream, &host, "/metrics", MAX_BYTES).await;
+        };
+        let mut config = config.as_ref().clone();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let handshake = TlsConnector::from(Arc::new(config)).connect(target.server_name(0), stream);
+        dial::http_get(handshake.await.map_err(io::Error::other)?, &host, "/metrics", MAX_BYTES).await
+    };
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(TIMEOUT, get).await })?
+    };
+    // The caller's thread may belong to another runtime.
+    let page = thread::scope(|scope| scope.spawn(run).join()).expect("the request does not panic")?;
+    Ok(String::from_utf8_lossy(page.body()).into_owned())
 }

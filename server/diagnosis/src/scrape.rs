@@ -1,6 +1,7 @@
 //! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
 
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
+use text::Series;
 
 use crate::Counters;
 
@@ -11,50 +12,8 @@ const UNKNOWN_LEADER: u64 = u64::MAX;
 #[derive(Clone, Debug, Default)]
 pub struct Scrape(Vec<Series>);
 
-#[derive(Clone, Debug, PartialEq)]
-struct Series {
-    name: String,
-    labels: Vec<(String, String)>,
-    value: f64,
-}
-
-impl Series {
-    /// `None` for a comment or an invalid line.
-    fn parse(line: &str) -> Option<Series> {
-        let (name, mut rest) = line.split_at(line.find(['{', ' ']).filter(|_| !line.starts_with('#'))?);
-        let mut labels = Vec::new();
-        while let Some(pair) = rest.strip_prefix(['{', ',']) {
-            let Some((label, quoted)) = pair.split_once("=\"") else {
-                rest = pair;
-                break;
-            };
-            let value;
-            (value, rest) = unquote(quoted)?;
-            labels.push((label.to_owned(), value));
-        }
-        let value = rest.trim_start_matches('}').split_whitespace().next()?.parse().ok()?;
-        Some(Series { name: name.to_owned(), labels, value })
-    }
-
-    fn label(&self, name: &str) -> &str {
-        self.labels.iter().find(|(label, _)| label == name).map_or("", |(_, value)| value)
-    }
-
-    fn id(&self, label: &str) -> u64 {
-        u64::from_str_radix(self.label(label), 16).unwrap_or(0)
-    }
-}
-
-/// Reads a label's value up to its closing quote. Also returns the text after that.
-fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut letters) = (String::new(), text.chars());
-    loop {
-        match letters.next()? {
-            '"' => return Some((value, letters.as_str())),
-            '\\' => value.push(letters.next().map(|letter| if letter == 'n' { '\n' } else { letter })?),
-            letter => value.push(letter),
-        }
-    }
+fn member_id_in(series: &Series, label: &str) -> u64 {
+    u64::from_str_radix(series.label(label), 16).unwrap_or(0)
 }
 
 fn millis(seconds: f64) -> i64 {
@@ -93,14 +52,14 @@ impl Scrape {
     /// The ids of all listed members, its own first, each with whether it is known to be a learner.
     pub fn members(&self) -> Vec<(u64, bool)> {
         let own = self.member_id();
-        let others = self.set("etcd_network_known_peers").map(|series| series.id("Remote"));
+        let others = self.set("etcd_network_known_peers").map(|series| member_id_in(series, "Remote"));
         let others = others.filter(|id| *id != own).map(|id| (id, false));
         [(own, self.count("etcd_server_is_learner") > 0)].into_iter().chain(others).collect()
     }
 
     /// 0 if these are not the metrics of a member.
     pub fn member_id(&self) -> u64 {
-        self.set("etcd_server_id").next().map_or(0, |series| series.id("server_id"))
+        self.set("etcd_server_id").next().map_or(0, |series| member_id_in(series, "server_id"))
     }
 
     /// etcd compares the length of its file with the quota.
@@ -135,7 +94,7 @@ impl Scrape {
         let started_ms = self.value("process_start_time_seconds").map_or(time_ms, millis);
         let stall_ms = time("graven_disk_stall_seconds").max(time("graven_database_stall_seconds"));
         let alarms = self.set("etcd_debugging_server_alarms").map(|series| AlarmFacts {
-            member_id: series.id("server_id"),
+            member_id: member_id_in(series, "server_id"),
             name: series.label("alarm_type").to_owned(),
         });
         let certificates = self.all("graven_certificate_expiry_seconds").map(|series| CertificateFacts {
@@ -193,8 +152,10 @@ impl Scrape {
 
     fn peers(&self, is_leader: bool) -> Vec<PeerFacts> {
         let peers = self.members().into_iter().skip(1).map(|(id, _)| {
-            let is_connected = self.set("etcd_network_active_peers").any(|series| series.id("Remote") == id);
-            let drift = self.all("graven_peer_clock_drift_seconds").find(|series| series.id("To") == id);
+            let is_connected =
+                self.set("etcd_network_active_peers").any(|series| member_id_in(series, "Remote") == id);
+            let drift =
+                self.all("graven_peer_clock_drift_seconds").find(|series| member_id_in(series, "To") == id);
             let clock_drift_ms = drift.map_or(0, |series| millis(series.value));
             PeerFacts {
                 id,

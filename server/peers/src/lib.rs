@@ -35,7 +35,6 @@ mod headers;
 mod membership;
 mod metrics;
 mod options;
-mod page_server;
 mod peer;
 mod rejection;
 mod server;
@@ -60,7 +59,7 @@ pub use error::Error;
 pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
-pub use page_server::PageServer;
+pub use server::pages::{PageServer, serve_pages};
 pub use transport::Peers;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

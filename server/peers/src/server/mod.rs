@@ -1,6 +1,7 @@
 //! Accepts and serves connections on the peer listeners.
 
 mod authorize;
+pub(crate) mod pages;
 mod routes;
 
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::shared::Shared;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamWriter};
 
 /// The time limit for a request's headers, as on the client listeners.
-pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limits a request's headers, and the bytes per read.
 const BUFFER_BYTES: usize = 128 << 10;
@@ -118,12 +119,7 @@ impl Server {
                 }
             })
         });
-        let mut connection = Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_TIMEOUT)
-            .max_buf_size(BUFFER_BYTES)
-            .title_case_headers(true)
-            .serve_connection(TokioIo::new(wire), service);
+        let mut connection = http1(BUFFER_BYTES).serve_connection(TokioIo::new(wire), service);
         let stream = tokio::select! {
             _ = &mut connection => return None,
             stream = granted.recv() => stream?,
@@ -132,7 +128,15 @@ impl Server {
     }
 }
 
-pub(crate) fn to_http(response: HttpResponse) -> http::Result<Response<Full<Bytes>>> {
+/// The settings of a connection. `buffer_bytes` also limits a request's headers.
+fn http1(buffer_bytes: usize) -> Builder {
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    builder.max_buf_size(buffer_bytes).title_case_headers(true);
+    builder
+}
+
+fn to_http(response: HttpResponse) -> http::Result<Response<Full<Bytes>>> {
     let mut head = Response::builder().status(response.status);
     if !response.content_type.is_empty() && !response.body.is_empty() {
         head = head.header("Content-Type", &*response.content_type);

@@ -2,6 +2,8 @@
 //!
 //! The attempts overlap: the next one starts when an earlier one fails, or after 300 ms. The first connection wins.
 
+mod http_get;
+
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +13,8 @@ use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
+
+pub use http_get::http_get;
 
 /// The same as in Go's dialer.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);

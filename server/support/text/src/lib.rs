@@ -1,10 +1,12 @@
-//! Text formats: file encodings, and Go's syntax for strings, numbers and durations, which etcd's flags and output use.
+//! Text formats: file encodings, Prometheus' metrics, and Go's syntax for strings, numbers and durations, which etcd's
+//! flags and output use.
 
 #[rustfmt::skip]
 mod log_limit;
 mod deprecated;
 mod duration;
 mod encoding;
+mod metrics;
 mod number;
 mod quote;
 mod redact;
@@ -12,6 +14,7 @@ mod redact;
 pub use duration::{format_duration, parse_duration};
 pub use encoding::Encoding;
 pub use log_limit::LogRateLimiter;
+pub use metrics::{Series, metric_value};
 pub use number::{byte_size, parse_bool, parse_int, parse_uint};
 pub use quote::{quote, unquote};
 pub use redact::redact_passwords;

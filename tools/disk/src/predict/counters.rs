@@ -1,12 +1,9 @@
 //! Reads a member's counters from its `/metrics` endpoint.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::time::Instant;
 
 use measure::{Error, Result};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Totals since the member started.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,17 +20,14 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn read(address: SocketAddr) -> Result<Counters> {
-        let text = get(address)
+        let page = bench::read_local_metrics(address.port())
             .map_err(|error| Error::Wrong(format!("the server's metrics cannot be read: {error}")))?;
-        Counters::parse(&text)
+        Counters::parse(&page)
             .ok_or_else(|| Error::Wrong("the server's metrics lack the put or sync counters".to_owned()))
     }
 
-    fn parse(text: &str) -> Option<Counters> {
-        let value = |name: &str| {
-            let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok();
-            text.lines().find_map(value)
-        };
+    fn parse(page: &str) -> Option<Counters> {
+        let value = |name| text::metric_value(page, name);
         Some(Counters {
             at: Instant::now(),
             puts: value("etcd_mvcc_put_total")?,
@@ -42,17 +36,6 @@ impl Counters {
             cpu: value("process_cpu_seconds_total")?,
         })
     }
-}
-
-fn get(address: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(
-        format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes(),
-    )?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    Ok(text)
 }
 
 #[cfg(test)]

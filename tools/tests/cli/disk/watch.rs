@@ -66,7 +66,7 @@ fn serves_metrics_and_cleans_up() {
 
     assert!(http::raw(&address, "GET / HTTP/1.1\r\n\r\n").unwrap().starts_with("HTTP/1.1 404 "));
     assert!(http::raw(&address, "POST /metrics HTTP/1.1\r\n\r\n").unwrap().starts_with("HTTP/1.1 405 "));
-    assert!(http::raw(&address, "nonsense\n\n").unwrap().starts_with("HTTP/1.1 405 "));
+    assert!(http::raw(&address, "nonsense\n\n").unwrap().starts_with("HTTP/1.1 400 "));
 
     signal(&child, "TERM");
     let mut errors = String::new();

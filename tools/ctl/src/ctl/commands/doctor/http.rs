@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use discovery::{Address, Stream, Target};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::header::{DATE, HOST};
-use hyper_util::rt::TokioIo;
 use tokio_rustls::TlsConnector;
 
 use super::super::super::client::Client;
@@ -25,22 +21,18 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// Fails unless the status is 200. Redirects are not followed.
 pub(super) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
     let address = Address::parse(&client.endpoints()[0])?;
-    let stream = TokioIo::new(connect(client, &address).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    tokio::spawn(connection);
+    let stream = connect(client, &address).await?;
     let host = match &address.place {
         Target::Host(authority) => authority,
         Target::Socket(_) => "localhost",
     };
-    let request = hyper::Request::get(path).header(HOST, host).body(Empty::<Bytes>::new())?;
-    let (head, body) = sender.send_request(request).await?.into_parts();
+    let (head, body) = dial::http_get(stream, host, path, MAX_BODY_BYTES).await?.into_parts();
     if head.status != 200 {
         return Err(format!("HTTP status {}", head.status).into());
     }
-    let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
     let date = head
         .headers
-        .get(DATE)
+        .get("date")
         .and_then(|date| chrono::DateTime::parse_from_rfc2822(date.to_str().ok()?).ok());
     Ok(Page {
         text: String::from_utf8_lossy(&body).into_owned(),
