@@ -1,6 +1,8 @@
 //! A compact histogram for closed intervals: value deltas and counts, both encoded as LEB128. Size matters, because one
 //! second on a busy disk has about 1,000 distinct values and a run may last a day.
 
+use prost::encoding::{decode_varint, encode_varint};
+
 /// (value, count) pairs in ascending order of value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Buckets(Box<[u8]>);
@@ -11,8 +13,8 @@ impl Buckets {
         let (mut bytes, mut last) = (Vec::new(), 0);
         for (value, count) in pairs {
             debug_assert!(value > last || bytes.is_empty(), "{value} after {last}");
-            put(&mut bytes, value - last);
-            put(&mut bytes, count);
+            encode_varint(value - last, &mut bytes);
+            encode_varint(count, &mut bytes);
             last = value;
         }
         Buckets(bytes.into())
@@ -25,8 +27,9 @@ impl Buckets {
             if rest.is_empty() {
                 return None;
             }
-            last += take(&mut rest);
-            Some((last, take(&mut rest)))
+            let mut take = || decode_varint(&mut rest).expect("the encoding is complete");
+            last += take();
+            Some((last, take()))
         })
     }
 
@@ -43,27 +46,6 @@ impl Buckets {
         }
         merged.extend(more);
         *self = Buckets::of(merged);
-    }
-}
-
-fn put(bytes: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number as u8);
-}
-
-fn take(bytes: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
-    loop {
-        let (&byte, rest) = bytes.split_first().expect("the encoding is complete");
-        *bytes = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        shift += 7;
-        if byte < 0x80 {
-            return number;
-        }
     }
 }
 

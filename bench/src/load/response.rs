@@ -15,15 +15,7 @@ pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 
 impl<'b> Fields<'b> {
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0;
-        for (at, byte) in self.0.iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * at);
-            if byte & 0x80 == 0 {
-                self.0 = &self.0[at + 1..];
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
+        state::wire::take_varint(&mut self.0).ok_or(Malformed)
     }
 
     fn take(&mut self, length: u64) -> Result<&'b [u8], Malformed> {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{Operation, Proposal};
+use crate::wire::take_varint;
 
 const VARINT: u64 = WireType::Varint as u64;
 const FIXED_64: u64 = WireType::SixtyFourBit as u64;
@@ -52,7 +53,7 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
             (of, rest) = (parent.of, parent.rest);
             continue;
         }
-        let key = varint(&mut rest)?;
+        let key = take_varint(&mut rest)?;
         let Some(field) = of.fields.iter().find(|field| u64::from(field.number) == key >> 3) else {
             skip(key, &mut rest)?;
             continue;
@@ -74,7 +75,7 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
                 VARINT,
             ) => {
                 encode_key(field.number, WireType::Varint, &mut out);
-                encode_varint(varint(&mut rest)?, &mut out);
+                encode_varint(take_varint(&mut rest)?, &mut out);
             }
             _ => skip(key, &mut rest)?,
         }
@@ -112,7 +113,7 @@ fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
     let mut depth = 0_usize;
     loop {
         match key & 7 {
-            VARINT => _ = varint(rest)?,
+            VARINT => _ = take_varint(rest)?,
             FIXED_64 => _ = rest.split_off(..8)?,
             DELIMITED => _ = delimited(rest)?,
             START_GROUP => depth += 1,
@@ -123,26 +124,13 @@ fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
         if depth == 0 {
             return Some(());
         }
-        key = varint(rest)?;
+        key = take_varint(rest)?;
     }
 }
 
 fn delimited<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
-    let length = usize::try_from(varint(rest)?).ok()?;
+    let length = usize::try_from(take_varint(rest)?).ok()?;
     rest.split_off(..length)
-}
-
-/// Drops the bits beyond 64, as etcd 3.6 does.
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

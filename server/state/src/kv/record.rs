@@ -73,10 +73,10 @@ fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut rest = record;
     while !rest.is_empty() {
         let before = &record[..record.len() - rest.len()];
-        let key = varint(&mut rest)?;
+        let key = wire::take_varint(&mut rest)?;
         match (key >> 3, key & 7) {
             (field, 2) => {
-                let length = usize::try_from(varint(&mut rest)?).ok()?;
+                let length = usize::try_from(wire::take_varint(&mut rest)?).ok()?;
                 let (contents, after) = rest.split_at_checked(length)?;
                 rest = after;
                 if field == u64::from(VALUE) {
@@ -84,22 +84,9 @@ fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
                 }
             }
             (_, 0) => {
-                varint(&mut rest)?;
+                wire::take_varint(&mut rest)?;
             }
             _ => return None,
-        }
-    }
-    None
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (&byte, after) = rest.split_first()?;
-        *rest = after;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
         }
     }
     None
