@@ -9,13 +9,14 @@ use api::etcdserverpb::ResponseHeader;
 use api::membershippb::Attributes;
 use front::loops::{Listener, Loops, PreparedLoops};
 use replication::{Apply as _, Driver, Identity, LogOpener};
+use text::since_epoch;
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
-use super::storage::{Opened, add_paths, since_epoch};
+use super::storage::{Opened, add_paths};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
 use crate::apply::{Applier, FailStop, Parts, TaskNotifier};

@@ -1,11 +1,12 @@
 //! Opens the data directory, the log and the database, and checks that they belong together.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use anyhow::Result;
 use replication::{Identity, Limits, LogOpener};
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
+use text::since_epoch;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -118,10 +119,6 @@ fn lock_directory(
 /// Adds both paths to an error if the log and the database do not match, or one of them is malformed.
 pub(super) fn add_paths(error: replication::Error, data_dir: &DataDir) -> anyhow::Error {
     StorageError::of_log(error, data_dir).into()
-}
-
-pub(super) fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 fn replication_config(

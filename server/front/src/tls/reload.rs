@@ -3,7 +3,9 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+use text::since_epoch;
 
 use super::TlsError;
 use super::certificate_file::{CertificateExpiry, CertificateFile, Logged, Purpose};
@@ -114,10 +116,6 @@ fn load<T>(
 
 fn paths(sources: &[Source]) -> Vec<PathBuf> {
     sources.iter().map(|(path, _)| path.clone()).collect()
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Identifies a version of a file. It changes when the file is replaced or rewritten, or a symlink is retargeted.

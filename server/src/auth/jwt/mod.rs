@@ -7,12 +7,13 @@ mod keys;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use front::grpc::{Code, Status};
 use serde::{Deserialize, Serialize};
+use text::since_epoch;
 
 use super::tokens::Token;
 use crate::config::JwtOptions;
@@ -92,10 +93,6 @@ impl Jwt {
         // An oversized revision saturates, and so counts as a future one.
         Some((Token::signed(token, &username, revision as u64), left))
     }
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 fn part(value: &impl Serialize) -> String {

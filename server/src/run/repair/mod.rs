@@ -31,11 +31,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use files::{Disk, OsDisk};
+use text::since_epoch;
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
 use super::hosting::Hosting;
-use super::storage::since_epoch;
 use crate::config::Config;
 use crate::data_dir::{DataDir, has_wal};
 use crate::logging;

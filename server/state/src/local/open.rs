@@ -3,11 +3,12 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
 use engine::{OsFile, Store};
 use replication::{Bootstrap, Driver, Identity, InitialMember, Limits, LogOpener, NoPeers, ReadGate};
+use text::since_epoch;
 
 use super::failures::{Paths, io_error};
 use super::leases::Leases;
@@ -205,8 +206,4 @@ fn own_user(shared: &Shared) -> Result<Header<'static>, Error> {
     } else {
         Header::default()
     })
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

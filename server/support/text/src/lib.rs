@@ -11,7 +11,7 @@ mod number;
 mod quote;
 mod redact;
 
-pub use duration::{format_duration, parse_duration};
+pub use duration::{format_duration, parse_duration, since_epoch};
 pub use encoding::Encoding;
 pub use log_limit::LogRateLimiter;
 pub use metrics::{Series, metric_value};
