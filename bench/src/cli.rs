@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use measure::note;
 
 use crate::error::Result;
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
-use crate::terminal::note;
 use crate::{compare, local_cluster, preset, report, server, storage};
 
 /// Benchmarks for Graven.

@@ -21,9 +21,9 @@ mod put_load;
 mod report;
 mod server;
 mod storage;
-mod terminal;
 
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
 pub use login::Login;
+pub use preset::read_local_metrics;
 pub use put_load::{PutFigures, PutLoad};

@@ -7,12 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{DirOwner, Stop, WorkDir};
+use measure::{DirOwner, Stop, WorkDir, note, print_line};
 
 use crate::client::Target;
 use crate::error::{Error, Result};
 use crate::server::{Cluster, MemberAddresses, Reaper, Server, find_program};
-use crate::terminal::{note, print_line};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
 

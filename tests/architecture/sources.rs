@@ -68,3 +68,12 @@ fn faults_are_planted_only_by_the_macro() {
     let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
     assert_eq!(files_with(&product(), is_woven), ["tests/faults/src/lib.rs"]);
 }
+
+#[test]
+fn handlers_and_tasks_read_time_through_the_member() {
+    let dirs =
+        ["member", "services", "tasks"].map(|dir| production_sources(&root().join("server/src").join(dir)));
+    let reads_clock =
+        |line: &str| ["Instant::now", "SystemTime::now", ".elapsed()"].iter().any(|call| line.contains(call));
+    assert_eq!(files_with(&dirs.concat(), reads_clock), ["server/src/member/environment.rs"]);
+}

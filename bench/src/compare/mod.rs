@@ -34,6 +34,7 @@ use document::{Load, RoundResult, Sample, Server, Settings, load_of};
 use measure::machine::WriteCache;
 use measure::report::Page;
 use measure::{DirOwner, Progress, Stop, WorkDir, free_bytes, median, units};
+use measure::{note, print_line};
 use placement::ClientsAt;
 use rounds::Rounds;
 
@@ -41,7 +42,6 @@ use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
 use crate::load::Ending;
 use crate::server::Reaper;
-use crate::terminal::{note, print_line};
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
 const MEMBER_DIR_OWNER: DirOwner = DirOwner { option: "other --member-dirs", ..DIR_OWNER };

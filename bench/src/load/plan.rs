@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use measure::check_outputs;
+use measure::{check_outputs, note};
 
 use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments};
 use super::keys::{Distribution, KeyFormat};
@@ -19,7 +19,6 @@ use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
 use crate::prefix;
-use crate::terminal::note;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
 pub(crate) const OPEN_CLIENTS: usize = 10_000;

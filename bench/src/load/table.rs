@@ -1,10 +1,9 @@
 //! Prints the results of a load.
 
-use measure::{Align, Latencies, Table, units};
+use measure::{Align, Latencies, Table, print_line, units};
 
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;
-use crate::terminal::print_line;
 
 /// A table with one row per kind of request and one column per percentile.
 pub(super) fn latencies(results: &Results) -> Table {

@@ -4,7 +4,7 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, DeleteRangeRequest,
     DeleteRangeResponse, RangeRequest, RangeResponse,
 };
-use measure::{PanicCleanup, Stop};
+use measure::{PanicCleanup, Stop, print_line};
 use prost::Message;
 
 use super::config::CheckConfig;
@@ -13,7 +13,6 @@ use crate::client::{Client, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::login::Login;
 use crate::prefix::end_of;
-use crate::terminal::print_line;
 
 /// Fails if the prefix has a key.
 pub(super) fn check_empty(target: &Target, prefix: &str) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use measure::{Progress, Stop};
+use measure::{Progress, Stop, note, print_line};
 
 use super::arguments::{Datascale, DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
@@ -13,7 +13,6 @@ use super::puts::{Pace, Puts};
 use crate::calls::drive_with_login;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::terminal::{note, print_line};
 
 /// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (512, 512);

@@ -3,13 +3,13 @@
 use std::time::SystemTime;
 
 use measure::machine::Machine;
+use measure::print_line;
 use measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
 use measure::{Align, Latencies, Table, Tone, units};
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, FORMAT, VERSION};
 use crate::load::{FailureCount, Server};
-use crate::terminal::print_line;
 
 pub(crate) const PERF: &str = "perf";
 pub(crate) const DATASCALE: &str = "datascale";

@@ -29,6 +29,7 @@ use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
 use measure::machine::{Device, Machine};
 use measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes};
+use measure::{note, print_line};
 use report::FORMAT;
 pub(crate) use report::Report;
 use rows::RowKind;
@@ -36,7 +37,6 @@ use state::local::LocalMember;
 use timings::Recorder;
 
 use crate::error::{Error, Result};
-use crate::terminal::{note, print_line};
 
 pub(crate) struct Bench {
     arguments: Arguments,

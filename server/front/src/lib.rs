@@ -13,8 +13,6 @@
 mod call;
 #[rustfmt::skip]
 mod deprecated;
-pub mod grpc;
-pub mod http;
 mod http1;
 mod http2;
 mod listener;
@@ -31,3 +29,21 @@ pub use deprecated::root::*;
 pub use listener::IncomingConnection;
 pub use net::NetStream;
 pub use text::LogRateLimiter;
+
+/// The interface between gRPC connections and the [`Services`](grpc::Services) behind them, and etcd's error statuses.
+pub mod grpc {
+    pub use crate::call::errors::*;
+    pub use crate::call::{
+        Call, CallId, CallTimer, Claim, Code, ConnectionObserver, Frame, FrameBuilder, Kind,
+        LARGE_RESPONSE_BYTES, MemoryBudget, Metadata, Method, NestedStream, NewConnection, OVERDRAFT_FACTOR,
+        OnResponse, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker,
+        Timeout,
+    };
+    pub use crate::deprecated::grpc::*;
+}
+
+/// The interface for plain HTTP on the client port: `/health`, `/version`, `/metrics` and the JSON gateway.
+pub mod http {
+    pub use crate::call::{GatewayCodec, GatewayRpc, HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
+    pub use crate::deprecated::http::*;
+}

@@ -1,6 +1,7 @@
 //! Tests of a whole member in this process, on its own port, with a tonic client.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on failure")]
+#![expect(deprecated, reason = "the member is built from released items, as another program would build it")]
 
 mod admin_permissions;
 mod auth_quirks;

@@ -32,11 +32,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context as _, Result, ensure};
 use files::{Disk, OsDisk};
 use state::data_dir::{DataDir, has_wal};
+use text::since_epoch;
 use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
 use super::hosting::Hosting;
-use super::storage::since_epoch;
 use crate::config::Config;
 use crate::logging;
 use crate::metrics::Metrics;

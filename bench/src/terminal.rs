@@ -1,3 +1,0 @@
-//! Terminal output.
-
-pub(crate) use measure::{note, print_line};
