@@ -1,4 +1,4 @@
-//! Compares the Graven library with LMDB, redb, fjall and RocksDB. docs/reference/PERFORMANCE.md has the method.
+//! Compares the Graven library with LMDB, redb, fjall and RocksDB. docs/LIBRARY.md has the method.
 
 mod data;
 mod directory;
