@@ -268,9 +268,12 @@ fn idle() -> CheckpointPolicy {
 /// The log segment and offset of a put's value.
 fn logged(dir: &Path, seed: usize) -> (PathBuf, u64) {
     let wanted = format!("{seed:08}").repeat(4);
-    std::fs::read_dir(dir.join("wal"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
+    let mut paths: Vec<_> =
+        std::fs::read_dir(dir.join("wal")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    // Oldest first, because the later value of ten times the seed also contains this text.
+    paths.sort();
+    paths
+        .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
         .find_map(|path| {
             let bytes = std::fs::read(&path).unwrap();

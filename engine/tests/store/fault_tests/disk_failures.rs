@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::power_cuts::{open, recover};
 use super::script::{NoLog, Runner, Step, fingerprint};
 use super::scripts::SCRIPTS;
-use crate::campaign::{on_all_cores, plant};
+use crate::campaign::{on_all_cores, plant, smoke_or};
 use crate::crash_loop::ImageLoader;
 
 const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
@@ -141,8 +141,9 @@ pub(crate) fn campaign() -> Result<u64, String> {
         let (name, script) = SCRIPTS[at as usize];
         let mut loader = ImageLoader::new();
         let mut runs = 0;
-        for fault in [Fault::Eio, Fault::Enospc, Fault::Short] {
-            for number in 0.. {
+        for (turn, fault) in (0..).zip([Fault::Eio, Fault::Enospc, Fault::Short]) {
+            // In a smoke run, each operation fails in only one of the three ways.
+            for number in (smoke_or((turn + at) % 3, 0)..).step_by(smoke_or(3, 1) as usize) {
                 let injected = fail(&mut loader, script, number, fault)
                     .map_err(|e| format!("{name}, {fault:?} at operation {number}: {e}"))?;
                 if !injected {
@@ -165,5 +166,5 @@ fn a_failure_at_every_operation_of_every_script() {
     plant(EngineFault::DenseLabels);
     let all = campaign().unwrap();
     println!("{all} failures in {} scripts", SCRIPTS.len());
-    assert!(all >= 3000, "{all}");
+    assert!(all >= smoke_or(1000, 3000), "{all}");
 }

@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::member::{Failure, Member, Mistake, open, visible};
 use super::power_cuts::{allowed, record, recover};
-use crate::campaign::on_all_cores;
+use crate::campaign::{on_all_cores, smoke_or};
 use crate::fault_tests::script::Step::{
     self, Batch, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange, Hold, Release,
     ReleaseMemory, Reopen, Repack, Slice, Slices,
@@ -272,8 +272,9 @@ fn campaign(mistake: Mistake) -> Result<BTreeMap<&'static str, u64>, String> {
     let runs = on_all_cores(0..SCRIPTS.len() as u64, |at| {
         let (name, script) = SCRIPTS[at as usize];
         let mut injected = BTreeMap::<_, u64>::new();
-        for fault in [Fault::Eio, Fault::Enospc, Fault::Torn] {
-            for number in 0.. {
+        for (turn, fault) in (0..).zip([Fault::Eio, Fault::Enospc, Fault::Torn]) {
+            // In a smoke run, each operation fails in only one of the three ways.
+            for number in (smoke_or((turn + at) % 3, 0)..).step_by(smoke_or(3, 1) as usize) {
                 let kind = fail(script, number, fault, mistake)
                     .map_err(|e| format!("{name}, {fault:?} at operation {number}: {e}"))?;
                 let Some(kind) = kind else { break };
@@ -295,7 +296,7 @@ fn a_failure_at_every_operation_loses_nothing_acknowledged() {
     let injected = campaign(Mistake::None).unwrap();
     let all: u64 = injected.values().sum();
     println!("{all} failures in {} scripts of database and log: {injected:?}", SCRIPTS.len());
-    assert!(all >= 1500, "{all}");
+    assert!(all >= smoke_or(500, 1500), "{all}");
     assert_eq!(injected.len(), 10, "every kind of operation has failed: {injected:?}");
 }
 
