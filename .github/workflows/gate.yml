@@ -22,7 +22,7 @@ jobs:
       matrix:
         steps:
           - format scripts workflows licenses lints library
-          - build tests pages timed
+          - tools build tests pages timed
           - tools build programs compat install portable chart
     runs-on: ubuntu-24.04
     timeout-minutes: 90

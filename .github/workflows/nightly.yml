@@ -19,6 +19,8 @@ jobs:
         command:
           - .ci/deny advisories
           - tests/campaigns storage
+          - tests/campaigns system
+          - tests/doctor/run
           - tests/campaigns library
           - tests/campaigns simulation
           - tests/campaigns http2

@@ -57,7 +57,7 @@ jobs:
       - run: tools/package/release publish "$GITHUB_REF_NAME" --repository "$REPOSITORY" --out target/release-files
         env:
           REGISTRY_USER: ${{ vars.REGISTRY_USER || github.actor }}
-          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD || github.token }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD || (vars.REGISTRY_IS_GITHUB == 'true' && github.token) || '' }}
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-from-tag target/release-files/*
         env:
           GH_TOKEN: ${{ github.token }}

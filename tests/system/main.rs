@@ -1,6 +1,6 @@
 //! Whole-process tests. They see a server as a client or an operator does: flags, a data directory, ports and a log.
 //!
-//! Each module is a suite: `cargo test -p graven-tests --test system kill9::` selects one. `GRAVEN_BIN` replaces the
+//! Each module is a suite: `cargo test -p graven-tests --test system proxy::` selects one. `GRAVEN_BIN` replaces the
 //! server under test, so that `bad_input` and `gateway` can verify their expectations against etcd.
 
 #![expect(

@@ -79,7 +79,8 @@ pub(super) fn judge(samples: &[ParitySample], cache: WriteCache, fastest_us: f64
     };
     if let Some(seen) = seen {
         let others: Vec<f64> = counted.iter().map(|(puts, _, rest)| which(rest) as f64 / puts).collect();
-        let how = format!("{seen:.2} {what} the device per put of a single client, without background I/O");
+        let how =
+            format!("{seen:.2} {what} the device per put of a single client, background I/O subtracted");
         if seen >= MIN_OPS_PER_PUT && interquartile_range(&others) <= MAX_BACKGROUND_SPREAD {
             return found(Verdict::Syncs, how);
         }

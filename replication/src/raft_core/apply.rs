@@ -171,10 +171,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         let may_hold_proposals = self.shares_thread && self.node.is_sole_voter();
         self.apply.is_running_short =
             may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
-        let change = self.take_change()?;
+        let last = only_up_to.unwrap_or(u64::MAX);
+        let change = self.take_change(last)?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;
-        let (mut bytes, last) = (u64::from(batch.change.is_some()), only_up_to.unwrap_or(u64::MAX));
+        let mut bytes = u64::from(batch.change.is_some());
         while bytes < self.limits.committed_bytes_per_turn.max(1)
             && let Some(entry) =
                 self.apply.pop_if(|entry| !entry.is_membership_change() && entry.index <= last)
@@ -227,9 +228,13 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.node.durable_index().min(self.node.commit())
     }
 
-    /// Applies the next entry to raft if it is a membership change. The state has all earlier entries.
-    fn take_change(&mut self) -> Result<Option<AppliedChange<S::Ticket>>, Error> {
-        let is_due = self.apply.committed.front().is_some_and(|entry| self.is_applicable(entry));
+    /// Applies the next entry to raft if it is a membership change at `last` or before. The state has all earlier entries.
+    fn take_change(&mut self, last: u64) -> Result<Option<AppliedChange<S::Ticket>>, Error> {
+        let is_due = self
+            .apply
+            .committed
+            .front()
+            .is_some_and(|entry| entry.index <= last && self.is_applicable(entry));
         let Some(entry) = self.apply.pop_if(|entry| is_due && entry.is_membership_change()) else {
             return Ok(None);
         };

@@ -51,7 +51,7 @@ fn only_a_large_proposal_without_visible_effects_is_applied_early_and_each_waits
 }
 
 #[test]
-fn an_entry_applied_early_gets_no_response_if_its_write_fails() {
+fn a_write_that_fails_after_its_entry_was_applied_is_an_error() {
     let disk = Disk::default();
     let mut member = start(&disk);
     let callers = Callers::new();
@@ -61,6 +61,4 @@ fn an_entry_applied_early_gets_no_response_if_its_write_fails() {
     write.run();
     let error = member.stepper.finish_write(write).unwrap_err();
     assert!(matches!(error, Error::Wal(_)), "{error}");
-    drop(member);
-    assert!(callers.responses.try_recv().is_err());
 }

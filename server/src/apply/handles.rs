@@ -65,7 +65,7 @@ pub(crate) struct Handles {
     pub(crate) metrics: Arc<Metrics>,
     /// For leases, maintenance and metrics. No applied state depends on it.
     pub(crate) clock: Clock,
-    /// It is dropped last: an embedded member counts its clones to learn that nothing reads the database any more.
+    /// Must be the last field: an embedded member unlocks its directory only after every clone is dropped.
     pub(crate) fail_stop: FailStop,
 }
 

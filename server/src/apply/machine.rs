@@ -42,7 +42,7 @@ pub struct Applier {
     /// Callers that wait for the physical compaction to finish.
     compacting: Vec<Ticket>,
     failed: Cell<bool>,
-    /// The last field, for the sake of [`Handles::fail_stop`].
+    /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
 }
 

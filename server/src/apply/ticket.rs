@@ -25,6 +25,7 @@ pub enum Ticket {
     Errand(InternalProposal),
 }
 
+/// The variant `Ticket::Errand` under a plain name. The released name cannot change.
 pub(crate) use Ticket::Errand as InternalTicket;
 
 impl Ticket {

@@ -167,7 +167,7 @@ impl Server {
 }
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn log_settings(flags: &Flags, config: &Config) { run::log_settings(flags, &config.current(StartOptions::from_flags(flags))) }
+pub fn log_settings(flags: &Flags, config: &Config) { run::log_settings(flags, &config.current(StartOptions::default())) }
 
 #[deprecated(note = "only the program `graven` needs this")]
 pub fn allow_repair(config: &Config) { run::allow_repair(&config.current(StartOptions::default())) }

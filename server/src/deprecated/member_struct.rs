@@ -100,6 +100,17 @@ impl Peering {
     }
 }
 
+impl Hub {
+    /// Handles everything that was posted to a loop, also for the calls of this hub's member. Call it on that loop's thread.
+    pub fn drain_posts(&self, id: front::loops::LoopId) {
+        let member = self.released_member.get().and_then(std::sync::Weak::upgrade);
+        match member.and_then(|member| member.downcast::<crate::Member>().ok()) {
+            Some(member) => member.drain_posts(id),
+            None => self.deliver_posts(id),
+        }
+    }
+}
+
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
     pub fn connect_metrics(&self, gates: &[FeatureGate]) {
@@ -125,13 +136,21 @@ impl Member {
 
     /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
     pub fn disk_stalled(&self) {
-        self.running().disk_stalled();
+        match self.peering.running.get() {
+            Some(member) => member.disk_stalled(),
+            None => self.build().disk_stalled(),
+        }
     }
 
     /// The product's member. Fields that change after the first call do not reach it, so a function that keeps no state
     /// in the member calls `build` instead.
     fn running(&self) -> &Arc<crate::Member> {
-        self.peering.running.get_or_init(|| Arc::new(self.build()))
+        self.peering.running.get_or_init(|| {
+            let member = Arc::new(self.build());
+            let weak = Arc::downgrade(&member);
+            let _ = self.hub.released_member.set(weak);
+            member
+        })
     }
 
     fn build(&self) -> crate::Member {

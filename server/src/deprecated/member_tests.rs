@@ -11,7 +11,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{PutRequest, RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest};
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
-use front::loops::{Listener, Loops, PreparedLoops, Protocols, Security};
+use front::loops::{Listener, LoopId, Loops, PreparedLoops, Protocols, Security};
 use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
 use tonic::codegen::tokio_stream::{self, StreamExt as _};
 
@@ -135,6 +135,7 @@ async fn a_member_of_struct_literals_serves_puts_ranges_and_watches() {
     let loops = Loops::prepare(1);
     let (mut member, driver) = assemble(dir.path(), &loops);
     member.connect_metrics(&[]);
+    member.disk_stalled();
     member.limits.max_request_bytes = 1000;
     member.limits.request_timeout = test_support::TIMEOUT;
     let member = Arc::new(member);
@@ -169,11 +170,16 @@ async fn a_member_of_struct_literals_serves_puts_ranges_and_watches() {
     assert_eq!(found.kvs[0].value, "v");
     assert_eq!(watch.message().await.unwrap().unwrap().events[0].kv.as_ref(), found.kvs.first());
     assert!(member.metrics.render().contains("\netcd_debugging_mvcc_keys_total 1\n"));
+    let (resumed, has_resumed) = std::sync::mpsc::channel();
+    let running = member.hub.released_member.get().unwrap().upgrade().unwrap().downcast::<crate::Member>().unwrap();
     member.check_version().unwrap();
     assert!(!member.check_initial_hashes(test_support::TIMEOUT).unwrap(), "there is no peer to compare with");
 
     member.transfer_leadership_before_stop();
     loops.stop(Duration::ZERO);
+    running.continuations.post(LoopId(0), move |_| resumed.send(()).unwrap());
+    member.hub.drain_posts(LoopId(0));
+    assert!(has_resumed.try_recv().is_ok(), "the hub resumes the member's calls");
     drop(tasks);
     driver.stop().unwrap();
 }

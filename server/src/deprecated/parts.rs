@@ -71,7 +71,7 @@ impl Applier {
             notifier: parts.notices,
             hashes: parts.hashes,
             compactions: parts.compactions,
-            // The maintainer already has its own of these two, and nothing else in the applier uses them.
+            // The applier does not use these two fields. The maintainer already has the real values.
             defragments: Arc::new(DefragmentRequests::new(parts.completions.clone())),
             memory: Arc::default(),
             sizes: parts.sizes,

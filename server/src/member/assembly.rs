@@ -32,7 +32,7 @@ pub(crate) struct Options {
 }
 
 /// A member whose raft runs. Its tasks and event loops have not started.
-pub(crate) struct Assembled<R> {
+pub(crate) struct AssembledMember<R> {
     pub(crate) member: Arc<Member>,
     /// The result of `start_raft`.
     pub(crate) raft: R,
@@ -47,14 +47,14 @@ pub(crate) fn assemble<R>(
     dependencies: Dependencies,
     environment: Box<dyn Environment>,
     start_raft: impl FnOnce(Applier, &Handles) -> Result<(R, RaftHandles)>,
-) -> Result<Assembled<R>> {
+) -> Result<AssembledMember<R>> {
     let Options { loops, election, membership, limits, watch, maintenance, learner_limits_file } = options;
     let assembly = Assembly::new(store.reader(), dependencies, loops, election, membership, watch);
     let (applier, database_writes) =
         assembly.applier(store, maintenance, Arc::new(|_| {}), learner_limits_file)?;
     let (raft, raft_handles) = start_raft(applier, &assembly.handles)?;
     let (member, loops) = assembly.finish(raft_handles, limits, environment);
-    Ok(Assembled { member: Arc::new(member), raft, loops, database_writes })
+    Ok(AssembledMember { member: Arc::new(member), raft, loops, database_writes })
 }
 
 /// The parts of a member that exist before raft runs.

@@ -35,7 +35,7 @@ impl Continuations {
 impl Member {
     /// Handles everything that other threads have posted to a loop. Call it on that loop's thread.
     pub(crate) fn drain_posts(self: &Arc<Self>, id: LoopId) {
-        self.hub.drain_posts(id);
+        self.hub.deliver_posts(id);
         self.continuations.queue.drain(id, |rest| rest(self));
     }
 

@@ -57,7 +57,7 @@ impl Client {
 
     /// Runs the loop, and returns the watch id, revision and key of each event sent.
     fn events(&mut self) -> Vec<(i64, i64, String)> {
-        self.hub.drain_posts(LoopId(0));
+        self.hub.deliver_posts(LoopId(0));
         while self.end.run(Instant::now(), |out| self.stream.advance(out)) {}
         let mut events = Vec::new();
         for frame in self.end.take_sent() {

@@ -26,7 +26,7 @@ mod snapshot_slots;
 mod task_queue;
 
 pub use crate::deprecated::member::*;
-pub(crate) use assembly::{Assembled, Assembly, Options, assemble};
+pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
 pub(crate) use availability::NOT_PROPOSED;
 pub(crate) use continuation::Continuations;
 pub(crate) use environment::ServerEnvironment;

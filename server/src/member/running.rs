@@ -45,7 +45,7 @@ pub(crate) struct Member {
     pub(crate) health: HealthHistory,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
-    /// The last field, for the sake of [`Handles::fail_stop`].
+    /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
 }
 

@@ -133,7 +133,7 @@ pub(super) fn assemble(
         let raft = RaftHandles::of(&driver, log_watch.clone());
         Ok((Raft { driver, transport, peers_file }, raft))
     };
-    let member::Assembled { member, raft, loops, database_writes } =
+    let member::AssembledMember { member, raft, loops, database_writes } =
         member::assemble(store, member_options(config, scrub), dependencies, environment, start_raft)?;
 
     links.removal.attach(&member);

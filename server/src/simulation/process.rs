@@ -139,7 +139,7 @@ impl Process {
             Ok((stepper, raft))
         };
         let options = member_options(host, settings);
-        let member::Assembled { member, raft: stepper, loops, .. } =
+        let member::AssembledMember { member, raft: stepper, loops, .. } =
             member::assemble(store, options, dependencies(host, &port)?, environment, start_raft)?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
         let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };

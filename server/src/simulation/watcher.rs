@@ -83,7 +83,7 @@ impl Watcher {
 
     /// Runs the event loop's part, and checks what the client reads. Fails if the stream has ended.
     pub(super) fn run(&mut self, model: &Model) -> Result<(), String> {
-        self.hub.drain_posts(LoopId(0));
+        self.hub.deliver_posts(LoopId(0));
         let (stream, end) = self.stream.as_mut().expect("opened at the start");
         if !self.is_stalled {
             end.drain();

@@ -1,8 +1,9 @@
 //! The hub routes events from the apply stage to each event loop that has watchers, and there to the affected streams.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
@@ -51,6 +52,8 @@ pub struct Hub {
     loop_queue: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
+    /// Only the released `Hub::drain_posts` uses it.
+    pub(crate) released_member: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
 
 /// A message from the apply stage to an event loop. All kinds share one queue, so they arrive in order.
@@ -129,6 +132,7 @@ impl Hub {
             loop_queue: PostQueue::new(&inbox),
             loops,
             numbers: AtomicU64::new(0),
+            released_member: OnceLock::new(),
         }
     }
 
@@ -176,8 +180,8 @@ impl Hub {
         self.loops.iter().any(|slot| slot.watchers.load(Ordering::Relaxed) > 0)
     }
 
-    /// Handles everything that was posted to a loop. Call it on that loop's thread.
-    pub fn drain_posts(&self, id: LoopId) {
+    /// Delivers what the apply stage has posted to a loop. Call it on that loop's thread.
+    pub(crate) fn deliver_posts(&self, id: LoopId) {
         self.loop_queue.drain(id, |post| match post {
             Post::Events(batch) => self.on_batch(id, &batch),
             Post::SnapshotInstalled { revision } => self.on_installed(id, revision),

@@ -6,7 +6,7 @@
 //!  apply stage                      loop thread                                    client
 //!  -------------                    -----------                                    ------
 //!  batch applied, published
-//!  Hub::publish(batch) ---post---> Hub::drain_posts: the index finds the watchers
+//!  Hub::publish(batch) ---post---> Hub::deliver_posts: the index finds the watchers
 //!                                   synced watcher -> delivery, stream woken
 //!                                  WatchStream::wake: can the stream send?
 //!                                     yes: response, cursor advances ------------> events

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Member, Plan, eventually};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{TIMEOUT, server_binary};
 
 use super::retry::until;
@@ -135,6 +135,13 @@ async fn a_follower_with_a_separate_wal_dir_repairs_each_kind_of_file() -> Resul
     cluster[1].set_flag(&flag);
     cluster.start().await?;
     repair_each_corruption(cluster, 1).await
+}
+
+#[tokio::test]
+async fn a_learner_repairs_each_kind_of_file() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(FLAGS).start().await?;
+    let learner = cluster.join(server_binary(), Role::Learner).await?;
+    repair_each_corruption(cluster, learner).await
 }
 
 /// Corrupts the database, and extends it with a hole that makes it larger than the free space of its disk.

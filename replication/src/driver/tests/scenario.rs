@@ -127,6 +127,10 @@ impl Scenario {
 
     /// No thread can run, so any work that is left has lost its wake-up.
     fn check_idle(&self, cluster: &Cluster) -> Result<(), String> {
+        if self.has_device_error(cluster, self.faulty_member) {
+            let late = cluster.caller(self.faulty_member).propose(FIRST_ID - 1, 40, Route::Worker);
+            check!(late == Err(RejectReason::Stopped), "a failed member accepts a proposal");
+        }
         let events = cluster.history.events();
         if self.has_device_error(cluster, self.faulty_member) {
             check!(events.members[self.faulty_member].fail_stops == 1, "the failure is not reported");

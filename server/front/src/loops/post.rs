@@ -62,6 +62,9 @@ impl<P> PostQueue<P> {
         let Some(queue) = self.queues.get(id.index()) else { return };
         let mut items = {
             let Buffers { queued, spare } = &mut *queue.lock();
+            if queued.is_empty() {
+                return;
+            }
             std::mem::replace(queued, std::mem::take(spare))
         };
         items.drain(..).for_each(handle);

@@ -94,7 +94,7 @@ fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
         run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
     ));
     if recorded.ended {
-        note("this run ended before the power cut; its recorded writes must still exist");
+        note("this run finished; if the power was cut afterwards, its recorded writes must still exist");
     }
     if !exists {
         print_line("the run's directory is missing, although it was synced before the first write");

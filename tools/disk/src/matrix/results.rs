@@ -234,7 +234,7 @@ mod tests {
         // The matrix contradicts the probe.
         let picked = ProbePick::of(&probe(Method::DirectDsync), &table(160.0, 90.0, 100.0, 150.0));
         assert!(!picked.agrees && picked.text.contains("dsync is 77.8 % faster"), "{picked:?}");
-        assert!(picked.text.contains("--wal-sync-method dsync,"), "{picked:?}");
+        assert!(picked.text.contains("--wal-sync-method dsync;"), "{picked:?}");
         assert_eq!(
             picked.method(),
             Some(Method::Dsync),

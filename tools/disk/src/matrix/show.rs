@@ -232,7 +232,7 @@ mod tests {
             text.lines().filter_map(|line| line.strip_prefix("+ ")?.split(' ').next()).collect();
         assert_eq!(logs[..4], ["fdatasync", "dsync", "direct-dsync", "ring"], "{text}");
         let text = table(&matrix([20, 20, 20, 20, 7, 7]));
-        assert!(flat(&text).contains("in 95 to 98 % of") && !text.contains('~'), "{text}");
+        assert!(flat(&text).contains("level of 95 to 98 %.") && !text.contains('~'), "{text}");
         // Five rounds on a slow disk are too few for a 95 % interval.
         let slow = matrix([5, 5, 5, 5, 1, 1]);
         let text = table(&slow);

@@ -35,8 +35,11 @@ fn findings(time: &OverTime) -> Vec<String> {
 /// Describes how other activity on the machine affected the measurement.
 fn conditions(time: &OverTime) -> Vec<String> {
     let reasons = [
-        (Interference::CpuMissing, "this program waited for a CPU, so those seconds are left out"),
-        (Interference::OthersWrote, "other processes wrote to the device, so those seconds are left out"),
+        (Interference::CpuMissing, "this program waited for a CPU, so the findings ignore those seconds"),
+        (
+            Interference::OthersWrote,
+            "other processes wrote to the device, so the findings ignore those seconds",
+        ),
     ];
     let shares = reasons.into_iter().map(|(doubt, text)| (time.unreliable(doubt), text));
     shares
