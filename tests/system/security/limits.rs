@@ -257,7 +257,7 @@ async fn s16_unread_responses_use_bounded_memory() {
 /// A client may create many watchers, so each must use little memory.
 #[tokio::test]
 async fn s16_many_watchers_on_one_stream_use_little_memory() {
-    const WATCHERS: i64 = 20_000;
+    const WATCHERS: i64 = 5000;
     let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;

@@ -21,10 +21,7 @@ async fn start_snapshot(address: std::net::SocketAddr) -> Result<Messages, Rejec
 #[tokio::test]
 async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
     let dir = memory_dir();
-    let mut command = graven(dir.path());
-    // What the snapshots retain is known after a checkpoint.
-    command.arg("--snapshot-count=1");
-    let mut member = Member::start(command);
+    let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let other = Client::connect(address).await;
     for number in 0..6 {
@@ -45,6 +42,9 @@ async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
     .await
     .unwrap();
     drop(held);
-    member.line("database snapshot was not sent");
+    // A blocking wait would keep this runtime from closing the connections.
+    until("the member notices", async || Ok(member.log().contains("database snapshot was not sent")))
+        .await
+        .unwrap();
     until("a slot is free", async || Ok(start_snapshot(address).await.is_ok())).await.unwrap();
 }

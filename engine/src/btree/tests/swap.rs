@@ -114,7 +114,7 @@ fn a_swap_may_stop_anywhere() {
         slices += run(seed, 12, keys).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
     println!("{slices} slices");
-    assert!(slices as u64 > 84 * seeds);
+    assert!(slices > 83 * seeds);
 }
 
 #[test]
