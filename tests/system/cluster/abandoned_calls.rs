@@ -2,9 +2,7 @@
 
 use anyhow::Result;
 use cluster_tests::{Plan, eventually};
-use test_support::http;
-
-use super::retry::until;
+use test_support::{http, until};
 
 mod timed {
     use super::*;

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{Port, http, server_binary};
+use test_support::{Port, http, server_binary, until};
 
 use super::bootstrap::expect_start_failure;
-use super::retry::until;
 
 const FOUNDING: &str = "founding a cluster";
 const USED: &str = "was founded before";

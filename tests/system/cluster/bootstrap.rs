@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{Port, binary, http, server_binary};
+use test_support::{Port, binary, http, server_binary, until};
 use tls::testing::TestCa;
-
-use super::retry::until;
 
 const READY: &str = "ready to serve client requests";
 const WIPED: &str = "has already been bootstrapped";

@@ -5,9 +5,9 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequest};
 use cluster_tests::{Cluster, Plan};
-use test_support::binary;
+use test_support::{binary, until};
 
-use super::retry::{expect_error, final_outcome, until};
+use super::retry::{expect_error, final_outcome};
 
 const DIVERGED: usize = 2;
 

@@ -4,10 +4,8 @@ use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use cluster_tests::{Plan, eventually};
-use test_support::TIMEOUT;
+use test_support::{TIMEOUT, until};
 use tonic::codegen::tokio_stream;
-
-use super::retry::until;
 
 #[tokio::test]
 async fn transfers_leadership_on_request_and_on_sigterm() -> Result<()> {

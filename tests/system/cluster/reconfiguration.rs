@@ -3,9 +3,9 @@
 use anyhow::Result;
 use api::etcdserverpb::*;
 use cluster_tests::{Plan, Role, eventually};
-use test_support::server_binary;
+use test_support::{server_binary, until};
 
-use super::retry::{expect_error, final_outcome, until};
+use super::retry::{expect_error, final_outcome};
 use super::snapshots::etcd;
 
 #[tokio::test]

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{TIMEOUT, server_binary};
+use test_support::{TIMEOUT, server_binary, until};
 
-use super::retry::until;
 use super::snapshots::etcd;
 
 const FLAGS: &[&str] = &["--scrub-interval=1s", "--wal-segment-bytes=1048576", "--max-request-bytes=65536"];

@@ -29,11 +29,3 @@ pub(crate) async fn expect_error<T: Debug>(
     );
     Ok(())
 }
-
-pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    eventually(what, async || {
-        ensure!(condition().await?, "not yet");
-        Ok(())
-    })
-    .await
-}

@@ -5,9 +5,10 @@ use std::fs;
 use anyhow::Result;
 use api::etcdserverpb::{AuthStatusRequest, AuthUserAddRequest, AuthUserListRequest};
 use cluster_tests::{Client, Cluster, Member, Plan, eventually};
+use test_support::until;
 
 use super::bootstrap::expect_start_failure;
-use super::retry::{expect_error, final_outcome, until};
+use super::retry::{expect_error, final_outcome};
 
 const READY: &str = "ready to serve client requests";
 const ROOT: &str = r#"{"name": "root", "passwordFile": "root"}"#;

@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use test_support::server_binary;
+use test_support::{server_binary, until};
 use tonic::Status;
 
-use super::retry::{expect_error, final_outcome, until};
+use super::retry::{expect_error, final_outcome};
 use super::snapshots::etcd;
 
 async fn downgrade(cluster: &Cluster, action: DowngradeAction, version: &str) -> Result<String, Status> {

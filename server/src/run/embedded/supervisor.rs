@@ -7,7 +7,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tracing::warn;
 
 use super::EmbeddedError;
 use super::setup::Setup;
