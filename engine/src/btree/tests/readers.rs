@@ -10,8 +10,16 @@ use super::{Model, assert_intact, change, dump, env_size, memory_file, open, pla
 use crate::btree::ReadTxn;
 use crate::file::File;
 
+/// A run with `ReuseUnderReader` has no checkpoints. One that reads reused pages makes the writer free pages of its own
+/// tree, and copying a page onto itself aborts the process.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Checkpoints {
+    Concurrent,
+    Off,
+}
+
 /// Runs a writer, checkpoints and readers concurrently. Returns the first error.
-pub(crate) fn run(seed: u64, steps: u64) -> Result<(), String> {
+pub(crate) fn run(seed: u64, steps: u64, mode: Checkpoints) -> Result<(), String> {
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
     let (views, inbox) = channel::<(ReadTxn, Model)>();
@@ -61,7 +69,9 @@ pub(crate) fn run(seed: u64, steps: u64) -> Result<(), String> {
                         return Err("every reader has stopped".to_owned());
                     }
                 }
-                if let Some(checkpoint) = tree.begin_checkpoint() {
+                if mode == Checkpoints::Concurrent
+                    && let Some(checkpoint) = tree.begin_checkpoint()
+                {
                     work.send(checkpoint).map_err(|e| e.to_string())?;
                 }
                 if let Ok(done) = done.try_recv() {
@@ -93,12 +103,14 @@ pub(crate) fn run(seed: u64, steps: u64) -> Result<(), String> {
 #[test]
 fn views_do_not_change_during_writes() {
     for seed in 0..env_size("GRAVEN_TREE_READER_SEEDS", 3) {
-        run(seed, env_size("GRAVEN_TREE_READER_STEPS", 250)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        run(seed, env_size("GRAVEN_TREE_READER_STEPS", 250), Checkpoints::Concurrent)
+            .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
 }
 
 #[test]
 fn reuse_under_a_reader_is_found() {
+    run(1, 250, Checkpoints::Off).unwrap();
     plant(EngineFault::ReuseUnderReader);
-    run(1, 250).expect_err("a page reused under a view must be found");
+    run(1, 250, Checkpoints::Off).expect_err("a page reused under a view must be found");
 }
