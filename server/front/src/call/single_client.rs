@@ -2,7 +2,7 @@
 //!
 //! A write normally wakes two threads: the driver for the proposal and the loop for the response. If a loop's only
 //! connection sends one write at a time, the loop can wait for the disk itself without delaying another client. This
-//! gives such a client about one sixth more puts per second. The steps:
+//! gives such a client about a tenth more puts per second, and saves two context switches a put. The steps:
 //!
 //! 1. [`SingleClientDetector`] finds that the connection has been the only one for a while, and sets `Call::alone`.
 //! 2. The service queues the proposal without waking the driver (`replication::Proposer::propose_without_wake`).
