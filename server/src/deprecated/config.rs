@@ -191,7 +191,7 @@ mod tests {
         let lines = [
             "", "--allow-outdated-etcd", "--adopt-etcd-data", "--reported-version 3.6.0", "--console", "--auto-join",
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
-            "--count-requests=false", "--cors http://a --snapshot-count 7 --election-timeout 900",
+            "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
         ];
         for line in lines {
             let flags = flags(line);
