@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use test_support::{Process, memory_dir, server_binary};
+use test_support::{Process, is_graven, memory_dir, server_binary};
 
 struct Case {
     arguments: &'static [&'static str],
@@ -111,6 +111,27 @@ const CASES: &[Case] = &[
     env(&[("ETCD_SNAPSHOT_COUNT", "many")], &[], 1, "ETCD_SNAPSHOT_COUNT"),
 ];
 
+/// Flags that etcd does not have.
+const GRAVEN_CASES: &[Case] = &[
+    flags(&["--founding-record=file"], 1, "need --auto-join"),
+    flags(&["--auto-join", "--force-new-cluster"], 1, "cannot be used with --force-new-cluster"),
+    flags(&["--auto-join", "--wal-dir=wal"], 1, "cannot be used with --wal-dir"),
+    flags(&["--auto-join", "--initial-cluster=other=http://127.0.0.1:0"], 1, "--initial-cluster must list"),
+    flags(&["--auto-join", "--statefulset=../x"], 1, "is not the name of a Kubernetes object"),
+    flags(&["--auto-join", "--founding-record=configmap:"], 1, "is not the name of a Kubernetes object"),
+    // The member binds its listeners before it reads the file.
+    flags(
+        &[
+            "--users-file=/dev/null",
+            "--listen-client-urls=http://127.0.0.1:0",
+            "--advertise-client-urls=http://127.0.0.1:0",
+            "--listen-peer-urls=http://127.0.0.1:0",
+        ],
+        1,
+        "--users-file /dev/null: EOF while parsing",
+    ),
+];
+
 /// For a malformed URL or environment variable, etcd exits with 2 or 1 depending on where its code parses the value.
 /// Graven may use either code, but must name the flag.
 const EITHER_EXIT: &[&str] = &["--listen-client-urls", "--listen-peer-urls"];
@@ -124,7 +145,8 @@ fn has_expected_exit_code(case: &Case, code: Option<i32>) -> bool {
 #[test]
 fn names_an_invalid_flag_and_creates_nothing() {
     let mut wrong = Vec::new();
-    for case in CASES {
+    let cases: Vec<_> = CASES.iter().chain(if is_graven() { GRAVEN_CASES } else { &[] }).collect();
+    for case in &cases {
         let dir = memory_dir();
         let data = dir.path().join("data");
         let mut command = Command::new(server_binary());
@@ -145,5 +167,5 @@ fn names_an_invalid_flag_and_creates_nothing() {
             ));
         }
     }
-    assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), CASES.len(), wrong.join("\n"));
+    assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
 }

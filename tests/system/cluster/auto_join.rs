@@ -1,4 +1,5 @@
-//! `--auto-join` outside Kubernetes. `tests/chart` covers StatefulSets and ConfigMaps.
+//! `--auto-join` outside Kubernetes. `tests/chart` covers StatefulSets and ConfigMaps, and the unit tests of
+//! `server/src/run/auto_join/waiting.rs` the founder's files after a crash.
 
 use std::fs;
 use std::net::TcpListener;
@@ -8,10 +9,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{Port, http, server_binary, until};
 
-use super::bootstrap::expect_start_failure;
-
 const FOUNDING: &str = "founding a cluster";
-const USED: &str = "was founded before";
 
 fn record(cluster: &Cluster) -> PathBuf {
     cluster.dir().join("founding-record")
@@ -55,7 +53,7 @@ async fn expect_waiting(member: &mut Member, reason: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn founds_once_and_only_when_all_members_are_empty() -> Result<()> {
+async fn founding_waits_for_all_members_and_survives_a_kill_after_each_step() -> Result<()> {
     let (mut cluster, probes) = (prepare(Plan::of(3).peer_tls())?, Port::reserve()?);
     cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
     expect_waiting(&mut cluster[1], "only m0 may found one").await?;
@@ -70,59 +68,6 @@ async fn founds_once_and_only_when_all_members_are_empty() -> Result<()> {
     assert_eq!(fs::read_to_string(record(&cluster))?, "");
 
     cluster[2].resume()?;
-    let id = form(&mut cluster).await?;
-    assert_eq!(fs::read_to_string(record(&cluster))?.trim(), id);
-    assert_eq!(http::get(probes.address(), "/metrics")?.status, 200);
-    cluster.put("key", "value").await?;
-
-    // The founder loses its data while the others are down, and the record is emptied by mistake.
-    cluster.iter_mut().try_for_each(Member::kill)?;
-    cluster[0].wipe()?;
-    fs::write(record(&cluster), "")?;
-    expect_waiting(&mut cluster[0], "m1 has not confirmed that it is empty").await?;
-    assert_eq!(form(&mut cluster).await?, id);
-    cluster.converged().await?;
-    assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("value"));
-    until("the record is filled again", async || Ok(fs::read_to_string(record(&cluster))?.trim() == id))
-        .await?;
-
-    cluster.iter_mut().try_for_each(Member::wipe)?;
-    for (n, reason) in [(2, "only m0"), (1, "only m0"), (0, USED)] {
-        expect_waiting(&mut cluster[n], reason).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_founder_continues_after_a_crash_but_not_after_losing_its_data() -> Result<()> {
-    let mut cluster = prepare(Plan::of(1))?;
-    let (record, directory) = (record(&cluster), cluster[0].data_dir().join("member"));
-    fs::remove_file(&record)?;
-    expect_waiting(&mut cluster[0], "cannot read the founding record").await?;
-    let crash_with = |member: &mut Member, claimed: &str| -> Result<()> {
-        member.wipe()?;
-        fs::create_dir_all(&directory)?;
-        fs::write(directory.join("founding"), "abc\n")?;
-        Ok(fs::write(&record, claimed)?)
-    };
-    // The record before and after the claim.
-    for claimed in ["", "abc\n"] {
-        crash_with(&mut cluster[0], claimed)?;
-        assert_eq!(form(&mut cluster).await?, "abc");
-        assert_eq!(fs::read_to_string(&record)?, "abc\n");
-        cluster[0].kill()?;
-        fs::remove_dir_all(directory.join("wal"))?;
-        fs::remove_file(directory.join("db"))?;
-        expect_waiting(&mut cluster[0], USED).await?;
-    }
-    crash_with(&mut cluster[0], "def\n")?;
-    expect_waiting(&mut cluster[0], USED).await
-}
-
-#[tokio::test]
-async fn members_that_are_killed_after_each_step_form_one_cluster() -> Result<()> {
-    let mut cluster = prepare(Plan::of(3))?;
-    cluster.iter_mut().try_for_each(Member::start)?;
     for (n, step) in [
         (0, FOUNDING),
         (1, "joined the cluster"),
@@ -136,6 +81,8 @@ async fn members_that_are_killed_after_each_step_form_one_cluster() -> Result<()
     }
     let id = form(&mut cluster).await?;
     assert_eq!(fs::read_to_string(record(&cluster))?.trim(), id);
+    assert!(!cluster[0].data_dir().join("member/founding").exists());
+    assert_eq!(http::get(probes.address(), "/metrics")?.status, 200);
     cluster.put("key", "value").await?;
     cluster.converged().await.map(drop)
 }
@@ -143,7 +90,7 @@ async fn members_that_are_killed_after_each_step_form_one_cluster() -> Result<()
 #[tokio::test]
 async fn a_minority_without_data_rejoins_under_new_ids_and_a_majority_waits() -> Result<()> {
     let mut cluster = prepare(Plan::of(3))?;
-    let id = form(&mut cluster).await?;
+    let (id, record) = (form(&mut cluster).await?, record(&cluster));
     cluster.put("key", "value").await?;
     let lost = cluster[1].id().await?;
     cluster[1].wipe()?;
@@ -151,15 +98,32 @@ async fn a_minority_without_data_rejoins_under_new_ids_and_a_majority_waits() ->
     assert_ne!(cluster[1].id().await?, lost);
     assert!(cluster[1].log().matches("joined the cluster as a learner").count() >= 2);
     cluster.converged().await?;
-    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
 
+    // The founder loses its data while the others are down, and the record is emptied by mistake.
+    cluster.iter_mut().try_for_each(Member::kill)?;
     cluster[0].wipe()?;
-    cluster[1].wipe()?;
-    fs::write(record(&cluster), "")?;
+    fs::write(&record, "")?;
+    expect_waiting(&mut cluster[0], "m1 has not confirmed that it is empty").await?;
+    assert_eq!(form(&mut cluster).await?, id);
+    cluster.converged().await?;
+    for member in cluster.iter() {
+        assert_eq!(member.client().get_local("key").await?.as_deref(), Some("value"));
+    }
+    until("the record is filled again", async || Ok(fs::read_to_string(&record)?.trim() == id)).await?;
+
+    cluster[..2].iter_mut().try_for_each(Member::wipe)?;
+    fs::write(&record, "")?;
     expect_waiting(&mut cluster[1], "no leader").await?;
     expect_waiting(&mut cluster[0], "no leader").await?;
     assert_eq!(cluster[2].client().status().await?.leader, 0);
     assert!(!cluster[0].data_dir().exists() && !cluster[1].data_dir().exists());
+
+    // Without any data, only the record prevents a second cluster.
+    cluster.iter_mut().try_for_each(Member::wipe)?;
+    fs::write(&record, id)?;
+    for (n, reason) in [(2, "only m0"), (1, "only m0"), (0, "was founded before")] {
+        expect_waiting(&mut cluster[n], reason).await?;
+    }
     Ok(())
 }
 
@@ -201,9 +165,13 @@ async fn a_removed_member_keeps_its_data_until_the_same_cluster_admits_it() -> R
 }
 
 #[tokio::test]
-async fn a_request_to_join_neither_adds_an_address_nor_displaces_a_member() -> Result<()> {
-    let mut cluster = prepare(Plan::of(3))?;
-    form(&mut cluster).await?;
+async fn only_a_waiting_process_at_a_listed_or_added_address_joins() -> Result<()> {
+    let mut cluster = prepare(Plan::of(2))?;
+    let id = form(&mut cluster).await?;
+    cluster.add(server_binary(), Role::Learner).await?;
+    assert_eq!(form(&mut cluster).await?, id);
+
+    // A request neither adds an address, nor displaces a member that runs or is down.
     cluster[2].kill()?;
     cluster.put("key", "value").await?;
     let before = eventually("a list", async || Ok(cluster[0].client().members().await?)).await?;
@@ -228,35 +196,5 @@ async fn a_request_to_join_neither_adds_an_address_nor_displaces_a_member() -> R
     unlisted.set_nonblocking(true)?;
     assert!(unlisted.accept().is_err(), "the member dialed an address from a request");
     assert_eq!(eventually("a list", async || Ok(cluster[0].client().members().await?)).await?, before);
-    Ok(())
-}
-
-#[tokio::test]
-async fn an_unlisted_member_joins_after_member_add() -> Result<()> {
-    let mut cluster = prepare(Plan::of(1))?;
-    let id = form(&mut cluster).await?;
-    cluster.add(server_binary(), Role::Learner).await?;
-    assert_eq!(form(&mut cluster).await?, id);
-    Ok(())
-}
-
-#[tokio::test]
-async fn rejects_conflicting_flags_and_creates_nothing() -> Result<()> {
-    let mut cluster = Plan::of(1).prepare()?;
-    let wal_dir = format!("--wal-dir={}", cluster.dir().join("wal").display());
-    let member = &mut cluster[0];
-    for (flags, error) in [
-        (&["--founding-record=file"][..], "need --auto-join"),
-        (&["--auto-join", "--force-new-cluster"], "cannot be used with --force-new-cluster"),
-        (&["--auto-join", &wal_dir], "cannot be used with --wal-dir"),
-        (&["--auto-join", "--name=other"], "--initial-cluster must list"),
-        (&["--auto-join", "--statefulset=../x"], "is not the name of a Kubernetes object"),
-        (&["--auto-join", "--founding-record=configmap:"], "is not the name of a Kubernetes object"),
-    ] {
-        expect_start_failure(member, flags, error).await?;
-        assert!(!member.data_dir().exists());
-        flags.iter().for_each(|flag| member.unset_flag(flag));
-        member.set_flag("--name=m0");
-    }
     Ok(())
 }

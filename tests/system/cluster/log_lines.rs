@@ -7,7 +7,6 @@ use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::{Map, Value};
 use test_support::{http, is_graven, server_binary, until};
-use tls::testing::TestCa;
 
 const EXPECTED: &str = include_str!("log_lines.txt");
 
@@ -221,26 +220,4 @@ async fn slow_requests_name_their_client_and_the_size_of_their_response() -> Res
         .await?;
     }
     Ok(())
-}
-
-#[tokio::test]
-async fn a_member_learns_that_its_peers_reject_its_certificate() -> Result<()> {
-    let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
-    std::fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
-    ca.identity("peer").write(cluster.dir(), "peer");
-    cluster.start().await?;
-    cluster.iter_mut().try_for_each(Member::kill)?;
-    ca.identity("other").write(cluster.dir(), "other");
-    for (flag, file) in [("cert", "other.crt"), ("key", "other.key")] {
-        let flag = format!("--peer-{flag}-file={}", cluster.dir().join(file).display());
-        cluster[2].set_flag(&flag);
-    }
-    // The member's first error is another one: its peers are down.
-    let before = cluster[2].log().len();
-    cluster[2].start()?;
-    until("a peer is down", async || Ok(cluster[2].log()[before..].contains("failed to reach remote peer")))
-        .await?;
-    cluster[0].set_flag("--peer-cert-allowed-cn=peer");
-    cluster[0].start()?;
-    cluster[2].logs("remote error: tls: bad certificate").await
 }

@@ -54,22 +54,4 @@ mod timed {
         })
         .await
     }
-
-    #[tokio::test]
-    #[ignore = "timed: run by .ci/run timed"]
-    async fn a_read_without_a_quorum_counts_as_slow_and_as_failed() -> Result<()> {
-        const SLOW: &str = "etcd_server_slow_read_indexes_total";
-        const FAILED: &str = "etcd_server_read_indexes_failed_total";
-        let mut cluster = Plan::of(2).real_timers().start().await?;
-        let (slow, failed) = (counter(&cluster[0], SLOW)?, counter(&cluster[0], FAILED)?);
-        cluster[1].kill()?;
-        until("both are counted", async || {
-            assert!(cluster[0].client().get("key").await.is_err());
-            Ok(counter(&cluster[0], SLOW)? > slow && counter(&cluster[0], FAILED)? > failed)
-        })
-        .await?;
-        let probe = http::get(cluster[0].endpoint(), "/readyz")?.body;
-        assert!(probe.contains("[-]linearizable_read failed: ") && !probe.contains("rpc error"), "{probe}");
-        Ok(())
-    }
 }

@@ -7,7 +7,7 @@ use std::fs;
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, Member, Plan, Role};
+use cluster_tests::{Member, Plan, Role};
 use test_support::{binary, server_binary};
 
 use super::restore::wait_for_checkpoint;
@@ -25,10 +25,13 @@ fn ensure_intact(member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// Installs this database, and returns whether `check` reports that it belongs to another member.
+/// Whether `check` reports that this database belongs to another member. The member keeps its own database.
 fn is_foreign_database(member: &Member, database: &[u8]) -> Result<bool> {
-    fs::write(member.data_dir().join(DATABASE), database)?;
+    let path = member.data_dir().join(DATABASE);
+    let own = fs::read(&path)?;
+    fs::write(&path, database)?;
     let output = check(member)?;
+    fs::write(&path, own)?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
     Ok(String::from_utf8(output.stdout)?.contains("it does not know member"))
 }
@@ -41,36 +44,28 @@ async fn database_of(member: &mut Member) -> Result<Vec<u8>> {
     Ok(fs::read(member.data_dir().join(DATABASE))?)
 }
 
-/// A voter, a stopped learner that has run once, and a database from before the learner was added.
-async fn joined() -> Result<(Cluster, Vec<u8>)> {
+#[tokio::test]
+async fn a_database_must_know_its_member_as_current_or_removed_unless_it_is_joining() -> Result<()> {
     let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
     let before = database_of(&mut cluster[0]).await?;
     cluster.start().await?;
     let new = cluster.join(server_binary(), Role::Learner).await?;
     cluster[new].terminate().await?;
-    Ok((cluster, before))
-}
+    ensure_intact(&cluster[new])?;
+    assert!(!is_foreign_database(&cluster[new], &before)?);
 
-#[tokio::test]
-async fn a_joining_member_need_not_be_in_its_database() -> Result<()> {
-    let (cluster, before) = joined().await?;
-    ensure_intact(&cluster[1])?;
-    assert!(!is_foreign_database(&cluster[1], &before)?);
-    fs::remove_file(cluster[1].data_dir().join(FIRST_PEERS))?;
-    assert!(is_foreign_database(&cluster[1], &before)?);
-    Ok(())
-}
+    // This file marks a member as joining, until its second start.
+    let (first_peers, moved) = (cluster[new].data_dir().join(FIRST_PEERS), cluster.dir().join("moved"));
+    fs::rename(&first_peers, &moved)?;
+    assert!(is_foreign_database(&cluster[new], &before)?);
+    fs::rename(&moved, &first_peers)?;
 
-#[tokio::test]
-async fn a_removed_member_still_belongs_to_its_database() -> Result<()> {
-    let (mut cluster, before) = joined().await?;
-    // From its second start on, a member no longer counts as joining.
     cluster.start().await?;
-    cluster.remove(1).await?;
-    cluster[1].exited().await?;
-    ensure_intact(&cluster[1])?;
+    cluster.remove(new).await?;
+    cluster[new].exited().await?;
+    ensure_intact(&cluster[new])?;
     let after = database_of(&mut cluster[0]).await?;
-    assert!(!is_foreign_database(&cluster[1], &after)?);
-    assert!(is_foreign_database(&cluster[1], &before)?);
+    assert!(!is_foreign_database(&cluster[new], &after)?);
+    assert!(is_foreign_database(&cluster[new], &before)?);
     Ok(())
 }

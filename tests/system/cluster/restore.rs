@@ -1,7 +1,7 @@
 //! Clusters that are restored from a snapshot.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
@@ -37,44 +37,40 @@ pub(crate) async fn wait_for_checkpoint(member: &Member, index: u64) -> Result<(
     .await
 }
 
-#[tokio::test]
-async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
-    let tool = &*binary("gravenutl");
-    let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
-    let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
-    let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
-    wait_for_checkpoint(&cluster[0], index).await?;
-    cluster[0].kill()?;
-    std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
-    let stderr = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
-    assert!(stderr.contains("last checkpoint"), "{stderr}");
-    assert!(cluster.converged().await? >= revision);
-    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
-    Ok(())
+/// Restores from `file`, which may be relative to the directory of the member's database.
+fn restore_beside(member: &Member, file: &Path, target: &Path) -> Result<Output> {
+    let mut command = Command::new(binary("gravenutl"));
+    command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
+    Ok(command.arg("--data-dir").arg(target).current_dir(member.data_dir().join("member")).output()?)
 }
 
 #[tokio::test]
-async fn rejects_the_database_of_a_running_member() -> Result<()> {
-    let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
-    wait_for_checkpoint(&cluster[0], 1).await?;
-    let (dir, target) = (cluster[0].data_dir().join("member"), cluster.dir().join("restored"));
-    let (database, link) = (dir.join("db"), cluster.dir().join("link"));
+async fn a_database_restores_its_last_checkpoint_once_its_member_is_down() -> Result<()> {
+    let tool = &*binary("gravenutl");
+    let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
+    let revision = cluster.put("key", "value").await?;
+    let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
+    wait_for_checkpoint(&cluster[0], index).await?;
+
+    let database = cluster[0].data_dir().join("member/db");
+    let [link, copy, target] = ["link", "copy", "restored"].map(|name| cluster.dir().join(name));
     std::os::unix::fs::symlink(&database, &link)?;
-    let restore_from = |file: &Path| {
-        let mut command = Command::new(binary("gravenutl"));
-        command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
-        command.arg("--data-dir").arg(&target).current_dir(&dir).output()
-    };
     for file in [database.as_path(), link.as_path(), Path::new("db")] {
-        let output = restore_from(file)?;
+        let output = restore_beside(&cluster[0], file, &target)?;
         let stderr = String::from_utf8(output.stderr)?;
         assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(stderr.contains("is in use by") && stderr.contains("stop the member first"), "{stderr}");
         assert!(!target.exists());
     }
     cluster[0].kill()?;
-    let output = restore_from(&database)?;
+    let output = restore_beside(&cluster[0], &database, &target)?;
     assert!(output.status.success(), "{output:?}");
+
+    std::fs::copy(&database, &copy)?;
+    let stderr = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
+    assert!(stderr.contains("last checkpoint"), "{stderr}");
+    assert!(cluster.converged().await? >= revision);
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
     Ok(())
 }
 

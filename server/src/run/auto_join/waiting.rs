@@ -260,3 +260,107 @@ fn random_id() -> u64 {
     let bytes = rand::generate(&SystemRandom::new()).expect("the system provides random bytes");
     u64::from_be_bytes(bytes.expose()).max(1)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::PathBuf;
+
+    use super::*;
+    use crate::config::{Flags, Parsed};
+    use crate::run::peer_links;
+
+    const USED: &str = "was founded before";
+
+    /// The only listed member, so it asks no peer.
+    struct Founder {
+        config: Config,
+        join: Arc<AutoJoin>,
+        client: Client,
+        record: PathBuf,
+        _dir: tempfile::TempDir,
+    }
+
+    impl Founder {
+        fn new() -> Result<Founder> {
+            let dir = tempfile::tempdir()?;
+            let record = dir.path().join("record");
+            let words = [
+                "--auto-join".to_owned(),
+                format!("--founding-record={}", record.display()),
+                format!("--data-dir={}", dir.path().join("data").display()),
+            ];
+            let urls = ["listen-client", "advertise-client", "listen-peer", "initial-advertise-peer"]
+                .map(|name| format!("--{name}-urls=http://127.0.0.1:0"));
+            let Parsed::Run(flags) = Flags::parse(words.into_iter().chain(urls), [])? else {
+                bail!("unexpected --help")
+            };
+            let config = Config::from_flags(&flags)?;
+            let (join, client) =
+                (AutoJoin::new(&config)?.context("it is off")?, peer_links::client(&config)?);
+            Ok(Founder { config, join, client, record, _dir: dir })
+        }
+
+        /// A founder that has noted the cluster id `abc`, and has crashed with this in the record.
+        fn crashed(record: &str) -> Result<Founder> {
+            let founder = Founder::new()?;
+            fs::create_dir_all(files::member(&founder.config.storage.data_dir))?;
+            founder.join.local.begin_founding(0xabc)?;
+            fs::write(&founder.record, record)?;
+            Ok(founder)
+        }
+
+        /// Makes one attempt, which must fail.
+        fn reason_to_wait(&self) -> Result<String> {
+            let candidate = Candidate { id: 1, peer_urls: Vec::new(), is_empty: true, founder: Vec::new() };
+            let mut waiting = Waiting {
+                join: &self.join,
+                config: &self.config,
+                client: &self.client,
+                runtime: runtime::Builder::new_current_thread().build()?,
+                published: Arc::new(Mutex::new(Published { candidate, reason: String::new() })),
+                removed_from: None,
+                data_dir: None,
+            };
+            Ok(format!("{:#}", waiting.attempt().err().context("it has founded a cluster")?))
+        }
+
+        fn enter(&self) -> Result<Identity> {
+            let (sockets, tls) = (Sockets::bind(&self.config)?, ListenerTls::open(&self.config)?);
+            let first =
+                self.join.enter(&self.config, &self.client, (&sockets, &tls), &Hosting::Standalone)?;
+            Ok(first.context("it has a log")?.identity)
+        }
+    }
+
+    #[test]
+    fn a_missing_record_permits_no_founding() -> Result<()> {
+        let founder = Founder::new()?;
+        assert!(founder.reason_to_wait()?.contains("cannot read the founding record"));
+        assert!(!founder.record.exists() && !founder.config.storage.data_dir.exists());
+        Ok(())
+    }
+
+    #[test]
+    fn a_founder_continues_after_a_crash_but_not_after_losing_its_log() -> Result<()> {
+        // The record before and after the claim.
+        for record in ["", "abc\n"] {
+            let founder = Founder::crashed(record)?;
+            let identity = founder.enter()?;
+            assert_eq!(identity.cluster_id, 0xabc);
+            assert_eq!(fs::read_to_string(&founder.record)?, "abc\n");
+
+            founder.join.on_log_opened(identity)?;
+            assert!(founder.reason_to_wait()?.contains(USED));
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_founder_waits_if_another_has_claimed_the_record_since_its_crash() -> Result<()> {
+        let founder = Founder::crashed("def\n")?;
+        assert!(founder.reason_to_wait()?.contains(USED));
+        assert_eq!(fs::read_to_string(&founder.record)?, "def\n");
+        Ok(())
+    }
+}

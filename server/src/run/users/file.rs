@@ -119,6 +119,53 @@ fn read_password(path: &Path) -> Result<String> {
 mod tests {
     use super::*;
 
+    const ROOT_USER: &str = r#"{"name": "root"}"#;
+
+    /// Reads a file with these users, beside the password files `empty` and `long`.
+    fn read_users(users: &[&str]) -> Result<Vec<DeclaredUser>> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("users.json");
+        fs::write(dir.path().join("empty"), "\n")?;
+        fs::write(dir.path().join("long"), "x".repeat(73))?;
+        fs::write(&path, format!(r#"{{"users": [{}]}}"#, users.join(",")))?;
+        read(&path)
+    }
+
+    #[test]
+    fn a_permission_covers_one_key_or_all_keys_with_a_prefix() {
+        use permission::Type::{Read, Readwrite, Write};
+        for (text, access, key, range_end) in [
+            (r#"{"key": "shared", "access": "read"}"#, Read, "shared", ""),
+            (r#"{"prefix": "app/", "access": "readwrite"}"#, Readwrite, "app/", "app0"),
+            (r#"{"prefix": "", "access": "write"}"#, Write, "\0", "\0"),
+        ] {
+            let user = format!(r#"{{"name": "app", "permissions": [{text}]}}"#);
+            let expected =
+                Permission { perm_type: access as i32, key: key.into(), range_end: range_end.into() };
+            assert_eq!(read_users(&[ROOT_USER, &user]).unwrap()[1].permissions, [expected]);
+        }
+    }
+
+    #[test]
+    fn rejects_a_bad_file() {
+        let rejection = |users: &[&str]| format!("{:#}", read_users(users).err().expect("it is rejected"));
+        assert_eq!(rejection(&[]), "the user \"root\" is missing");
+        for (user, expected) in [
+            (ROOT_USER, "is listed twice"),
+            ("{", "line 1 column"),
+            (r#"{"name": ""}"#, "a name must have"),
+            (r#"{"name": "a", "password": "x"}"#, "unknown field"),
+            (r#"{"name": "a", "passwordFile": "absent"}"#, "cannot read"),
+            (r#"{"name": "a", "passwordFile": "empty"}"#, "is empty"),
+            (r#"{"name": "a", "passwordFile": "long"}"#, "exceeds 72 bytes"),
+            (r#"{"name": "a", "permissions": [{"access": "read"}]}"#, "needs either a key"),
+            (r#"{"name": "a", "permissions": [{"key": "k", "access": "all"}]}"#, "unknown variant"),
+        ] {
+            let error = rejection(&[ROOT_USER, user]);
+            assert!(error.contains(expected), "{user}: {error}");
+        }
+    }
+
     #[test]
     fn the_file_and_its_passwords_may_be_saved_on_windows() {
         let dir = tempfile::tempdir().unwrap();

@@ -5,6 +5,7 @@ mod corruption;
 mod disks;
 mod leases;
 mod membership;
+mod monitoring;
 mod outages;
 mod peer_http;
 mod proposals;
