@@ -248,7 +248,10 @@ impl State {
                 self.write_sectors(&op, |sector| sector % 2 == parity);
                 Errno::NOSPC
             }
-            (Some(Fault::Ignored), _) if op.is_write() => return Ok(written),
+            (Some(Fault::Ignored), _) if op.is_write() => {
+                self.injector.succeeded();
+                return Ok(written);
+            }
             (Some(Fault::Short), _) if op.is_write() => {
                 let mut op = op;
                 if let Op::Write { bytes, .. } | Op::WriteDurable { bytes, .. } = &mut op {
@@ -282,6 +285,7 @@ impl State {
             }
             (Some(Fault::Eio | Fault::Short), _) => Errno::IO,
             _ => {
+                self.injector.succeeded();
                 self.apply(op);
                 return Ok(written);
             }

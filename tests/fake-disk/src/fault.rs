@@ -34,7 +34,10 @@ pub(crate) struct Injector {
     pub(crate) once: Option<(u64, Fault)>,
     /// Every operation after `once` fails too.
     pub(crate) stops: bool,
+    /// The operation that got the fault of `once`.
     pub(crate) failed: Option<Op>,
+    /// That fault does not apply to such an operation, so it succeeded.
+    pub(crate) had_no_effect: bool,
     pub(crate) hook: Option<Hook>,
     pub(crate) trace: Vec<String>,
 }
@@ -56,6 +59,7 @@ impl Injector {
             // After a failed write or sync, other than for lack of space, the engine must leave the database alone.
             if let Some(failed @ (Op::Write { file: DATABASE, .. } | Op::Sync { file: DATABASE })) =
                 &self.failed
+                && !self.had_no_effect
             {
                 let may_retry = fault == Fault::Enospc && failed.takes_space();
                 let changes_database = matches!(
@@ -73,5 +77,10 @@ impl Injector {
             }
         }
         self.hook.as_mut().and_then(|hook| hook(op))
+    }
+
+    /// The operation that was counted last reports success.
+    pub(crate) fn succeeded(&mut self) {
+        self.had_no_effect |= self.once.is_some_and(|(at, _)| at == self.operations - 1);
     }
 }
