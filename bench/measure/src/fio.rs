@@ -137,10 +137,15 @@ mod tests {
         assert!(command.get_args().any(|word| word == "--filename=fio"));
         assert!(command.get_args().all(|word| !word.to_string_lossy().contains("data")));
     }
+}
+
+#[cfg(test)]
+mod timed {
+    use super::*;
 
     /// fio would split such a path into two file names.
     #[test]
-    #[ignore = "needs fio"]
+    #[ignore = "timed: run by .ci/run timed"]
     fn handles_a_colon_in_the_directory_name() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("one:two");
