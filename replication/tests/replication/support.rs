@@ -262,15 +262,6 @@ pub(crate) fn start(config: Config, state: Recorder) -> Result<Driver<Recorder>,
     replication::start(Config { tick: LONG_TICK, ..config }, io(), state, Box::new(NoPeers))
 }
 
-#[track_caller]
-pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) {
-    let started = std::time::Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "timed out");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
 /// Creates tickets and receives their responses.
 pub(crate) struct Callers {
     sender: Sender<(u64, Response)>,

@@ -68,7 +68,9 @@ fn start_without_ticks(dir: &Path) -> [Running; 3] {
     let inboxes = Inboxes::default();
     let members = [1, 2, 3].map(|id| start(dir, id, LONG_TICK, &inboxes));
     let wait_for = |index| {
-        support::wait_until(|| members.iter().all(|member| member.driver.status().applied() == index))
+        test_support::wait_until("all have applied the entry", || {
+            members.iter().all(|member| member.driver.status().applied() == index)
+        })
     };
     wait_for(3);
     let campaign = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
@@ -91,7 +93,7 @@ fn propose_until_applied(member: &Running, what: &str) {
 
 fn await_leader(members: &[Running]) -> &Running {
     let mut leader = None;
-    support::wait_until(|| {
+    test_support::wait_until("a leader", || {
         leader = members.iter().find(|member| member.driver.status().is_leader());
         leader.is_some()
     });

@@ -5,7 +5,7 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use peers::{Peers, Request, Response};
 
@@ -50,7 +50,7 @@ impl Environment for ServerEnvironment {
     }
 
     fn unix_time(&self) -> Duration {
-        UNIX_EPOCH.elapsed().unwrap_or_default()
+        text::since_epoch()
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<()> {

@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use test_support::{http, wait_until};
+use test_support::{MetricsPage, http, wait_until};
 
 use super::{disk, entries, signal};
 
@@ -28,10 +28,11 @@ fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
     (child, address)
 }
 
+/// The value of a metric that has one series. `text` is a page, or an HTTP response with one.
 fn value(text: &str, name: &str) -> f64 {
-    let line =
-        text.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in\n{text}"));
-    line.rsplit(' ').next().unwrap().parse().unwrap()
+    let page = MetricsPage::new(text.split_once("\r\n\r\n").map_or(text, |(_, body)| body).to_owned());
+    let sample = page.samples().find(|(series, _)| series.starts_with(name));
+    sample.unwrap_or_else(|| panic!("no {name} in\n{text}")).1
 }
 
 fn scrape_until(address: &str, name: &str, min: f64) -> String {

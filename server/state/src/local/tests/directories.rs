@@ -58,7 +58,7 @@ fn change_members(member: &LocalMember, kind: MembershipKind, id: u64) {
     let proposer = threads.as_ref().unwrap().driver.proposer();
     assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
     let is_listed = || Membership::load(member.reader().view().contents()).unwrap().member(id).is_some();
-    wait_until(|| is_listed() == (kind != Remove));
+    wait_until("the change is applied", || is_listed() == (kind != Remove));
 }
 
 #[test]
@@ -168,7 +168,9 @@ fn a_removal_that_needs_the_removed_voter_does_not_count() {
     let proposer = member.threads.lock().unwrap().as_ref().unwrap().driver.proposer().clone();
     assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
     // On a busy machine the member may step down first, which leaves the same membership.
-    wait_until(|| member.status.last_index() > last_index || !member.status.is_leader());
+    wait_until("the removal is in the log", || {
+        member.status.last_index() > last_index || !member.status.is_leader()
+    });
     drop(member);
     assert!(
         matches!(rejected(dir.path(), options()), Error::InCluster { members, .. } if members.len() == 2)

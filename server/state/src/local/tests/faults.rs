@@ -28,10 +28,10 @@ fn writers_wait_while_memory_is_full() {
     *file.sync_gate.lock().unwrap() = Some(released);
     thread::scope(|scope| {
         scope.spawn(|| member.checkpoint().unwrap());
-        wait_until(|| file.sync_gate.try_lock().map_or(true, |gate| gate.is_none()));
+        wait_until("the sync has begun", || file.sync_gate.try_lock().map_or(true, |gate| gate.is_none()));
         let writer =
             scope.spawn(|| (0..48).for_each(|_| _ = put(&member, "key", &vec![1; VALUE_BYTES]).unwrap()));
-        wait_until(|| !member.shared.has_memory(SpaceEffect::Needs));
+        wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
         // The revocation of a lease that does not exist still goes through the log.
         (0..20).for_each(|_| assert!(matches!(member.revoke_lease(1), Err(Error::LeaseNotFound))));
         assert!(member.reader().view().revision() <= 35 && !writer.is_finished());
@@ -51,7 +51,7 @@ fn a_full_database_disk_is_an_error_until_there_is_space() {
     assert!(matches!(member.checkpoint(), Err(Error::NoSpace { .. })));
     file.max_bytes.store(u64::MAX, Ordering::SeqCst);
     advance(60);
-    wait_until(|| put(&member, "key", b"again").is_ok());
+    wait_until("a put succeeds", || put(&member, "key", b"again").is_ok());
     member.checkpoint().unwrap();
     member.close().unwrap();
 }
@@ -72,7 +72,7 @@ fn a_full_log_disk_is_an_error_until_there_is_space() {
     let error = (0..100).find_map(|_| put(&member, "key", &[1; 20_000]).err());
     assert!(matches!(&error, Some(Error::NoSpace { path }) if path.ends_with("member/wal")), "{error:?}");
     is_full.store(false, Ordering::SeqCst);
-    wait_until(|| put(&member, "key", &[2; 20_000]).is_ok());
+    wait_until("a put succeeds", || put(&member, "key", &[2; 20_000]).is_ok());
     member.close().unwrap();
 }
 
@@ -100,7 +100,9 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         member
             .propose_then(Request::Put(&request), move |result| done.send(result.map(drop)).unwrap())
             .unwrap();
-        wait_until(|| member.status.proposals_pending() == 5 && gate.arrived.load(Ordering::SeqCst) > 0);
+        wait_until("the write has begun", || {
+            member.status.proposals_pending() == 5 && gate.arrived.load(Ordering::SeqCst) > 0
+        });
         gate.set_closed(false);
         writers.into_iter().map(|writer| writer.join().unwrap()).chain(results).collect()
     });
@@ -132,7 +134,7 @@ fn scrubbing_poisons_a_member_whose_database_is_unreadable() {
     put(&member, "key", b"value").unwrap();
     member.checkpoint().unwrap();
     file.readable_bytes.store(0, Ordering::SeqCst);
-    wait_until(|| member.check().is_err());
+    wait_until("the scrubber finds the error", || member.check().is_err());
     let error = put(&member, "key", b"value").unwrap_err();
     assert!(matches!(&error, Error::Io { path, .. } if path.ends_with("member/db")), "{error}");
 }
@@ -152,10 +154,10 @@ fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
     let dir = tempfile::tempdir().unwrap();
     let member =
         LocalMember::open(dir.path(), options(), Arc::new(PanicsOn(thread::current().id()))).unwrap();
-    wait_until(|| {
+    wait_until("a put panics", || {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| put(&member, "key", b""))).is_err()
     });
-    wait_until(|| member.check().is_err());
+    wait_until("the member has failed", || member.check().is_err());
     assert!(matches!(member.close(), Err(Error::Io { .. })));
     drop(member);
     assert!(get(&open(dir.path()), "key").is_some());

@@ -28,7 +28,7 @@ fn only_leases_that_are_not_renewed_expire() {
     assert_eq!(member.keep_alive(renewed).unwrap(), 2, "the minimum TTL");
     assert_eq!(member.leases(), [expiring, renewed]);
     advance(1);
-    wait_until(|| get(&member, "expiring").is_none());
+    wait_until("the lease expires", || get(&member, "expiring").is_none());
     assert!(get(&member, "renewed").is_some());
     assert!(matches!(member.lease_time(expiring), Err(Error::LeaseNotFound)));
     advance(1);
@@ -42,7 +42,9 @@ fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     let (member, advance) = open_with_clock(dir.path());
     let [renewed, aging] = [(); 2].map(|()| member.grant_lease(100).unwrap().0);
     advance(70);
-    wait_until(|| stored_remaining_ttl(&member, renewed) > 0 && stored_remaining_ttl(&member, aging) > 0);
+    wait_until("the TTLs are stored", || {
+        stored_remaining_ttl(&member, renewed) > 0 && stored_remaining_ttl(&member, aging) > 0
+    });
     member.keep_alive(renewed).unwrap();
     kill(member);
     let (member, _) = open_with_clock(dir.path());

@@ -48,9 +48,9 @@ fn an_idle_member_checkpoints_and_compacts_by_itself() {
     let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
     let applied = member.reader().view().applied().index;
     advance(300);
-    wait_until(|| member.reader().view().compact_revision() == revision - 3);
+    wait_until("a compaction", || member.reader().view().compact_revision() == revision - 3);
     advance(300);
-    wait_until(|| durable_index(dir.path()) >= applied);
+    wait_until("a checkpoint", || durable_index(dir.path()) >= applied);
 }
 
 #[test]

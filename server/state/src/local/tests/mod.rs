@@ -13,11 +13,9 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
 use prost::Message;
+use test_support::{TIMEOUT, wait_until};
 
 use super::{ChangeSink, Error, LocalMember, Options, Request};
-
-/// Only a failing test waits this long.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn options() -> Options {
     let mut options = Options { tick: Duration::from_millis(5), ..Options::default() };
@@ -53,15 +51,6 @@ fn put(member: &LocalMember, key: &str, value: &[u8]) -> Result<i64, Error> {
 fn get(member: &LocalMember, key: &str) -> Option<Vec<u8>> {
     let view = member.reader().view();
     view.get(key.as_bytes(), 0).unwrap().map(|item| item.copy_value().unwrap().to_vec())
-}
-
-#[track_caller]
-fn wait_until(mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "timed out");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// Gives `options` a clock that stands still, and returns the function that advances it by some seconds.

@@ -95,9 +95,9 @@ fn writers_that_wait_share_one_write() {
     gate.set_closed(true);
     thread::scope(|scope| {
         scope.spawn(|| put(&member, "first", b"").unwrap());
-        wait_until(|| gate.arrived.load(Ordering::SeqCst) > 0);
+        wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
         (1..WRITERS).for_each(|_| _ = scope.spawn(|| put(&member, "key", b"").unwrap()));
-        wait_until(|| member.status.proposals_pending() == WRITERS as u64);
+        wait_until("all puts are pending", || member.status.proposals_pending() == WRITERS as u64);
         assert_eq!(member.reader().view().revision(), 1, "nothing is visible before it is durable");
         gate.set_closed(false);
     });
@@ -114,7 +114,7 @@ fn the_only_writer_applies_on_its_own_thread() {
     let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
     for bytes in [10, 20_000] {
         // A worker takes over if it happens to be awake.
-        wait_until(|| {
+        wait_until("the caller publishes its put", || {
             put(&member, "key", &vec![0; bytes]).unwrap();
             sink.batches.lock().unwrap().last().unwrap().1 == thread::current().id()
         });
@@ -149,7 +149,7 @@ fn close_completes_or_rejects_every_writer() {
                 assert!(matches!(error, Some(Error::Closed)), "{error:?}");
             });
         }
-        wait_until(|| acknowledged.load(Ordering::SeqCst) > 50);
+        wait_until("50 puts", || acknowledged.load(Ordering::SeqCst) > 50);
         member.close().unwrap();
     });
     member.close().unwrap();
