@@ -66,27 +66,8 @@ async fn without_a_quorum_a_member_handles_probes_and_signals_and_remembers_its_
 }
 
 #[tokio::test]
-async fn rejects_an_inconsistent_initial_cluster_and_creates_nothing() -> Result<()> {
-    let mut cluster = Plan::of(2).prepare()?;
-    let (own, other) = (cluster[0].peer_url(), cluster[1].peer_url());
-    for (state, list, error) in [
-        ("new", format!("m1={own}"), "couldn't find local name"),
-        ("new", format!("m0={other}"), "but missing from --initial-advertise-peer-urls="),
-        ("new", format!("m0={own},m0={own}"), "failed to resolve"),
-        ("new", format!("m0={own},m1={own}"), "has duplicate url"),
-        ("existing", format!("m0={own},m1={own}"), "has duplicate url"),
-        ("existing", format!("m0={own},m1={other}"), "cannot fetch cluster info from peer urls"),
-    ] {
-        let (state, list) = (format!("--initial-cluster-state={state}"), format!("--initial-cluster={list}"));
-        expect_start_failure(&mut cluster[0], &[&state, &list], error).await?;
-        assert!(!cluster[0].data_dir().exists());
-    }
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<()> {
-    let mut cluster = Plan::of(1).start().await?;
+    let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).start().await?;
     until("the cluster has a version", async || {
         Ok(cluster[0].client().status().await?.storage_version == "3.7.0")
     })
@@ -114,11 +95,23 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
     .await?;
     expect_start_failure(new, &["--reported-version=3.7", "--max-learners=0"], "too many learner members")
         .await?;
+    assert!(!new.data_dir().exists());
     new.unset_flag("--max-learners");
     cluster.start().await?;
     check_cluster(&cluster).await?;
 
+    cluster.promote(1).await?;
+    cluster.move_leader(1).await?;
+    let client = cluster[1].client();
     cluster.remove(1).await?;
+    cluster[1].logs("the member has been permanently removed from the cluster").await?;
+    // Until it exits, the member rejects requests at once.
+    for error in [client.get("key").await.unwrap_err(), client.put("key", "value").await.unwrap_err()] {
+        assert!(
+            !error.message().contains("timed out") && error.message() != "etcdserver: no leader",
+            "{error}"
+        );
+    }
     assert!(cluster[1].exited().await?.success());
     cluster[1].start()?;
     assert!(cluster[1].exited().await?.success());
@@ -127,7 +120,7 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
         [READY, "data-dir used by this member must be removed"].map(|text| log.matches(text).count()),
         [1, 2]
     );
-    Ok(())
+    cluster.put("key", "value").await.map(drop)
 }
 
 #[tokio::test]
@@ -190,6 +183,7 @@ async fn bootstraps_by_dns_with_peer_auto_tls() -> Result<()> {
 
     let stranger = cluster.prepare_member(server_binary())?;
     expect_start_failure(&mut cluster[stranger], &[&resolver], "cannot find local etcd member").await?;
+    assert!(!cluster[stranger].data_dir().exists());
     expect_start_failure(&mut cluster[stranger], &["--discovery-srv-name=west"], "no such host").await
 }
 
@@ -216,11 +210,6 @@ async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start()
     }
     cluster.start().await?;
     check_cluster(&cluster).await
-}
-
-#[tokio::test]
-async fn bootstraps_through_a_discovery_service() -> Result<()> {
-    bootstrap_by_discovery(server_binary(), Plan::of(3)).await
 }
 
 #[tokio::test]

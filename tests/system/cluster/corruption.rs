@@ -7,9 +7,11 @@ use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequ
 use cluster_tests::{Cluster, Plan};
 use test_support::{binary, until};
 
+use super::bootstrap::expect_start_failure;
 use super::retry::{expect_error, final_outcome};
 
 const DIVERGED: usize = 2;
+const INCONSISTENT: &str = "found data inconsistency with peers";
 
 async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
     let source = Plan::of(1).start().await?;
@@ -54,9 +56,7 @@ async fn members_with_corrupt_alarm(cluster: &Cluster) -> Result<Vec<u64>> {
 #[tokio::test]
 async fn the_initial_check_stops_a_diverged_member() -> Result<()> {
     let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
-    cluster[DIVERGED].start()?;
-    assert!(!cluster[DIVERGED].exited().await?.success());
-    cluster[DIVERGED].logs("found data inconsistency with peers").await?;
+    expect_start_failure(&mut cluster[DIVERGED], &[], INCONSISTENT).await?;
     let members = final_outcome(async || cluster[0].client().members().await).await??;
     assert_eq!(
         members.iter().filter(|member| member.client_urls.is_empty()).count(),
@@ -64,24 +64,19 @@ async fn the_initial_check_stops_a_diverged_member() -> Result<()> {
         "the diverged member published its client URLs"
     );
 
+    // After a compaction that it has missed, the member must catch up before its hash is comparable.
+    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
+    _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
+    cluster.put("after", "the compaction").await?;
+    cluster.converged().await?;
+    expect_start_failure(&mut cluster[DIVERGED], &[], INCONSISTENT).await?;
+
     // A member that agrees with the majority starts even while the diverged member runs.
     cluster[DIVERGED].unset_flag("--feature-gates");
     cluster.start().await?;
     cluster[0].kill()?;
     cluster.start().await?;
     cluster[0].logs("found different hash values from remote peer").await
-}
-
-#[tokio::test]
-async fn the_initial_check_stops_a_diverged_member_that_missed_a_compaction() -> Result<()> {
-    let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
-    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
-    _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
-    cluster.put("after", "the compaction").await?;
-    cluster.converged().await?;
-    cluster[DIVERGED].start()?;
-    assert!(!cluster[DIVERGED].exited().await?.success());
-    cluster[DIVERGED].logs("found data inconsistency with peers").await
 }
 
 /// Scenarios show that each of the two checks raises the alarm without the other.

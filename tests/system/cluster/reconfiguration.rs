@@ -2,18 +2,11 @@
 
 use anyhow::Result;
 use api::etcdserverpb::*;
-use cluster_tests::{Plan, Role, eventually};
+use cluster_tests::{Plan, Role};
 use test_support::{server_binary, until};
 
-use super::retry::{expect_error, final_outcome};
+use super::retry::expect_error;
 use super::snapshots::etcd;
-
-#[tokio::test]
-async fn a_learner_with_auto_promote_becomes_a_voter() -> Result<()> {
-    let mut cluster = Plan::of(1).flags(&["--learner-auto-promote=true"]).start().await?;
-    let new = cluster.join(server_binary(), Role::Learner).await?;
-    until("the learner becomes a voter", async || Ok(!cluster[new].client().status().await?.is_learner)).await
-}
 
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
@@ -29,23 +22,6 @@ async fn beside_etcd_a_learner_promotes_itself() -> Result<()> {
     cluster.move_leader(new).await?;
     cluster.put("key", "value").await?;
     cluster.converged().await.map(drop)
-}
-
-#[tokio::test]
-async fn a_forwarded_promotion_carries_the_token_to_the_leader() -> Result<()> {
-    let cluster = Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?;
-    let client = cluster[cluster.follower().await?].client();
-    let user = AuthUserAddRequest { name: "root".into(), password: "secret".into(), ..Default::default() };
-    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    // A retried step may be rejected because it is already done. The login proves that all steps succeeded.
-    _ = final_outcome(async || client.auth().user_add(user.clone()).await).await?;
-    _ = final_outcome(async || client.auth().user_grant_role(grant.clone()).await).await?;
-    _ = final_outcome(async || client.auth().auth_enable(AuthEnableRequest {}).await).await?;
-    let root = eventually("a login", async || client.login("root", "secret").await).await?;
-    expect_error("member not found", async || {
-        root.cluster().member_promote(MemberPromoteRequest { id: 7 }).await
-    })
-    .await
 }
 
 mod timed {

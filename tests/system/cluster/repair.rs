@@ -128,15 +128,6 @@ async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<(
 }
 
 #[tokio::test]
-async fn a_follower_with_a_separate_wal_dir_repairs_each_kind_of_file() -> Result<()> {
-    let mut cluster = Plan::of(3).flags(FLAGS).prepare()?;
-    let flag = format!("--wal-dir={}", cluster[1].dir().join("log-disk").display());
-    cluster[1].set_flag(&flag);
-    cluster.start().await?;
-    repair_each_corruption(cluster, 1).await
-}
-
-#[tokio::test]
 async fn a_learner_repairs_each_kind_of_file() -> Result<()> {
     let mut cluster = Plan::of(1).flags(FLAGS).start().await?;
     let learner = cluster.join(server_binary(), Role::Learner).await?;
@@ -150,14 +141,16 @@ fn corrupt_and_enlarge(member: &Member) -> Result<()> {
     Ok(File::options().write(true).open(database(member))?.set_len(disk.f_blocks * disk.f_frsize)?)
 }
 
-async fn repair_on_a_small_disk(mut cluster: Cluster) -> Result<()> {
+async fn repair_on_a_small_disk(cluster: &mut Cluster) -> Result<()> {
     cluster.put("key", "value").await?;
     wait_for_peer_file(&cluster[2]).await?;
     cluster[2].kill()?;
     cluster[1].kill()?;
     corrupt_and_enlarge(&cluster[2])?;
+    let before = cluster[2].log().len();
     cluster[2].start()?;
-    cluster[2].logs("keeping the corrupt files until the other members have a quorum").await?;
+    let message = "keeping the corrupt files until the other members have a quorum";
+    until(message, async || Ok(cluster[2].log()[before..].contains(message))).await?;
     let quarantine = cluster[2].data_dir().join("member/damaged");
     assert!(quarantine.exists());
     cluster.start().await?;
@@ -169,30 +162,20 @@ async fn repair_on_a_small_disk(mut cluster: Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() -> Result<()> {
-    repair_on_a_small_disk(Plan::of(3).flags(FLAGS).start().await?).await
-}
-
-#[tokio::test]
-async fn a_running_member_deletes_the_files_of_an_earlier_repair_from_a_small_disk() -> Result<()> {
     let mut cluster = Plan::of(3).flags(FLAGS).start().await?;
-    cluster.put("key", "value").await?;
     wait_for_peer_file(&cluster[2]).await?;
     cluster[2].kill()?;
+    // The files of an earlier repair are deleted while the member runs.
     let quarantine = cluster[2].data_dir().join("member/damaged");
     fs::create_dir_all(quarantine.join("5"))?;
     let disk = rustix::fs::statvfs(&quarantine)?;
     File::create(quarantine.join("5/db"))?.set_len(disk.f_blocks * disk.f_frsize)?;
-    cluster[2].start()?;
+    cluster.start().await?;
     cluster[2].logs("deleted the corrupt files because the disk is short of space").await?;
     assert!(!quarantine.exists());
-    cluster[2].ready().await?;
-    cluster.converged().await.map(drop)
-}
+    cluster.converged().await?;
 
-#[tokio::test]
-#[ignore = "needs etcd in GRAVEN_ETCD"]
-async fn etcd_confirms_the_quorum_for_a_member_on_a_small_disk() -> Result<()> {
-    repair_on_a_small_disk(Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?).await
+    repair_on_a_small_disk(&mut cluster).await
 }
 
 #[tokio::test]
@@ -237,23 +220,8 @@ async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -
 }
 
 #[tokio::test]
-async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
-    let mut cluster = Plan::of(2).start().await?;
-    wait_for_peer_file(&cluster[1]).await?;
-    cluster[1].kill()?;
-    corrupt_at(&database(&cluster[1]), 0, 8192)?;
-    cluster[1].start()?;
-    assert_eq!(cluster[1].exited().await?.code(), Some(1));
-    assert!(
-        cluster[1].log().contains("no quorum without it")
-            && !cluster[1].data_dir().join("member/damaged").exists()
-    );
-    Ok(())
-}
-
-#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
-async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
+async fn beside_etcd_a_member_repairs_itself_also_on_a_small_disk() -> Result<()> {
     let mut cluster = Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?;
     cluster.move_leader(0).await?;
     cluster.put("key", "value").await?;
@@ -264,7 +232,10 @@ async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
     cluster.start().await?;
     assert!(cluster[2].log().contains(QUARANTINED));
     cluster.converged().await?;
-    cluster.move_leader(2).await
+    cluster.move_leader(2).await?;
+
+    cluster.move_leader(0).await?;
+    repair_on_a_small_disk(&mut cluster).await
 }
 
 mod timed {
@@ -272,7 +243,11 @@ mod timed {
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
-    async fn a_leader_repairs_each_kind_of_file() -> Result<()> {
-        repair_each_corruption(Plan::of(3).real_timers().flags(FLAGS).start().await?, 0).await
+    async fn a_leader_with_a_separate_wal_dir_repairs_each_kind_of_file() -> Result<()> {
+        let mut cluster = Plan::of(3).real_timers().flags(FLAGS).prepare()?;
+        let flag = format!("--wal-dir={}", cluster[0].dir().join("log-disk").display());
+        cluster[0].set_flag(&flag);
+        cluster.start().await?;
+        repair_each_corruption(cluster, 0).await
     }
 }

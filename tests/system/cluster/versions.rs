@@ -88,14 +88,10 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
-async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_etcd_as_leader() -> Result<()> {
-    downgrade_beside_etcd([server_binary(), etcd()?.as_path()]).await
-}
-
-#[tokio::test]
-#[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
-async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_graven_as_leader() -> Result<()> {
-    downgrade_beside_etcd([etcd()?.as_path(), server_binary()]).await
+async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_either_leader() -> Result<()> {
+    let (etcd, graven) = (&*etcd()?, server_binary());
+    downgrade_beside_etcd([graven, etcd]).await.context("with etcd as leader")?;
+    downgrade_beside_etcd([etcd, graven]).await.context("with Graven as leader")
 }
 
 #[tokio::test]

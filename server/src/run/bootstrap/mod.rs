@@ -71,3 +71,37 @@ fn has_run_before(member_id: u64) -> anyhow::Error {
     );
     anyhow!("member {member_id:x} has already been bootstrapped")
 }
+
+#[cfg(test)]
+mod tests {
+    use test_support::Port;
+
+    use super::*;
+    use crate::config::{Flags, Parsed};
+
+    #[test]
+    fn rejects_an_inconsistent_initial_cluster() {
+        let ports = [(); 2].map(|()| Port::reserve().unwrap());
+        let [own, other] = ports.each_ref().map(|port| format!("http://{}", port.address()));
+        let client = peers::Client::start(peers::DialOptions::default()).unwrap();
+        for (state, list, expected) in [
+            ("new", format!("m1={own}"), "couldn't find local name"),
+            ("new", format!("m0={other}"), "but missing from --initial-advertise-peer-urls="),
+            ("new", format!("m0={own},m0={own}"), "failed to resolve"),
+            ("new", format!("m0={own},m1={own}"), "has duplicate url"),
+            ("existing", format!("m0={own},m1={own}"), "has duplicate url"),
+            ("existing", format!("m0={own},m1={other}"), "cannot fetch cluster info from peer urls"),
+        ] {
+            let words = [
+                "--name=m0".to_owned(),
+                format!("--initial-advertise-peer-urls={own}"),
+                format!("--initial-cluster-state={state}"),
+                format!("--initial-cluster={list}"),
+            ];
+            let Ok(Parsed::Run(flags)) = Flags::parse(words, []) else { panic!("invalid flags") };
+            let config = Config::from_flags(&flags).unwrap();
+            let error = begin(&config, &client, &Hosting::default()).map(drop).unwrap_err();
+            assert!(format!("{error:#}").contains(expected), "{state} {list}: {error:#}");
+        }
+    }
+}

@@ -218,6 +218,15 @@ mod tests {
     }
 
     #[test]
+    fn one_of_two_voters_keeps_its_corrupt_files() {
+        let corruption = replication::Error::StateBehindLog { applied: 0, first: 9 };
+        assert!(schedule(among("VVV").path(), &corruption));
+        let dir = among("VV");
+        assert!(!schedule(dir.path(), &corruption) && !dir.path().join(REPAIR_MARKER).exists());
+        assert!(decide(dir.path(), "a page", 1).unwrap_err().to_string().contains("no quorum without it"));
+    }
+
+    #[test]
     fn a_repair_releases_the_reserved_space() {
         let dir = among("VVV");
         reserve::keep(dir.path());

@@ -1,10 +1,10 @@
-//! Disks that are full, or have lost data.
+//! Disks that are full or slow, or have lost data.
 
 use api::etcdserverpb::DeleteRangeRequest;
 use front::grpc;
 
 use super::Result;
-use crate::simulation::scenario::{cluster, cluster_with};
+use crate::simulation::scenario::{Scenario, cluster, cluster_with};
 
 #[test]
 fn full_disks_reject_puts_but_serve_reads_and_deletions() -> Result {
@@ -28,6 +28,23 @@ fn full_disks_reject_puts_but_serve_reads_and_deletions() -> Result {
         cluster.put(member, "large", &value)?;
     }
     Ok(())
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_transfers_leadership_at_most_once_a_minute() {
+    let mut cluster = cluster(2);
+    let [slow, other] = cluster.leader_first();
+    let leader_after_a_stall = |cluster: &mut Scenario| {
+        cluster.world.process(slow).member.disk_stalled();
+        cluster.run_until_idle();
+        cluster.leader()
+    };
+    let first_stall = cluster.world.now;
+    assert_eq!(leader_after_a_stall(&mut cluster), other);
+    cluster.move_leader(slow);
+    cluster.run_for(first_stall + 59_000 - cluster.world.now);
+    assert_eq!(leader_after_a_stall(&mut cluster), slow);
+    assert_eq!(leader_after_a_stall(&mut cluster), other, "more than a minute has passed");
 }
 
 #[test]
