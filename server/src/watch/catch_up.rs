@@ -115,16 +115,15 @@ pub(super) fn slice(
     send(hub, &selection, is_oversized, current, stream, out);
     // From here on the connection counts the responses as unsent.
     drop(reservation);
-    let mut done = true;
-    for watcher in stream.watchers.values_mut().filter(|w| !w.synced) {
+    stream.unsynced.retain(|watch_id| {
+        let watcher = stream.watchers.get_mut(watch_id).expect("a removed watcher leaves the set");
         if watcher.next > current {
             watcher.synced = true;
             hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
-        } else {
-            done = false;
         }
-    }
-    Ok(CaughtUp { done, canceled })
+        !watcher.synced
+    });
+    Ok(CaughtUp { done: stream.unsynced.is_empty(), canceled })
 }
 
 fn max_slice_bytes(budget: &MemoryBudget) -> usize {
@@ -137,11 +136,10 @@ fn select<'v>(
     stream: &StreamState,
     budget: &MemoryBudget,
 ) -> Result<Selection<'v>, engine::Error> {
-    let is_behind = |(_, watcher): &(&i64, &Watcher)| !watcher.synced && watcher.next <= view.revision();
-    let receiver =
-        |(id, watcher): (&i64, _)| (Receiver { watch_id: *id, events: Vec::new(), bytes: 0 }, watcher);
+    let is_behind = |(_, watcher): &(i64, &Watcher)| watcher.next <= view.revision();
+    let receiver = |(watch_id, watcher)| (Receiver { watch_id, events: Vec::new(), bytes: 0 }, watcher);
     let mut behind: Vec<(Receiver, &Watcher)> =
-        stream.watchers.iter().filter(is_behind).map(receiver).collect();
+        stream.unsynced_watchers().filter(is_behind).map(receiver).collect();
     // The watchers at the end are the first to be left out, so those that are furthest behind always advance.
     behind.sort_by_key(|(_, watcher)| watcher.next);
     let mut selection =
@@ -252,8 +250,8 @@ fn cancel_compacted(
         Mutant::CompactionNotTold,
         stream.watchers.values_mut().filter(|_| !out.ready()).for_each(|w| w.next = w.next.max(compacted))
     );
-    let lost = stream.watchers.iter().filter(|(_, w)| !w.synced && w.next < compacted);
-    let lost: Vec<i64> = lost.map(|(id, _)| *id).collect();
+    let lost = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < compacted);
+    let lost: Vec<i64> = lost.map(|(id, _)| id).collect();
     for watch_id in &lost {
         stream.compacted.insert(*watch_id);
         let header = Some((hub.header)(0));
@@ -273,7 +271,7 @@ fn cancel(
     reply: WatchResponse,
     out: &mut StreamOut<'_>,
 ) {
-    let watcher = stream.watchers.remove(&reply.watch_id).expect("the caller has just found it");
+    let watcher = stream.remove(reply.watch_id).expect("the caller has just found it");
     index.remove(&watcher.range, (number, reply.watch_id));
     hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     let frame = response::plain(&WatchResponse { canceled: true, ..reply }, out.buffer());

@@ -89,6 +89,10 @@ pub(super) struct LoopState {
 pub(super) struct StreamState {
     pub(super) waker: StreamWaker,
     pub(super) watchers: BTreeMap<i64, Watcher>,
+    /// The ids of the watchers that are not `synced`. With this and `starts`, a request visits no synced watcher.
+    pub(super) unsynced: BTreeSet<i64>,
+    /// The start revision and id of each watcher that has one.
+    starts: BTreeSet<(i64, i64)>,
     /// The ids of watchers canceled by a compaction. As in etcd, an id stays in use until the client cancels it too,
     /// and until then the stream ignores progress requests.
     pub(super) compacted: BTreeSet<i64>,
@@ -236,6 +240,8 @@ impl Hub {
         let stream = StreamState {
             waker,
             watchers: BTreeMap::new(),
+            unsynced: BTreeSet::new(),
+            starts: BTreeSet::new(),
             compacted: BTreeSet::new(),
             deliveries: Vec::new(),
             is_affected: false,
@@ -254,9 +260,8 @@ impl Hub {
         let next = self.reader.view().revision() + 1;
         for slot in &*self.loops {
             for stream in slot.state.lock().unwrap_or_else(PoisonError::into_inner).streams.values() {
-                let behind =
-                    stream.watchers.values().filter(|watcher| !watcher.synced && watcher.next < next);
-                let lags = behind.map(|watcher| next.abs_diff(watcher.next));
+                let behind = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < next);
+                let lags = behind.map(|(_, watcher)| next.abs_diff(watcher.next));
                 let lag = lags.fold((0, 0), |(count, max), lag| (count + 1, lag.max(max)));
                 each(stream.waker.call_id(), stream.watchers.len() as u64, lag);
             }
@@ -303,37 +308,60 @@ fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64,
 }
 
 impl StreamState {
+    pub(super) fn insert(&mut self, watch_id: i64, watcher: Watcher) {
+        if !watcher.synced {
+            self.unsynced.insert(watch_id);
+        }
+        if watcher.start != 0 {
+            self.starts.insert((watcher.start, watch_id));
+        }
+        self.watchers.insert(watch_id, watcher);
+    }
+
+    pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&watch_id)?;
+        self.unsynced.remove(&watch_id);
+        self.starts.remove(&(watcher.start, watch_id));
+        Some(watcher)
+    }
+
+    pub(super) fn unsynced_watchers(&self) -> impl Iterator<Item = (i64, &Watcher)> {
+        self.unsynced.iter().map(|watch_id| (*watch_id, &self.watchers[watch_id]))
+    }
+
     pub(super) fn knows(&self, watch_id: i64) -> bool {
         self.watchers.contains_key(&watch_id) || self.compacted.contains(&watch_id)
     }
 
     /// Whether every watcher is synced at `current`, so that a progress request can be served.
     pub(super) fn is_synced_at(&self, current: i64) -> bool {
-        let exact = |watcher: &Watcher| watcher.synced && watcher.start <= current;
-        self.compacted.is_empty() && !self.watchers.is_empty() && self.watchers.values().all(exact)
+        let have_started = self.starts.last().is_none_or(|(start, _)| *start <= current);
+        self.compacted.is_empty() && !self.watchers.is_empty() && self.unsynced.is_empty() && have_started
     }
 
     /// Marks synced watchers as unsynced if they miss events between `seen` and `current`, and returns their count.
     /// Queued deliveries are dropped and read again from history.
     fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
-        let StreamState { watchers, deliveries, .. } = self;
+        let StreamState { watchers, unsynced, deliveries, .. } = self;
         let mut lagging = 0;
-        let mut lag_from = |watcher: &mut Watcher, next: i64| {
-            (watcher.synced, watcher.next) = (false, next);
+        let mut lag_from = |watch_id: i64, watcher: &mut Watcher, next: i64| {
+            watcher.synced = false;
+            watcher.next = next;
+            unsynced.insert(watch_id);
             lagging += 1;
         };
         // A watcher's first delivery is its oldest. After that it is unsynced.
         for Delivery { watch_id, revision, .. } in deliveries.drain(..) {
             let watcher = watchers.get_mut(&watch_id);
             if let Some(watcher) = watcher.filter(|watcher| watcher.synced && revision >= watcher.next) {
-                lag_from(watcher, revision);
+                lag_from(watch_id, watcher, revision);
             }
         }
-        for watcher in watchers.values_mut().filter(|watcher| watcher.synced) {
+        for (watch_id, watcher) in watchers.iter_mut().filter(|(_, watcher)| watcher.synced) {
             let next = watcher.next.max(seen + 1);
             fault!(Mutant::HistoryRepeated, let next = watcher.start);
             if next <= current {
-                lag_from(watcher, next);
+                lag_from(*watch_id, watcher, next);
             }
         }
         lagging

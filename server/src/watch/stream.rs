@@ -1,5 +1,6 @@
 //! One watch stream: handles its requests, and sends events and progress notifications.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -25,6 +26,9 @@ const NO_WATCHER: i64 = -1;
 /// The stream is closed if the client leaves more responses unread. Events do not count, because they wait in the
 /// store.
 const MAX_UNREAD_RESPONSES: usize = 64 * 1024;
+
+/// A slice of history visits every unsynced watcher. With more of them, a request leaves it to the stream's next run.
+const FEW_UNSYNCED: usize = 16;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -54,19 +58,19 @@ impl WatchStream {
 
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
         // Events posted before this request are sent before its response.
-        self.advance(out);
+        self.run(FEW_UNSYNCED, out);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(&create, out),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, out),
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => tracing::warn!("watch request of unknown type"),
         }
-        self.advance(out);
+        self.run(FEW_UNSYNCED, out);
     }
 
     /// Rejects a create request that failed authorization.
     pub(crate) fn reject(&mut self, reason: String, out: &mut StreamOut<'_>) {
-        self.advance(out);
+        self.run(FEW_UNSYNCED, out);
         let current = self.hub.reader.view().revision();
         let reply = WatchResponse {
             header: Some((self.hub.header)(current)),
@@ -167,7 +171,7 @@ impl WatchStream {
         if !watcher.synced {
             self.hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
         }
-        stream.watchers.insert(watch_id, watcher);
+        stream.insert(watch_id, watcher);
         state.index.insert(&range, (self.number, watch_id));
         Ok(watch_id)
     }
@@ -194,6 +198,11 @@ impl WatchStream {
 
     /// Sends posted events, progress notifications, and history for unsynced watchers.
     pub(crate) fn advance(&mut self, out: &mut StreamOut<'_>) {
+        self.run(usize::MAX, out);
+    }
+
+    /// Like `advance`, but reads history only if at most `max_unsynced` watchers need it.
+    fn run(&mut self, max_unsynced: usize, out: &mut StreamOut<'_>) {
         let hub = self.hub.clone();
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
@@ -206,7 +215,10 @@ impl WatchStream {
         }
         let mut pending_progress = self.progress(&hub, stream, *seen, out);
         let mut behind = false;
-        if stream.watchers.values().any(|w| !w.synced) {
+        if stream.unsynced.len() > max_unsynced {
+            stream.claim = claim;
+            behind = true;
+        } else if !stream.unsynced.is_empty() {
             match catch_up::slice(&hub, self.number, stream, index, claim, out) {
                 Ok(caught_up) => {
                     behind = !caught_up.done && stream.claim.is_none();
@@ -323,6 +335,7 @@ fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Resu
         if !out.ready() || !encode_events(hub, &delivery, watcher, &mut view, &mut events)? {
             watcher.synced = false;
             watcher.next = delivery.revision;
+            stream.unsynced.insert(delivery.watch_id);
             hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
             continue;
         }
@@ -395,7 +408,7 @@ fn remove(hub: &Hub, id: LoopId, number: u64, watch_id: i64) -> bool {
     if stream.compacted.remove(&watch_id) {
         return true;
     }
-    let Some(watcher) = stream.watchers.remove(&watch_id) else { return false };
+    let Some(watcher) = stream.remove(watch_id) else { return false };
     index.remove(&watcher.range, (number, watch_id));
     if !watcher.synced {
         hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
@@ -411,13 +424,12 @@ impl Drop for WatchStream {
         let LoopState { streams, index, await_progress, .. } = &mut *state;
         let Some(stream) = streams.remove(&self.number) else { return };
         await_progress.remove(&self.number);
-        let mut lagging = 0;
-        for (watch_id, watcher) in &stream.watchers {
-            index.remove(&watcher.range, (self.number, *watch_id));
-            lagging += i64::from(!watcher.synced);
+        let ranges: HashSet<&KeyRange> = stream.watchers.values().map(|watcher| &watcher.range).collect();
+        for range in ranges {
+            index.remove_where(range, |(number, _)| number == self.number);
         }
         drop(state);
-        self.hub.counters.lagging.fetch_sub(lagging, Ordering::Relaxed);
+        self.hub.counters.lagging.fetch_sub(stream.unsynced.len() as i64, Ordering::Relaxed);
         self.hub.counters.streams.fetch_sub(1, Ordering::Relaxed);
         self.hub.forget(self.id, stream.watchers.len());
     }

@@ -74,10 +74,16 @@ impl<T: Copy + Eq> Index<T> {
 
     /// Removes a watcher that was added with this range.
     pub fn remove(&mut self, range: &KeyRange, watcher: T) {
+        self.remove_where(range, |other| other == watcher);
+    }
+
+    /// Removes the selected watchers of exactly this range, in one pass.
+    #[doc(hidden)]
+    pub fn remove_where(&mut self, range: &KeyRange, is_selected: impl Fn(T) -> bool) {
         let end = match &range.end {
             End::Single => {
                 if let Some(list) = self.exact.get_mut(&range.start) {
-                    list.retain(|other| *other != watcher);
+                    list.retain(|other| !is_selected(*other));
                     if list.is_empty() {
                         self.exact.remove(&range.start);
                     }
@@ -89,7 +95,7 @@ impl<T: Copy + Eq> Index<T> {
         };
         let key = (range.start.clone(), end);
         let Some(number) = self.ranges.get(&key).copied() else { return };
-        self.groups[number].retain(|other| *other != watcher);
+        self.groups[number].retain(|other| !is_selected(*other));
         if !self.groups[number].is_empty() {
             return;
         }

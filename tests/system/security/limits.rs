@@ -254,22 +254,32 @@ async fn s16_unread_responses_use_bounded_memory() {
     drop(greedy);
 }
 
-/// A client may create many watchers, so each must use little memory.
+/// A client may create many watchers, so each must use little memory and time. A request that visits all watchers of its
+/// stream makes this exceed the timeout.
 #[tokio::test]
-async fn s16_many_watchers_on_one_stream_use_little_memory() {
-    const WATCHERS: i64 = 5000;
+async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
+    const WATCHERS: i64 = 200_000;
+    const BATCH: i64 = 20_000;
     let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
     let before = member.resident_bytes();
     let (mut responses, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
-    let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
-    let request = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-    sending.send_data(framed(&request).repeat(WATCHERS as usize).into(), false).unwrap();
-    for number in 0..WATCHERS {
-        let response = WatchResponse::decode(responses.next().await.unwrap().unwrap()).unwrap();
-        assert_eq!((response.watch_id, response.created, response.canceled), (number, true, false));
-    }
+    let create_all = async {
+        for first in (0..WATCHERS).step_by(BATCH as usize) {
+            // From the current revision, from the history, and from the future.
+            let start_revision = [0, 1, 1000][(first / BATCH) as usize % 3];
+            let create = WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
+            let request =
+                WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
+            sending.send_data(framed(&request).repeat(BATCH as usize).into(), false).unwrap();
+            for number in first..first + BATCH {
+                let response = WatchResponse::decode(responses.next().await.unwrap().unwrap()).unwrap();
+                assert_eq!((response.watch_id, response.created, response.canceled), (number, true, false));
+            }
+        }
+    };
+    tokio::time::timeout(test_support::TIMEOUT, create_all).await.unwrap();
     let each = member.resident_bytes().saturating_sub(before) / WATCHERS.unsigned_abs();
     assert!(each < 4 << 10, "{each} bytes for each watcher");
     let _: RangeResponse =
