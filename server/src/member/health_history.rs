@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
-use crate::config::{AutoCompaction, Config};
+use crate::config::{AutoCompaction, Config, Security};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_secs(30);
@@ -27,6 +27,8 @@ pub(crate) struct HealthSettings {
     directories: Vec<PathBuf>,
     pub(crate) started: Option<Instant>,
     pub(crate) advertised_peer_urls: Vec<String>,
+    /// Every peer listener has TLS, and verifies the caller's certificate.
+    pub(crate) peers_need_certificates: bool,
     pub(crate) has_auto_compaction: bool,
     pub(crate) backup_max_lag: Duration,
 }
@@ -119,6 +121,8 @@ impl Member {
             directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
             started: Some(self.now()),
             advertised_peer_urls: peer_urls.filter(|url| *url != DEFAULT_PEER_URL).cloned().collect(),
+            peers_need_certificates: config.peer_tls.settings.callers.is_some()
+                && config.cluster.listeners.iter().all(|listener| listener.security == Security::Tls),
             has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
             backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
         });

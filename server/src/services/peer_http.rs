@@ -11,7 +11,7 @@ use prost::Message;
 use state::auth::Access;
 use state::cluster::{GRAVEN_HEADER, members_to_json};
 
-use super::doctor::{FACTS_PATH, own_facts};
+use super::doctor::{FACTS_PATH, facts_for_peer};
 use super::http::plain_error;
 use super::probes::http_version;
 use crate::Member;
@@ -66,7 +66,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             member.catch_up().await.map_err(unavailable)?;
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
-        ("GET", FACTS_PATH) => Ok(protobuf(&own_facts(member).await)),
+        ("GET", FACTS_PATH) => Ok(protobuf(&facts_for_peer(member, request).await)),
         ("POST", "/leases") => renew(member, request).await,
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {

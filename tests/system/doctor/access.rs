@@ -46,6 +46,32 @@ async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() 
     Ok(())
 }
 
+#[tokio::test]
+async fn the_peer_port_tells_names_only_to_root() -> Result<()> {
+    let cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
+    let root = enable_authentication(&cluster).await?;
+    let alice = cluster[0].client().login("alice", "alice").await?;
+    let address = cluster[0].peer_url().replace("http://", "");
+    let names = |token: &str| -> Result<[bool; 2]> {
+        let mut connection = http::Connection::open(&address)?;
+        connection.send(http::request("GET", "/graven/facts", &[("Authorization", token)], ""))?;
+        let head = connection.read_head()?;
+        ensure!(head.status == 200, "status {}", head.status);
+        let body = connection.read_body(&head)?;
+        Ok(["/salaries/", "root at"].map(|name| String::from_utf8_lossy(&body).contains(name)))
+    };
+    for token in ["", "forged.1", alice.token().context("no token")?] {
+        let while_root_sees_them = async || {
+            root.put("/salaries/march", "1").await?;
+            let for_root = names(root.token().context("no token")?)?;
+            ensure!(for_root == [true; 2], "root sees {for_root:?}");
+            names(token)
+        };
+        assert_eq!(eventually("the facts have names", while_root_sees_them).await?, [false; 2], "{token:?}");
+    }
+    Ok(())
+}
+
 mod timed {
     use super::*;
 

@@ -20,7 +20,7 @@ use crate::services::usage::clients;
 const TRAFFIC_ROWS: u32 = 64;
 const SLOW_CLIENTS: u32 = 5;
 
-pub(in crate::services) async fn own_facts(member: &Member) -> MemberFacts {
+pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
     let settings = member.health.settings();
     let now = member.environment.unix_time();

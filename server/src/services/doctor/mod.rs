@@ -12,7 +12,8 @@ use std::time::Duration;
 use admin_api::gravenpb::{DiagnoseRequest, DiagnoseResponse, MemberFacts, MemberReport};
 use api::graven::MemberRecord;
 use diagnosis::Cluster;
-use front::grpc::{Call, Outcome};
+use front::grpc::{Call, CallId, Metadata, Outcome};
+use front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;
@@ -20,7 +21,8 @@ use tokio::task::JoinSet;
 
 use super::admission::Admitted;
 use crate::Member;
-pub(super) use facts::own_facts;
+use crate::auth::Credentials;
+use facts::own_facts;
 
 /// The path of a member's facts on its peer URLs.
 pub(super) const FACTS_PATH: &str = "/graven/facts";
@@ -28,9 +30,15 @@ pub(super) const FACTS_PATH: &str = "/graven/facts";
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
+    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
     member.respond_from_task(call.id, async move |member| {
-        let mut members = reports(&member).await;
-        if member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_err() {
+        let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
+        let mut request = Request::get(FACTS_PATH);
+        if let Some(token) = token.filter(|_| is_root()) {
+            request = request.header("Authorization", &token);
+        }
+        let mut members = reports(&member, &request).await;
+        if !is_root() {
             members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         }
         let cluster = Cluster::new(members, Vec::new());
@@ -39,11 +47,25 @@ pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<
     })
 }
 
-async fn reports(member: &Arc<Member>) -> Vec<MemberReport> {
+/// This member's facts for a request on its peer port. Names are for peers with a certificate, and for root's token.
+pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> MemberFacts {
+    let mut facts = own_facts(member).await;
+    let is_root = Metadata::from_http(request).is_ok_and(|metadata| {
+        let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
+        member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
+    });
+    if !is_root && !member.health.settings().peers_need_certificates {
+        hide_names(&mut facts);
+    }
+    facts
+}
+
+async fn reports(member: &Arc<Member>, request: &Request) -> Vec<MemberReport> {
     let (membership, mut requests) = (member.members.get(), JoinSet::new());
     for id in membership.others(member.member_id).map(|peer| peer.id) {
         let member = Arc::clone(member);
-        requests.spawn(async move { (id, facts_of(&member, id).await) });
+        let request = request.clone();
+        requests.spawn(async move { (id, facts_of(&member, id, request).await) });
     }
     let mut own = own_facts(member).await;
     let mut responses: HashMap<_, _> = requests.join_all().await.into_iter().collect();
@@ -67,8 +89,8 @@ async fn reports(member: &Arc<Member>) -> Vec<MemberReport> {
 }
 
 /// `None` for etcd and for earlier releases of Graven.
-async fn facts_of(member: &Member, id: u64) -> Result<Option<MemberFacts>, Failure> {
-    let response = match member.request_peer_or_error(id, Request::get(FACTS_PATH), PEER_TIMEOUT).await {
+async fn facts_of(member: &Member, id: u64, request: Request) -> Result<Option<MemberFacts>, Failure> {
+    let response = match member.request_peer_or_error(id, request, PEER_TIMEOUT).await {
         Ok(response) => response,
         Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
         Err(error) => return Err(Failure::Other(error.to_string())),
