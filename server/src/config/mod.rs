@@ -140,7 +140,7 @@ impl Config {
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut warnings)?;
         let auto_compaction = compaction::from_flags(flags)?;
         reject_meaningless_values(flags)?;
-        let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients.all_listeners())?;
+        let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients)?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;
         let traces = traces::from_flags(flags, &mut warnings)?;
         gates::check(&gates)?;
@@ -481,6 +481,10 @@ mod tests {
             (
                 "--advertise-client-urls https://h:1 --listen-client-urls https://127.0.0.1:1",
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url https://127.0.0.1:1 with HTTPS scheme",
+            ),
+            (
+                "--listen-metrics-urls https://127.0.0.1:1",
+                "TLS key/cert (--cert-file, --key-file) must be provided for metrics url https://127.0.0.1:1 with HTTPS scheme",
             ),
             (
                 "--advertise-client-urls https://h:1 --listen-client-urls unixs:///s --cert-file c",

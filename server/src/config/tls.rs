@@ -8,7 +8,7 @@ pub use listen::SelfSigned;
 
 use super::command_line::Flags;
 use super::urls::{Listener, Security};
-use super::{ConfigError, reject};
+use super::{Clients, ConfigError, reject};
 
 /// The TLS configuration of client or peer listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,11 +53,14 @@ const PEER: FlagNames = FlagNames {
 };
 
 impl Tls {
-    pub(super) fn of_clients(flags: &Flags, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
+    pub(super) fn of_clients(flags: &Flags, data: &Path, clients: &Clients) -> Result<Tls, ConfigError> {
+        let urls = &clients.all_listeners();
         let tls = Tls::from_flags(flags, &CLIENT, data, urls)?;
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
+            let is_for_clients = clients.listeners.contains(url) || clients.http_listeners.contains(url);
+            let kind = if is_for_clients { "client" } else { "metrics" };
             return reject(format!(
-                "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",
+                "TLS key/cert (--cert-file, --key-file) must be provided for {kind} url {} with HTTPS scheme",
                 url.url
             ));
         }
