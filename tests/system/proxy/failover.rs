@@ -68,6 +68,21 @@ async fn watches_resume_without_gap_or_duplicate() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_watch_that_requires_a_leader_waits_for_an_endpoint_that_restarts() -> Result<()> {
+    let mut setup = Setup::start(&[]).await;
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(prefix("k"))) };
+    let mut request = tonic::Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
+    request.metadata_mut().insert("hasleader", "true".parse()?);
+    let mut responses = setup.client.watch().watch(request).await?.into_inner();
+    assert!(responses.message().await?.unwrap().created);
+    setup.server.restart()?;
+    eventually("a put", async || Ok(setup.client.put("k", "").await?)).await?;
+    let response = tokio::time::timeout(test_support::TIMEOUT, responses.message()).await??.unwrap();
+    assert_eq!(response.events[0].kv.as_ref().unwrap().version, 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn calls_skip_an_endpoint_that_is_down() -> Result<()> {
     let (server, down) = (test_support::Server::start(&[])?, Port::reserve()?);
     let proxy = start("grpc-proxy", &format!("{},{}", down.address(), server.endpoint()), &[]);

@@ -17,6 +17,13 @@ fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
 }
 
 #[test]
+fn a_revocation_list_without_a_ca_causes_a_warning() {
+    let server = Server::start(&[]).unwrap();
+    let proxy = start("grpc-proxy", &server.endpoint(), &["--client-crl-file=unused.crl"]);
+    wait_until("the warning", || proxy.log().contains("--client-crl-file has no effect"));
+}
+
+#[test]
 fn both_sides_verify_certificates() {
     let (dir, members, clients) = (memory_dir(), TestCa::new(), TestCa::new());
     fs::write(dir.path().join("members.crt"), members.pem()).unwrap();

@@ -21,7 +21,9 @@ pub(crate) fn server_tls(flags: &Flags) -> Result<Option<Arc<Tls>>, Error> {
     }
     let (authorities, revoked) = (path(flags, "trusted-ca-file"), path(flags, "client-crl-file"));
     if revoked.is_some() && authorities.is_none() {
-        return Err(Error::flag("client-crl-file", "needs --trusted-ca-file"));
+        tracing::warn!(
+            "--client-crl-file has no effect without --trusted-ca-file: clients need no certificate"
+        );
     }
     let (certificate, key) = match (path(flags, "cert-file"), path(flags, "key-file")) {
         (Some(certificate), Some(key)) => (certificate, key),

@@ -1,13 +1,14 @@
 //! The connection to one endpoint.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use discovery::{Stream, Target};
 use h2::client::SendRequest;
-use h2::{Ping, PingPong};
+use h2::{Ping, PingPong, Reason};
 use rustls::ClientConfig;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -145,17 +146,39 @@ async fn open(upstream: &Arc<Upstream>, member: &Member) -> Result<(Connection, 
     let (upstream, calls) = (Arc::clone(upstream), Arc::clone(&connection.calls));
     let running = tokio::spawn(async move {
         tokio::select! {
-            ended = protocol => ended.map_or_else(error_text, |()| "EOF".to_owned()),
+            // A ping also fails when the member ends the connection, whose reason comes first.
+            biased;
+            ended = protocol => {
+                let ended = ended.inspect_err(|error| upstream.ping_backoff.connection_failed(error));
+                ended.map_or_else(error_text, |()| "EOF".to_owned())
+            }
             () = ping_until_silent(&upstream, pings, &calls) => "keepalive ping failed".to_owned(),
         }
     });
     Ok((connection, running))
 }
 
+/// How often members have closed a connection for too many pings. As in grpc-go, the interval doubles each time.
+#[derive(Default)]
+pub(super) struct PingBackoff(AtomicU32);
+
+impl PingBackoff {
+    fn connection_failed(&self, error: &h2::Error) {
+        if error.reason() == Some(Reason::ENHANCE_YOUR_CALM) {
+            self.0.fetch_add(1, Relaxed);
+            warn!("a member has asked for fewer pings; doubling --dial-keepalive-time");
+        }
+    }
+
+    fn interval(&self, configured: Duration) -> Duration {
+        configured.saturating_mul(2u32.saturating_pow(self.0.load(Relaxed)))
+    }
+}
+
 async fn ping_until_silent(upstream: &Upstream, mut pings: PingPong, calls: &Arc<()>) {
     let Some((interval, limit)) = upstream.options.pings else { return pending().await };
     loop {
-        sleep(interval).await;
+        sleep(upstream.ping_backoff.interval(interval)).await;
         // This function and the member's `Connection` hold one clone each.
         let is_due = upstream.options.pings_without_calls || Arc::strong_count(calls) > 2;
         if is_due && !matches!(timeout(limit, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
@@ -166,4 +189,20 @@ async fn ping_until_silent(upstream: &Upstream, mut pings: PingPong, calls: &Arc
 
 pub(super) fn error_text(error: h2::Error) -> String {
     error.get_io().map_or_else(|| error.to_string(), ClientTls::error_text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pings_slow_down_only_when_a_member_asks_for_it() {
+        let backoff = PingBackoff::default();
+        let seconds =
+            [Reason::INTERNAL_ERROR, Reason::ENHANCE_YOUR_CALM, Reason::ENHANCE_YOUR_CALM].map(|reason| {
+                backoff.connection_failed(&reason.into());
+                backoff.interval(Duration::from_secs(10)).as_secs()
+            });
+        assert_eq!(seconds, [10, 20, 40]);
+    }
 }

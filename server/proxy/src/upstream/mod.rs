@@ -20,7 +20,7 @@ use tokio::time::timeout_at;
 
 use crate::config::{ClientTls, DIAL_TIMEOUT, Endpoint};
 use crate::sync::lock;
-use connection::{Connection, Member};
+use connection::{Connection, Member, PingBackoff};
 
 pub(crate) use call::Call;
 pub(crate) use retry::{Request, is_read, is_unavailable};
@@ -56,6 +56,7 @@ pub(crate) struct Upstream {
     /// Each with the task that keeps it connected.
     members: Mutex<Vec<(Arc<Member>, AbortHandle)>>,
     connected: Notify,
+    ping_backoff: PingBackoff,
     turn: AtomicUsize,
     revision: AtomicI64,
 }
@@ -67,6 +68,7 @@ impl Upstream {
             options,
             members: Mutex::default(),
             connected: Notify::new(),
+            ping_backoff: PingBackoff::default(),
             turn: AtomicUsize::new(0),
             revision: AtomicI64::new(0),
         });

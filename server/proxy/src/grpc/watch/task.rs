@@ -25,7 +25,9 @@ pub(in crate::grpc) async fn run(
     mut commands: UnboundedReceiver<Command>,
 ) {
     let mut session = Session::new(context.namespace.clone(), Arc::clone(&context.metrics));
-    let mut failures = 0;
+    let mut failures: u32 = 0;
+    // Those of the failures in which a member said that it has no leader. One that cannot be reached may have one.
+    let mut without_leader = 0;
     loop {
         while !session.has_clients() || !commands.is_empty() {
             let Some(command) = commands.recv().await else { return };
@@ -38,6 +40,7 @@ pub(in crate::grpc) async fn run(
                 let Err(status) = serve(&context, &mut session, call, &mut commands).await else { return };
                 if opened.elapsed() > STABLE_TIME {
                     failures = 0;
+                    without_leader = 0;
                 }
                 status
             }
@@ -45,13 +48,15 @@ pub(in crate::grpc) async fn run(
         };
         debug!(error = %status, "the watch stream to a member has ended");
         failures += 1;
+        without_leader += usize::from(status == grpc::NO_LEADER);
         if !is_unavailable(&status) {
             session.end_all(&status);
-        } else if credentials.require_leader && failures >= context.upstream.endpoint_count() {
+        } else if credentials.require_leader && without_leader >= context.upstream.endpoint_count() {
             session.end_all(&grpc::NO_LEADER);
             failures = 0;
+            without_leader = 0;
         }
-        sleep(BACKOFF_STEP * failures.min(10) as u32).await;
+        sleep(BACKOFF_STEP * failures.min(10)).await;
     }
 }
 
