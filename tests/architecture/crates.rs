@@ -25,7 +25,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
-    ("server/front", "grpc http2 spans text tls"),
+    ("server/front", "dial grpc http2 spans text tls"),
     ("server/front/http2", ""),
     // The server only with the feature `server`.
     ("server/library", "api engine files server snapshot state"),

@@ -39,6 +39,7 @@ FEDORA = "hosts: files myhostname foreign [!UNAVAIL=return] dns\n"
 CASES = [
     ("peer", None, None, "127.0.2.2"),
     ("PEER.test", None, HOST, "127.0.2.2"),
+    ("peer.test.", None, HOST, "127.0.2.2"),
     ("twice", None, HOST, "127.0.2.3"),
     ("both.test", None, HOST, "127.0.2.1"),
     ("m0.etcd", None, None, "127.0.1.3"),
@@ -49,6 +50,7 @@ CASES = [
     ("m0.etcd", None, HOST, "127.0.1.3"),
     ("m0.etcd.", None, POD, "127.0.1.3"),
     ("m0", None, "nameserver 127.0.0.9\n" + HOST, "127.0.1.2"),
+    ("m0", None, "nameserver 127.0.0.1\nsearch refused.example ns.svc.test\n", "127.0.1.2"),
     ("m9", None, POD, None),
     ("both.test", "hosts: dns files\n", HOST, "127.0.1.1"),
     ("m0", "hosts: files\n", POD, None),
@@ -119,6 +121,8 @@ def main():
 
             dnsmasq = group.start("dnsmasq", [
                 "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/",
+                # Without upstream servers, it refuses what it should forward.
+                "--server=/refused.example/#",
                 "--bind-interfaces", "--listen-address=127.0.0.1", *(f"--host-record={n},{a}" for n, a in DNS.items())])
             group.wait("dnsmasq starts", lambda: any("started" in line for line in list(dnsmasq.log)))
             (root / "etc").mkdir()

@@ -1,7 +1,7 @@
 //! The endpoints and credentials to connect with.
 
 use std::fmt;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,8 +106,7 @@ impl Target {
             let what = "is a server running there, and is the port its client port?";
             Error::Usage(format!("cannot reach {}: {error}; {what}", self.name(connection)))
         };
-        let addresses = (endpoint.host.as_str(), endpoint.port).to_socket_addrs().map_err(failed)?;
-        let addresses: Vec<SocketAddr> = addresses.collect();
+        let addresses = dial::resolve(&endpoint.authority()).map_err(failed)?;
         let mut last = std::io::Error::other("the host name does not resolve to an address");
         for address in addresses {
             match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {

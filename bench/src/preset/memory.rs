@@ -34,7 +34,7 @@ pub fn read_local_metrics(port: u16) -> io::Result<String> {
 
 fn read_metrics(target: &Target) -> io::Result<String> {
     let endpoint = target.endpoint(0);
-    let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port))?;
+    let stream = TcpStream::connect(&*dial::resolve(&endpoint.to_string())?)?;
     stream.set_nonblocking(true)?;
     let get = async {
         let stream = tokio::net::TcpStream::from_std(stream)?;

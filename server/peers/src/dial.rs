@@ -10,7 +10,7 @@ use front::NetStream;
 use front::tls::{AllowedNames, Connector, Suite, Version};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpSocket, UnixStream, lookup_host};
+use tokio::net::{TcpSocket, UnixStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -115,7 +115,8 @@ impl Dialer {
         let local = self.options.local_address;
         let is_reachable =
             |address: &SocketAddr| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4());
-        ::dial::connect_any(lookup_host(name).await?.filter(is_reachable), |address| self.tcp(address)).await
+        let addresses = ::dial::lookup_host(name).await?.into_iter().filter(is_reachable);
+        ::dial::connect_any(addresses, |address| self.tcp(address)).await
     }
 
     async fn tcp(&self, address: SocketAddr) -> io::Result<NetStream> {

@@ -45,8 +45,8 @@ pub(super) async fn check(
 
 async fn resolves_to(hosts: &[&str], peer: IpAddr) -> bool {
     for host in hosts.iter().filter(|host| !host.starts_with("*.")) {
-        let found = tokio::net::lookup_host((*host, 0)).await;
-        if found.is_ok_and(|mut found| found.any(|found| found.ip().to_canonical() == peer)) {
+        let found = dial::lookup_host(&format!("{host}:0")).await;
+        if found.is_ok_and(|found| found.iter().any(|found| found.ip().to_canonical() == peer)) {
             return true;
         }
     }

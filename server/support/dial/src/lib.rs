@@ -3,6 +3,8 @@
 //! The attempts overlap: the next one starts when an earlier one fails, or after 300 ms. The first connection wins.
 
 mod http_get;
+mod lookup;
+mod resolv_conf;
 
 use std::future::poll_fn;
 use std::io;
@@ -11,10 +13,14 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 pub use http_get::http_get;
+#[doc(hidden)]
+pub use lookup::{lookup_host, resolve};
+#[doc(hidden)]
+pub use resolv_conf::ResolvConf;
 
 /// The same as in Go's dialer.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);

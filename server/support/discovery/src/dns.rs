@@ -1,12 +1,11 @@
 //! Queries the system's name servers for SRV records, which `getaddrinfo` does not return.
 
+use dial::ResolvConf;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
-
-use crate::resolv_conf::ResolvConf;
 
 const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
 pub(crate) const INVALID_TARGETS: &str = "DNS response contained records which contain invalid names";
@@ -33,14 +32,15 @@ pub(crate) struct Record {
 impl Resolver {
     /// Creates a resolver with one name server and these search domains.
     pub fn with_server(server: SocketAddr, search: Vec<String>) -> Resolver {
-        Resolver { config: ResolvConf { servers: vec![server], search, ..ResolvConf::parse("", "") } }
+        let mut config = ResolvConf::parse("", "");
+        config.servers = vec![server];
+        config.search = search;
+        Resolver { config }
     }
 
     /// Creates a resolver from `/etc/resolv.conf`.
     pub fn from_system() -> Resolver {
-        // Without the file, the name server defaults to localhost.
-        let read = |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-        Resolver { config: ResolvConf::parse(&read("/etc/resolv.conf"), &read("/proc/sys/kernel/hostname")) }
+        Resolver { config: ResolvConf::from_system() }
     }
 
     /// Returns the SRV records of a name, or none if the name does not exist. The error text is Go's.

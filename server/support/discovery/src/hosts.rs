@@ -1,7 +1,7 @@
 //! Compares URLs by the addresses that they resolve to.
 
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use tracing::warn;
@@ -89,7 +89,7 @@ fn resolved(url: &str, deadline: Instant) -> Result<String, Error> {
 /// Resolves a URL with the system's resolver.
 pub(crate) fn addresses(url: &str) -> io::Result<Vec<SocketAddr>> {
     let authority = url.split_once("://").map_or(url, |(_, authority)| authority);
-    Ok(authority.to_socket_addrs()?.collect())
+    dial::resolve(authority)
 }
 
 #[cfg(test)]

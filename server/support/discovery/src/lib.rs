@@ -9,7 +9,6 @@ mod dns;
 mod error;
 mod hosts;
 mod registry;
-mod resolv_conf;
 mod reverse;
 mod service;
 mod srv;

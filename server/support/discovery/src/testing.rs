@@ -70,6 +70,6 @@ pub fn name_server(records: &[(&str, u16, u16, &str)]) -> SocketAddr {
 
 /// For fuzz tests: parses any bytes as `resolv.conf` and as a DNS response.
 pub fn read(bytes: &[u8]) {
-    crate::resolv_conf::ResolvConf::parse(&String::from_utf8_lossy(bytes), "").candidates("a.b");
+    dial::ResolvConf::parse(&String::from_utf8_lossy(bytes), "").candidates("a.b");
     drop(Packet::parse(bytes).map(|response| crate::dns::records(&response)));
 }

@@ -5,21 +5,29 @@ use std::time::Duration;
 
 const DNS_PORT: u16 = 53;
 
+/// The name servers and the search rules.
+#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ResolvConf {
+#[non_exhaustive]
+pub struct ResolvConf {
     /// Never empty.
-    pub(crate) servers: Vec<SocketAddr>,
-    pub(crate) search: Vec<String>,
+    pub servers: Vec<SocketAddr>,
+    pub search: Vec<String>,
     /// A name with fewer dots is tried with the search domains first.
-    pub(crate) ndots: usize,
-    pub(crate) timeout: Duration,
-    pub(crate) attempts: u32,
-    pub(crate) tcp_only: bool,
+    pub ndots: usize,
+    pub timeout: Duration,
+    pub attempts: u32,
+    pub tcp_only: bool,
 }
 
 impl ResolvConf {
+    /// Without the file, the name server is localhost.
+    pub fn from_system() -> ResolvConf {
+        ResolvConf::parse(&read_or_empty("/etc/resolv.conf"), &read_or_empty("/proc/sys/kernel/hostname"))
+    }
+
     /// Skips unknown or invalid lines. Without search domains, the domain of `host_name` is searched.
-    pub(crate) fn parse(text: &str, host_name: &str) -> ResolvConf {
+    pub fn parse(text: &str, host_name: &str) -> ResolvConf {
         let mut config = ResolvConf {
             servers: Vec::new(),
             search: Vec::new(),
@@ -60,13 +68,17 @@ impl ResolvConf {
     }
 
     /// The names to query for `name`, in order. Search domains apply unless it ends with a dot.
-    pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
+    pub fn candidates(&self, name: &str) -> Vec<String> {
         let search = self.search.iter().filter(|_| !name.ends_with('.'));
         let mut names: Vec<_> = search.map(|domain| format!("{name}.{domain}")).collect();
         let at = if name.matches('.').count() >= self.ndots { 0 } else { names.len() };
         names.insert(at, name.to_owned());
         names
     }
+}
+
+pub(crate) fn read_or_empty(path: &str) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
 
 fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {

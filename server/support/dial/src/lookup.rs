@@ -1,0 +1,93 @@
+//! Resolves host names with the C library, and also finds two kinds of names that only Go's resolver does.
+//!
+//! glibc does not match a name with a trailing dot in `/etc/hosts`, and it abandons the search list when a name server
+//! refuses the query for one of its domains.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+
+use crate::resolv_conf::{ResolvConf, read_or_empty};
+
+/// Like [`resolve`], on a thread that may block.
+///
+/// # Errors
+/// As for [`resolve`].
+#[doc(hidden)]
+pub async fn lookup_host(authority: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = authority.parse() {
+        return Ok(vec![address]);
+    }
+    let authority = authority.to_owned();
+    tokio::task::spawn_blocking(move || resolve(&authority)).await?
+}
+
+/// Returns the addresses of `host:port`.
+///
+/// # Errors
+/// The C library's error for this name.
+#[doc(hidden)]
+pub fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
+    let by_libc = |authority: &str| Ok(authority.to_socket_addrs()?.collect());
+    resolve_with(authority, || read_or_empty("/etc/hosts"), ResolvConf::from_system, by_libc)
+}
+
+fn resolve_with(
+    authority: &str,
+    hosts: impl FnOnce() -> String,
+    config: impl FnOnce() -> ResolvConf,
+    by_libc: impl Fn(&str) -> io::Result<Vec<SocketAddr>>,
+) -> io::Result<Vec<SocketAddr>> {
+    let Some((host, Ok(port))) = authority.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>()))
+    else {
+        return by_libc(authority);
+    };
+    // As in Go, a single label with a dot is a top-level domain and not a host of that name.
+    if let Some(name) = host.strip_suffix('.').filter(|name| name.contains('.')) {
+        let listed: Vec<_> = hosts().lines().filter_map(|line| address_in_line(line, name)).collect();
+        if !listed.is_empty() {
+            return Ok(listed.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
+        }
+    }
+    by_libc(authority).or_else(|error| {
+        let searched = config().candidates(host).into_iter().filter(|name| name != host && !host.is_empty());
+        searched.map(|name| by_libc(&format!("{name}.:{port}"))).find(Result::is_ok).unwrap_or(Err(error))
+    })
+}
+
+fn address_in_line(line: &str, name: &str) -> Option<IpAddr> {
+    let mut fields = line.split('#').next()?.split_whitespace();
+    let address = fields.next()?.parse().ok()?;
+    fields.any(|listed| listed.trim_end_matches('.').eq_ignore_ascii_case(name)).then_some(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTS: &str = "10.0.0.1 a.test a # b.test\n::1 A.TEST.\n";
+
+    /// The C library finds only the absolute name `m.good.test.`.
+    fn addresses(authority: &str) -> Result<String, String> {
+        let by_libc = |authority: &str| match authority {
+            "m.good.test.:1" => Ok(vec!["10.0.0.2:1".parse().unwrap()]),
+            _ => Err(io::Error::other(format!("no {authority}"))),
+        };
+        let config = || ResolvConf::parse("search refusing.test good.test", "");
+        let found = resolve_with(authority, || HOSTS.to_owned(), config, by_libc);
+        found.map(|found| format!("{found:?}")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_name_with_a_trailing_dot_is_found_in_the_hosts_file() {
+        assert_eq!(addresses("a.test.:1").unwrap(), "[10.0.0.1:1, [::1]:1]");
+        assert_eq!(addresses("b.test.:1").unwrap_err(), "no b.test.:1");
+        assert_eq!(addresses("a.:1").unwrap_err(), "no a.:1");
+    }
+
+    #[test]
+    fn the_search_goes_on_after_a_domain_has_failed() {
+        assert_eq!(addresses("m:1").unwrap(), "[10.0.0.2:1]");
+        assert_eq!(addresses("m.:1").unwrap_err(), "no m.:1");
+        assert_eq!(addresses("n:1").unwrap_err(), "no n:1");
+    }
+}
