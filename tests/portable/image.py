@@ -132,6 +132,10 @@ def check_contents(image, tag):
     names = {component["name"] for component in listed}
     assert names >= {"glibc", "raft", "rustls", "zstd-sys"} and not names & {"shuttle", "protox", "tokio-uring"}
     assert all(component["licenses"] for component in listed)
+    texts = (image.root / "usr/share/doc/graven/THIRD-PARTY-LICENSES.txt").read_text()
+    assert names <= {line.split(" ")[0] for line in texts.splitlines()}
+    for phrase in ["Permission is hereby granted", "Redistributions in binary form", "GNU LESSER GENERAL PUBLIC LICENSE"]:
+        assert phrase in texts, phrase
 
     containerfile = (ROOT / "tools/package/Containerfile").read_text()
     config = image.config

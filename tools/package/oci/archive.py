@@ -5,7 +5,7 @@ import hashlib
 import json
 from datetime import UTC, datetime
 
-from . import rootfs
+from . import machines, rootfs
 
 MEDIA_TYPE = "application/vnd.oci.image."
 
@@ -52,7 +52,7 @@ def build(name: str, tag: str, version: str, layers: dict[str, bytes], time: int
     labels = {f"org.opencontainers.image.{key}": value for key, value in about.items()}
     compressed = {arch: add_blob("layer.v1.tar+gzip", gzip.compress(tar, 6, mtime=0)) for arch, tar in layers.items()}
     # Docker's own format has one architecture.
-    docker_arch = rootfs.NATIVE_ARCH if rootfs.NATIVE_ARCH in layers else min(layers)
+    docker_arch = machines.NATIVE_ARCH if machines.NATIVE_ARCH in layers else min(layers)
     tags, for_docker = [], []
     for suffix, user in USERS.items():
         images, full_name = [], f"{name}:{tag}{suffix}"

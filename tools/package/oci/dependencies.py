@@ -6,7 +6,7 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-from . import rootfs
+from . import machines
 
 # cargo's arguments that select the programs.
 IMAGE_PROGRAMS = ["--package=graven-server", "--package=graven-tools", "--no-default-features", "--features=graven-tools/ctl"]
@@ -19,7 +19,7 @@ def crates(root: Path, arch: str, programs: list[str]) -> list[dict]:
     checksums = {(crate["name"], crate["version"]): crate["checksum"] for crate in lock if "checksum" in crate}
     tree = subprocess.check_output(
         ["cargo", "tree", "--quiet", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}",
-         f"--target={rootfs.MACHINES[arch][0]}-unknown-linux-gnu", *programs], cwd=root, text=True)
+         f"--target={machines.MACHINES[arch][0]}-unknown-linux-gnu", *programs], cwd=root, text=True)
     found = sorted(set(re.findall(r"^(\S+) v([^ |]+).*\|(.*?)(?: \(\*\))?$", tree, re.M)))
     return [
         # Old manifests write `MIT/Apache-2.0`.
@@ -33,7 +33,7 @@ def crates(root: Path, arch: str, programs: list[str]) -> list[dict]:
 
 def runtime_libraries(root: Path, arch: str) -> list[dict]:
     """Those of this machine's compilers."""
-    macros = subprocess.check_output([rootfs.tool("gcc", arch), "-dM", "-E", "-"], input="#include <features.h>", text=True)
+    macros = subprocess.check_output([machines.tool("gcc", arch), "-dM", "-E", "-"], input="#include <features.h>", text=True)
     defined = dict(re.findall(r"#define (\w+) (\d+)$", macros, re.M))
     glibc = "{__GLIBC__}.{__GLIBC_MINOR__}".format(**defined)
     gcc = "{__GNUC__}.{__GNUC_MINOR__}.{__GNUC_PATCHLEVEL__}".format(**defined)

@@ -2,15 +2,13 @@
 
 import io
 import os
-import platform
 import subprocess
 import tarfile
 import tempfile
 from pathlib import Path, PurePosixPath
 
-# By OCI's name of an architecture: the names of uname and of readelf.
-MACHINES = {"amd64": ("x86_64", "X86-64"), "arm64": ("aarch64", "AArch64")}
-NATIVE_ARCH = next((arch for arch, names in MACHINES.items() if platform.machine() in names), platform.machine())
+from . import dependencies, licenses
+from .machines import MACHINES, tool
 
 # Each program, and its link.
 PROGRAMS = {"graven": "etcd", "gravenctl": "etcdctl", "gravenutl": "etcdutl"}
@@ -24,11 +22,6 @@ SETTINGS = {
     "etc/hosts": "127.0.0.1 localhost\n::1 localhost\n",
     "etc/nsswitch.conf": "hosts: files dns\n",
 }
-
-
-def tool(name: str, arch: str) -> str:
-    """The command of gcc or of binutils for an architecture."""
-    return name if arch == NATIVE_ARCH else f"{MACHINES[arch][0]}-linux-gnu-{name}"
 
 
 def architecture(directory: Path) -> str:
@@ -63,12 +56,13 @@ def stripped(program: Path, arch: str) -> bytes:
         return Path(scratch, "program").read_bytes()
 
 
-def layer(programs: Path, arch: str, roots: bytes, dependencies: bytes, license_text: bytes, time: int) -> bytes:
+def layer(programs: Path, arch: str, roots: bytes, sbom: bytes, license_text: bytes, time: int) -> bytes:
     """The only layer, as an uncompressed tar file."""
     files = {path: text.encode() for path, text in SETTINGS.items()} | {
         "etc/ssl/certs/ca-certificates.crt": roots,
         "usr/share/doc/graven/LICENSE": license_text,
-        "usr/share/doc/graven/dependencies.cdx.json": dependencies,
+        "usr/share/doc/graven/dependencies.cdx.json": sbom,
+        f"usr/share/doc/graven/{licenses.FILE}": licenses.texts(arch, dependencies.IMAGE_PROGRAMS),
     }
     entries = {path: {"mode": 0o644} for path in files}
     for name, link in PROGRAMS.items():
