@@ -11,6 +11,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
     ("replication", "mutants wal"),
+    ("replication/protobuf-build", ""),
     (
         "server",
         "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans state text tls usage wal",
@@ -116,7 +117,8 @@ fn versions_are_in_the_root_manifest_with_a_reason() {
         let is_external = !line.is_empty() && !line.starts_with('#') && !line.starts_with("graven");
         assert!(has_reason || !is_external, "no reason above: {line}");
     }
-    for member in members() {
+    // The replacement of a published crate has that crate's version.
+    for member in members().iter().filter(|member| *member != "replication/protobuf-build") {
         let manifest = read(format!("{member}/Cargo.toml"));
         assert!(!manifest.contains("version = \""), "{member} names a version of its own");
     }
