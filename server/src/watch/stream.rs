@@ -28,7 +28,7 @@ const NO_WATCHER: i64 = -1;
 const MAX_UNREAD_RESPONSES: usize = 64 * 1024;
 
 /// A slice of history visits every unsynced watcher. With more of them, a request leaves it to the stream's next run.
-const FEW_UNSYNCED: usize = 16;
+const MAX_UNSYNCED_IN_REQUEST: usize = 16;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -58,19 +58,19 @@ impl WatchStream {
 
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
         // Events posted before this request are sent before its response.
-        self.run(FEW_UNSYNCED, out);
+        self.run(MAX_UNSYNCED_IN_REQUEST, out);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(&create, out),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, out),
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => tracing::warn!("watch request of unknown type"),
         }
-        self.run(FEW_UNSYNCED, out);
+        self.run(MAX_UNSYNCED_IN_REQUEST, out);
     }
 
     /// Rejects a create request that failed authorization.
     pub(crate) fn reject(&mut self, reason: String, out: &mut StreamOut<'_>) {
-        self.run(FEW_UNSYNCED, out);
+        self.run(MAX_UNSYNCED_IN_REQUEST, out);
         let current = self.hub.reader.view().revision();
         let reply = WatchResponse {
             header: Some((self.hub.header)(current)),

@@ -19,7 +19,10 @@ fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
 #[test]
 fn a_revocation_list_without_a_ca_causes_a_warning() {
     let server = Server::start(&[]).unwrap();
-    let proxy = start("grpc-proxy", &server.endpoint(), &["--client-crl-file=unused.crl"]);
+    let dir = memory_dir();
+    let data_dir = format!("--data-dir={}", dir.path().display());
+    let proxy =
+        start("grpc-proxy", &server.endpoint(), &["--auto-tls", &data_dir, "--client-crl-file=unused.crl"]);
     wait_until("the warning", || proxy.log().contains("--client-crl-file has no effect"));
 }
 

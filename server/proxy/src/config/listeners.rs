@@ -1,8 +1,9 @@
 //! Listening sockets.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 
+use dial::resolve;
 use discovery::Target;
 use listen::os_error::reason;
 
@@ -41,8 +42,4 @@ pub(crate) fn reject_loop(listening: SocketAddr, endpoints: &[Endpoint]) -> Resu
         }
     }
     Ok(())
-}
-
-fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
-    Ok(authority.to_socket_addrs()?.collect())
 }

@@ -33,11 +33,7 @@ pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<
     let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
     member.respond_from_task(call.id, async move |member| {
         let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
-        let mut request = Request::get(FACTS_PATH);
-        if let Some(token) = token.filter(|_| is_root()) {
-            request = request.header("Authorization", &token);
-        }
-        let mut members = reports(&member, &request).await;
+        let mut members = reports(&member, token.as_deref().filter(|_| is_root())).await;
         if !is_root() {
             members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         }
@@ -60,11 +56,15 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Me
     facts
 }
 
-async fn reports(member: &Arc<Member>, request: &Request) -> Vec<MemberReport> {
+async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> Vec<MemberReport> {
     let (membership, mut requests) = (member.members.get(), JoinSet::new());
     for id in membership.others(member.member_id).map(|peer| peer.id) {
         let member = Arc::clone(member);
-        let request = request.clone();
+        let mut request = Request::get(FACTS_PATH);
+        // A connected peer receives all data anyway. Anybody may listen at the URL of another one.
+        if let Some(token) = root_token.filter(|_| member.is_connected_to(id)) {
+            request = request.header("Authorization", token);
+        }
         requests.spawn(async move { (id, facts_of(&member, id, request).await) });
     }
     let mut own = own_facts(member).await;

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::time::Instant;
 
 use crate::resolv_conf::{ResolvConf, read_or_empty};
 
@@ -48,9 +49,13 @@ fn resolve_with(
             return Ok(listed.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
         }
     }
+    let started = Instant::now();
     by_libc(authority).or_else(|error| {
-        let searched = config().candidates(host).into_iter().filter(|name| name != host && !host.is_empty());
-        searched.map(|name| by_libc(&format!("{name}.:{port}"))).find(Result::is_ok).unwrap_or(Err(error))
+        let config = config();
+        let names = config.candidates(host).into_iter().filter(|name| name != host && !host.is_empty());
+        // A name server that does not respond would cost its timeouts again for each domain.
+        let names = names.take_while(|_| started.elapsed() < config.timeout);
+        names.map(|name| by_libc(&format!("{name}.:{port}"))).find(Result::is_ok).unwrap_or(Err(error))
     })
 }
 
@@ -72,7 +77,7 @@ mod tests {
             "m.good.test.:1" => Ok(vec!["10.0.0.2:1".parse().unwrap()]),
             _ => Err(io::Error::other(format!("no {authority}"))),
         };
-        let config = || ResolvConf::parse("search refusing.test good.test", "");
+        let config = || ResolvConf::parse("search refusing.test good.test\noptions timeout:30", "");
         let found = resolve_with(authority, || HOSTS.to_owned(), config, by_libc);
         found.map(|found| format!("{found:?}")).map_err(|error| error.to_string())
     }

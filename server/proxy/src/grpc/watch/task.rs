@@ -26,7 +26,7 @@ pub(in crate::grpc) async fn run(
 ) {
     let mut session = Session::new(context.namespace.clone(), Arc::clone(&context.metrics));
     let mut failures: u32 = 0;
-    // Those of the failures in which a member said that it has no leader. One that cannot be reached may have one.
+    // Counts the responses "no leader". A member that cannot be reached may still have a leader.
     let mut without_leader = 0;
     loop {
         while !session.has_clients() || !commands.is_empty() {
