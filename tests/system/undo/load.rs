@@ -51,6 +51,7 @@ fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
         |number| write(cluster.clients.clone(), count, SeededRng::new(seed + number as u64), stop.clone());
     let writers: Vec<_> = (0..WRITERS).map(|number| cluster.runtime.spawn(writer(number))).collect();
     let command = cluster.begin(&format!("{undo} --as-of {as_of}")).interrupt();
+    let killed_at = cluster.revision();
     let (lines, code) = Running::begin(&mut pasted(&command)).finish();
     stop.store(true, Ordering::Relaxed);
     let mut writes: Vec<Write> =
@@ -63,6 +64,8 @@ fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
     // No write is lost, and all other keys are as recorded.
     let (end, found) =
         (result["revision"].as_i64().unwrap(), cluster.keys(result["revision"].as_i64().unwrap()));
+    let puts = writes.iter().filter(|(revision, _, value)| *revision <= killed_at && value.is_some());
+    let put_before_the_kill: BTreeSet<Bytes> = puts.map(|(_, key, _)| key.clone()).collect();
     let (mut expected, mut written) = (recorded.clone(), BTreeSet::new());
     for (_, key, value) in writes.into_iter().filter(|(revision, ..)| *revision <= end) {
         written.insert(key.clone());
@@ -73,9 +76,11 @@ fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
     }
     let conflicts: BTreeSet<Bytes> = keys_with("conflict", &lines).into_iter().collect();
     for key in recorded.keys().chain(found.keys()).chain(&written) {
-        // A guard cannot see that a missing key was created and deleted again during the run. It is only reported.
-        let is_recreated =
-            !expected.contains_key(key) && found.get(key) == recorded.get(key) && conflicts.contains(key);
+        // A guard cannot see that a missing key was created and deleted again during a run. That run reports it at its
+        // end, unless it is killed.
+        let is_recreated = !expected.contains_key(key)
+            && found.get(key) == recorded.get(key)
+            && (conflicts.contains(key) || put_before_the_kill.contains(key));
         assert!(found.get(key) == expected.get(key) || is_recreated, "{key:?} is {:?}", found.get(key));
         assert!(found.get(key) == recorded.get(key) || conflicts.contains(key), "{key:?} is not reported");
     }
