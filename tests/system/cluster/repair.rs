@@ -220,6 +220,21 @@ async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -
 }
 
 #[tokio::test]
+async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
+    let mut cluster = Plan::of(2).start().await?;
+    wait_for_peer_file(&cluster[1]).await?;
+    cluster[1].kill()?;
+    corrupt_at(&database(&cluster[1]), 0, 8192)?;
+    cluster[1].start()?;
+    assert_eq!(cluster[1].exited().await?.code(), Some(1));
+    assert!(
+        cluster[1].log().contains("no quorum without it")
+            && !cluster[1].data_dir().join("member/damaged").exists()
+    );
+    Ok(())
+}
+
+#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn beside_etcd_a_member_repairs_itself_also_on_a_small_disk() -> Result<()> {
     let mut cluster = Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?;
@@ -235,6 +250,7 @@ async fn beside_etcd_a_member_repairs_itself_also_on_a_small_disk() -> Result<()
     cluster.move_leader(2).await?;
 
     cluster.move_leader(0).await?;
+    fs::remove_dir_all(cluster[2].data_dir().join("member/damaged"))?;
     repair_on_a_small_disk(&mut cluster).await
 }
 
