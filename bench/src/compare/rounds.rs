@@ -266,6 +266,7 @@ impl Rounds<'_> {
             value_sizes: self.arguments.value_size,
             seed: self.arguments.seed,
             fills: false,
+            checks_other_keys: false,
             files: load::Files::default(),
         }
     }

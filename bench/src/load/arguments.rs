@@ -141,6 +141,9 @@ pub(crate) struct LoadArguments {
     /// The size of a value, or a range of sizes (64-1024).
     #[arg(long, visible_alias = "val-size", value_name = "BYTES", default_value = "256", help_heading = DATA)]
     pub(crate) value_size: ValueSizes,
+    /// Write even if the prefix of the keys has keys that are not from graven-bench.
+    #[arg(long, help_heading = DATA)]
+    pub(crate) allow_other_keys: bool,
     /// The random seed. The same seed gives the same requests.
     #[arg(long, default_value_t = 1, help_heading = DATA)]
     pub(crate) seed: u64,

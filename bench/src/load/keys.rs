@@ -27,10 +27,16 @@ pub(crate) enum KeyFormat {
     Kubernetes,
 }
 
-const REGISTRY: &str = "/registry/pods/";
-/// The prefix of plain keys, if they are long enough.
+/// The prefix of all objects of Kubernetes.
+const REGISTRY: &str = "/registry/";
+/// The prefix of plain keys, if that leaves room for `MIN_DIGITS`.
 const PLAIN: &str = "key-";
+const MIN_DIGITS: usize = 12;
 const NAMESPACES: u64 = 97;
+/// Gives consecutive numbers unrelated names, like the names that a controller generates.
+const NAME_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+const INVERSE_NAME_FACTOR: u64 = 0xf1de_83e1_9937_733d;
+const _: () = assert!(NAME_FACTOR.wrapping_mul(INVERSE_NAME_FACTOR) == 1);
 
 impl KeyFormat {
     /// The smallest key size that gives `space` distinct keys.
@@ -43,16 +49,42 @@ impl KeyFormat {
         into.clear();
         let written = match self {
             KeyFormat::Plain => {
-                let prefix = if size >= PLAIN.len() + 12 { PLAIN } else { "" };
+                let prefix = self.prefix(size);
                 write!(into, "{prefix}{number:0width$}", width = size - prefix.len())
             }
             KeyFormat::Kubernetes => {
-                // Consecutive numbers get unrelated names, like the names that a controller generates.
-                let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                write!(into, "{REGISTRY}namespace-{:02}/pod-{scattered:016x}", number % NAMESPACES)
+                let name = number.wrapping_mul(NAME_FACTOR);
+                write!(into, "{REGISTRY}pods/namespace-{:02}/pod-{name:016x}", number % NAMESPACES)
             }
         };
         written.expect("writing to a Vec cannot fail");
+    }
+
+    /// The prefix of all keys. Short plain keys have none.
+    pub(crate) fn prefix(self, size: usize) -> &'static str {
+        match self {
+            KeyFormat::Plain if size >= PLAIN.len() + MIN_DIGITS => PLAIN,
+            KeyFormat::Plain => "",
+            KeyFormat::Kubernetes => REGISTRY,
+        }
+    }
+
+    /// Whether a load with this format writes `key`, for some key size and key space.
+    pub(crate) fn generates(self, key: &[u8]) -> bool {
+        match self {
+            KeyFormat::Plain => {
+                let digits = key.strip_prefix(PLAIN.as_bytes()).filter(|digits| digits.len() >= MIN_DIGITS);
+                digits.unwrap_or(key).iter().all(u8::is_ascii_digit)
+            }
+            KeyFormat::Kubernetes => {
+                let name = key.last_chunk::<16>().and_then(|name| str::from_utf8(name).ok());
+                name.and_then(|name| u64::from_str_radix(name, 16).ok()).is_some_and(|name| {
+                    let mut generated = Vec::new();
+                    self.write(name.wrapping_mul(INVERSE_NAME_FACTOR), 0, &mut generated);
+                    generated == key
+                })
+            }
+        }
     }
 }
 
@@ -239,7 +271,7 @@ mod tests {
                 let mut key = Vec::new();
                 key_format.write(number, size, &mut key);
                 assert!(size == 0 || key.len() == size, "{key_format:?} {size}");
-                assert!(seen.insert(key));
+                assert!(key_format.generates(&key) && seen.insert(key));
             }
         }
         assert_eq!(KeyFormat::min_bytes(1), 1);

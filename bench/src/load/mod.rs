@@ -19,6 +19,7 @@ mod kubernetes;
 mod lease;
 mod live;
 mod login;
+mod other_keys;
 mod page;
 mod plan;
 mod process;

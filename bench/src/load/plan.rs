@@ -148,6 +148,17 @@ impl Kind {
         }
     }
 
+    /// Whether the load writes keys of its key space. `watch-get` and `kubernetes` name their keys themselves.
+    fn writes_key_space(&self) -> bool {
+        match self {
+            Kind::Put | Kind::TxnPut { .. } | Kind::Stm(_) | Kind::Watch(_) | Kind::WatchLatency(_) => true,
+            Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
+            Kind::Lease(load) => load.keys > 0,
+            Kind::Snapshot(load) => load.puts.is_some(),
+            Kind::Range(_) | Kind::Login { .. } | Kind::WatchGet { .. } | Kind::Kubernetes(_) => false,
+        }
+    }
+
     /// The number of puts in one transaction, each of which needs a distinct key.
     fn operations(&self) -> u64 {
         match self {
@@ -192,6 +203,8 @@ pub(crate) struct Plan {
     pub(crate) value_sizes: ValueSizes,
     pub(crate) seed: u64,
     pub(crate) fills: bool,
+    /// Whether the load first checks that it does not write among the keys of an application.
+    pub(crate) checks_other_keys: bool,
     pub(crate) files: Files,
 }
 
@@ -263,6 +276,7 @@ impl Plan {
         if let Some(client) = &arguments.client {
             note(format_args!("--client {client} has no effect: all loads use the same client"));
         }
+        let checks_other_keys = (fills || kind.writes_key_space()) && !arguments.allow_other_keys;
         let plan = Plan {
             kind,
             target: arguments.servers.target()?,
@@ -281,6 +295,7 @@ impl Plan {
             value_sizes: arguments.value_size,
             seed: arguments.seed,
             fills,
+            checks_other_keys,
             files,
         };
         if let Some(process) = plan.process {

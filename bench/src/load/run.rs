@@ -14,6 +14,7 @@ use super::kubernetes::ControlPlane;
 use super::lease::Leases;
 use super::live::LiveLatencies;
 use super::login::Logins;
+use super::other_keys;
 use super::plan::{End, Files, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
 use super::scenario::{Scenario, SingleCalls};
@@ -66,6 +67,9 @@ pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Resu
 fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     let mut plan = plan.clone();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
+    if plan.checks_other_keys {
+        other_keys::check(&plan, stop)?;
+    }
     if plan.fills {
         fill(&plan, stop)?;
     }

@@ -12,6 +12,7 @@ mod kubernetes;
 mod lease;
 mod load;
 mod member_disks;
+mod other_keys;
 mod presets;
 mod report;
 mod snapshot;

@@ -59,6 +59,8 @@ pub(crate) struct Faults {
 }
 
 const STALL: Duration = Duration::from_secs(1);
+/// Identifies the reads with which a load checks for other keys. They are not counted, and have no faults.
+const CHECKED_PAGE_KEYS: i64 = 50_000;
 const TOKEN: &str = "abcdefgh.12";
 
 pub(crate) struct Fake {
@@ -166,6 +168,12 @@ impl Fake {
     /// Blocks KV and lease requests until the guard is dropped.
     pub(crate) fn pause(&self) -> MutexGuard<'_, ()> {
         self.state.pause.lock().unwrap()
+    }
+
+    /// Writes a key as another client.
+    pub(crate) fn put(&self, key: &str) {
+        let revision = self.state.revision.fetch_add(1, Ordering::Relaxed) + 1;
+        self.state.put(PutRequest { key: key.to_owned().into(), ..PutRequest::default() }, revision);
     }
 
     pub(crate) fn keys(&self) -> Vec<Bytes> {
@@ -324,6 +332,12 @@ impl State {
             let members = vec![api::etcdserverpb::Member { id: 2, client_urls, ..Default::default() }];
             let list = api::etcdserverpb::MemberListResponse { header: now(), members };
             return Ok(list.encode_to_vec());
+        }
+        if path == "/etcdserverpb.KV/Range" {
+            let range = RangeRequest::decode(request).unwrap();
+            if range.keys_only && range.limit == CHECKED_PAGE_KEYS {
+                return Ok(self.range(&range).encode_to_vec());
+            }
         }
         drop(self.pause.lock());
         let request_count = self.request_count.fetch_add(1, Ordering::Relaxed) + 1;

@@ -1,0 +1,91 @@
+//! Checks that a load does not write among the keys of an application.
+//!
+//! Keys from earlier loads are recognized by their names, so a load can be repeated on the same server.
+
+use std::time::Instant;
+
+use api::etcdserverpb::{RangeRequest, RangeResponse};
+use measure::Stop;
+use prost::Message;
+
+use super::keys::KeyFormat;
+use super::plan::Plan;
+use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::client::{Client, Method};
+use crate::error::{Error, Result};
+use crate::prefix::end_of;
+
+/// etcd counts all remaining keys for each page, so pages are large.
+const PAGE_KEYS: i64 = 50_000;
+
+/// Reads the names of all keys below the load's prefix, or between its first and last key if it has no prefix.
+///
+/// # Errors
+/// [`Error::Usage`] if no load has written one of them, or if they cannot be read.
+pub(super) fn check(plan: &Plan, stop: &Stop) -> Result<()> {
+    let key = |number| {
+        let mut key = Vec::new();
+        plan.key_format.write(number, plan.key_size, &mut key);
+        key
+    };
+    let (first, end, place) = match plan.key_format.prefix(plan.key_size) {
+        "" => {
+            let (first, last) = (key(0), key(plan.key_space - 1));
+            let place = format!("from {} to {}", first.escape_ascii(), last.escape_ascii());
+            (first, successor(&last), place)
+        }
+        prefix => (prefix.into(), end_of(prefix.as_bytes()), format!("below {prefix}")),
+    };
+    let place = format!("{place} at {}", plan.target.name(0));
+    let mut scan = Scan { key_format: plan.key_format, next: Some(first), end, place };
+    drive(&mut Client::connect(&plan.target, 1)?, 1, stop, &mut scan)
+}
+
+fn successor(key: &[u8]) -> Vec<u8> {
+    [key, b"\0"].concat()
+}
+
+struct Scan {
+    key_format: KeyFormat,
+    /// Where the next page begins. `None` after the last one.
+    next: Option<Vec<u8>>,
+    end: Vec<u8>,
+    /// The range and the endpoint, for messages.
+    place: String,
+}
+
+impl CallSource for Scan {
+    fn next(&mut self, _: usize, _: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        let Some(key) = self.next.take() else { return Ok(NextCall::End) };
+        let request = RangeRequest {
+            key: key.into(),
+            range_end: self.end.clone().into(),
+            limit: PAGE_KEYS,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        message.extend(request.encode_to_vec());
+        Ok(NextCall::Call(Method::Range))
+    }
+
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        let place = &self.place;
+        let unreadable = |why: &dyn std::fmt::Display| {
+            Error::Usage(format!(
+                "cannot check for an application's keys {place}: {why}; to write there without the check, give \
+                 --allow-other-keys"
+            ))
+        };
+        let response = done.response.map_err(|failure| unreadable(failure))?;
+        let page = RangeResponse::decode(response).map_err(|error| unreadable(&error))?;
+        if let Some(other) = page.kvs.iter().find(|kv| !self.key_format.generates(&kv.key)) {
+            return Err(Error::Usage(format!(
+                "the load would write {place}, where the key \"{}\" is not from graven-bench; use a test cluster or \
+                 other --keys, or give --allow-other-keys",
+                other.key.escape_ascii()
+            )));
+        }
+        self.next = page.kvs.last().filter(|_| page.more).map(|last| successor(&last.key));
+        Ok(())
+    }
+}
