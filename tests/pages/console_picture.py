@@ -3,6 +3,7 @@
 usage: tests/pages/console_picture.py GRAVEN
 
 GRAVEN_SCHEME   light or dark, by default dark
+GRAVEN_BACKUP   an empty directory on another disk than the members' data, so that the backup causes no finding
 """
 
 import http.client
@@ -23,7 +24,7 @@ from harness import Member
 
 PICTURE = Path(__file__).resolve().parents[2] / "docs" / "console.png"
 MAX_PICTURE_BYTES = 300_000
-FLAGS = "--backup-url=file://$PWD/backup --auto-compaction-retention=1h --quota-backend-bytes=268435456"
+FLAGS = "--auto-compaction-retention=1h --quota-backend-bytes=268435456"
 # As long as the charts are.
 SECONDS = 124
 
@@ -83,7 +84,8 @@ def watch(member, prefixes):
 
 def main():
     keys, rng = objects(seed=1), random.Random(2)
-    with cluster(3, FLAGS) as members, Browser("chromium") as browser:
+    flags = f"{FLAGS} --backup-url={os.environ['GRAVEN_BACKUP']}"
+    with cluster(3, flags) as members, Browser("chromium") as browser:
         put(members[1], {key: value(rng, key, *shape) for key, shape in keys.items()})
         quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
         watches = [watch(member, quiet) for member in members]

@@ -53,6 +53,7 @@ mod remote;
 mod replay;
 mod retention;
 mod retrying_client;
+mod risk;
 mod schedule;
 mod service;
 mod settings;
@@ -76,6 +77,8 @@ pub use key::Key;
 pub use location::Location;
 pub use point::{Point, Target, Time};
 pub use replay::Restored;
+#[doc(hidden)]
+pub use risk::Risk;
 pub use service::{Backup, Prepared};
 pub use shared::{Health, Member, Options, Role};
 pub use verify::Verified;

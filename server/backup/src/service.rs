@@ -15,6 +15,7 @@ use crate::clock;
 use crate::error::Error;
 use crate::key::Key;
 use crate::remote::Remote;
+use crate::risk::Risk;
 use crate::shared::{Health, Member, Options, Shared, Task};
 use crate::shipper::Shipper;
 
@@ -93,6 +94,13 @@ impl Backup {
     pub fn health_reader(&self) -> impl Fn() -> Health + Send + Sync + use<> {
         let shared = Arc::clone(&self.shared);
         move || shared.health()
+    }
+
+    /// Returns a function that reads the risk of the backup's directory, without I/O.
+    #[doc(hidden)]
+    pub fn risk_reader(&self) -> impl Fn() -> Option<Risk> + Send + Sync + use<> {
+        let shared = Arc::clone(&self.shared);
+        move || shared.state().risk
     }
 }
 

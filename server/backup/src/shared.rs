@@ -16,6 +16,7 @@ use crate::history_file::Anchor;
 use crate::location::Location;
 use crate::point::Point;
 use crate::remote::Remote;
+use crate::risk::Risk;
 use crate::timeline::Timeline;
 
 /// A persistent failure is logged at this interval.
@@ -62,7 +63,7 @@ pub struct Role {
 pub struct Health {
     /// The newest restorable state, written by any member. Its time is the last at which it was known to be current.
     pub restorable: Option<Point>,
-    /// `restorable` is recent, and this member's last requests to the store succeeded.
+    /// `restorable` is recent, this member's last requests to the store succeeded, and no volume seems to be missing.
     pub is_healthy: bool,
     /// Whether this member writes the backup.
     pub is_writer: bool,
@@ -94,6 +95,10 @@ pub(crate) struct State {
     /// Only its counters are kept here.
     pub(crate) health: Health,
     pub(crate) freshness: Freshness,
+    /// As of the last round.
+    pub(crate) risk: Option<Risk>,
+    /// This process has created the parent of the backup's directory. Together with a risk, that indicates a missing volume.
+    pub(crate) has_created_parent: bool,
     /// For each failing task, when the failure was last logged.
     failing: [Option<Instant>; 3],
 }
@@ -177,6 +182,26 @@ impl Shared {
         Ok(())
     }
 
+    /// Examines the file system of a directory, which a mount may change at any time, and logs a change.
+    pub(crate) fn update_risk(&self) {
+        let directories = self.options.location.directory().zip(self.member.history_file.parent());
+        // The round reports a directory that it cannot reach.
+        let Some(Ok(risk)) = directories.map(|(directory, data)| Risk::of(directory, data)) else { return };
+        if std::mem::replace(&mut self.state().risk, risk) == risk {
+            return;
+        }
+        let url = &self.options.location;
+        match risk {
+            Some(risk) => warn!(
+                %url,
+                file_system = risk.name(),
+                "the backup is on {}; mount its volume, or set --backup-url to another disk or a bucket",
+                risk.description()
+            ),
+            None => info!(%url, "the backup is on a file system of its own"),
+        }
+    }
+
     /// Counts and logs the result of a round.
     pub(crate) fn report(&self, task: Task, error: Option<&Error>) {
         let mut state = self.state();
@@ -215,10 +240,11 @@ impl Shared {
         let max_age = micros(self.options.max_lag).saturating_mul(if is_writer { 1 } else { 2 });
         let is_failing =
             [Task::Log, Task::Checkpoints].iter().any(|task| state.failing[*task as usize].is_some());
+        let lacks_volume = state.has_created_parent && state.risk.is_some();
         let restorable = state.freshness.restorable().zip(age);
         Health {
             restorable: restorable.map(|(point, age)| Point { time: clock.wall().plus(-age), ..point }),
-            is_healthy: age.is_some_and(|age| age <= max_age) && !is_failing,
+            is_healthy: age.is_some_and(|age| age <= max_age) && !is_failing && !lacks_volume,
             is_writer,
             buffered_bytes,
             ..state.health

@@ -1,6 +1,7 @@
 //! Log shipping. In each round the leader reads the newest head, uploads the buffered entries after it, and writes a
 //! new head. Followers read the newest head and release the entries that are stored.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,9 +141,13 @@ impl Shipper {
         let me = self.writer(term);
         self.shared.state().session.take_if(|session| !leads || session.term != term);
         if !self.has_directory {
+            let parent = self.remote.location.directory().and_then(Path::parent);
+            let lacks_parent = parent.is_some_and(|parent| !parent.exists());
             self.remote.create_directory()?;
+            self.shared.state().has_created_parent = lacks_parent;
             self.has_directory = true;
         }
+        self.shared.update_risk();
         if !leads {
             self.waiting_since = None;
             match self.lineage.find(&self.remote, me)? {

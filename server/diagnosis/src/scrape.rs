@@ -97,6 +97,10 @@ impl Scrape {
             member_id: member_id_in(series, "server_id"),
             name: series.label("alarm_type").to_owned(),
         });
+        let backup_risks = self.set("graven_backup_at_risk").map(|series| AlarmFacts {
+            member_id,
+            name: format!("BACKUP_ON_{}", series.label("file_system").to_uppercase()),
+        });
         let certificates = self.all("graven_certificate_expiry_seconds").map(|series| CertificateFacts {
             file: series.label("file").to_owned(),
             common_name: series.label("common_name").to_owned(),
@@ -117,7 +121,7 @@ impl Scrape {
             commit_index: self.count("etcd_server_proposals_committed_total"),
             applied_index: self.count("etcd_server_proposals_applied_total"),
             peers: self.peers(is_leader),
-            alarms: alarms.collect(),
+            alarms: alarms.chain(backup_risks).collect(),
             revision: self.count("etcd_debugging_mvcc_current_revision").cast_signed(),
             compact_revision: self.count("etcd_debugging_mvcc_compact_revision").cast_signed(),
             compacted_at_ms: time("etcd_debugging_mvcc_db_compaction_last"),

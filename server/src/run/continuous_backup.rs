@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result};
-use backup::{Backup, ChangeBuffer, Health, Key, Prepared, Role};
+use backup::{Backup, ChangeBuffer, Health, Key, Prepared, Risk, Role};
 
 use crate::Member;
 use crate::config::Config;
@@ -56,6 +56,8 @@ impl BackupSetup {
         let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
         let health = backup.health_reader();
         member.metrics.on_render(move |text| render(health(), text));
+        let risk = backup.risk_reader();
+        member.metrics.on_render(move |text| render_risk(risk(), text));
         Ok(Some(backup))
     }
 }
@@ -79,5 +81,15 @@ fn render(health: Health, text: &mut String) {
         let name = format!("graven_backup_{name}");
         writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
             .expect("writing to a String cannot fail");
+    }
+}
+
+fn render_risk(found: Option<Risk>, text: &mut String) {
+    let name = "graven_backup_at_risk";
+    let help = "Whether the backup's directory is on a file system that is lost together with the member.";
+    text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
+    for risk in Risk::ALL {
+        let (label, value) = (risk.name(), u8::from(found == Some(risk)));
+        text.push_str(&format!("{name}{{file_system=\"{label}\"}} {value}\n"));
     }
 }

@@ -68,12 +68,15 @@ tests:
       - {series: 'graven_backup_healthy{job="recent", instance="writer"}', values: 1x15 0x15}
       - {series: 'graven_backup_gaps_total{job="recent", instance="writer"}', values: 0x5 1x25}
       - {series: 'graven_backup_gaps_total{job="stuck", instance="a"}', values: 3x30}
+      - {series: 'graven_backup_at_risk{job="recent", instance="writer", file_system="overlay"}', values: 1x30}
+      - {series: 'graven_backup_at_risk{job="recent", instance="writer", file_system="tmpfs"}', values: 0x30}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="GravenBackupTooOld", job="stuck"}', value: 1}
           - {labels: '{alertname="GravenBackupUnhealthy", job="recent", instance="cut off"}', value: 1}
+          - {labels: '{alertname="GravenBackupAtRisk", job="recent", instance="writer", file_system="overlay"}', value: 1}
           - {labels: '{alertname="GravenBackupGap", job="recent", instance="writer"}', value: 1}
     alert_rule_test:
       - alertname: GravenBackupTooOld

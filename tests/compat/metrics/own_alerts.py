@@ -93,7 +93,7 @@ def check_series(address):
     def holding():
         return {name for name, expression in alerts().items() if query(address, expression)}
 
-    expected = {"GravenCertificateExpires", "GravenClockDrift"}
+    expected = {"GravenBackupAtRisk", "GravenCertificateExpires", "GravenClockDrift"}
     try:
         wait_until("the expected alerts", lambda: holding() == expected)
     except AssertionError:

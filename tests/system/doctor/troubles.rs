@@ -234,6 +234,27 @@ async fn no_quorum() -> Result<()> {
     expect_first(&cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
 }
 
+/// The backup is in memory or beside the data. The member that is asked has none.
+#[tokio::test]
+async fn backup_whose_volume_is_not_mounted() -> Result<()> {
+    let dir = test_support::memory_dir();
+    let mut cluster = Plan::of(2).prepare()?;
+    cluster[1].set_flag(&format!("--backup-url={}/volume/backup", dir.path().display()));
+    cluster[1].set_flag("--backup-max-lag=1h");
+    cluster.start().await?;
+    cluster.move_leader(1).await?;
+    expect_first(&cluster, &[0], &[], "backup-at-risk", &["m1: the backup's directory is on"]).await?;
+    cluster[1].logs("mount its volume").await?;
+    let page = eventually("the backup has a state", async || {
+        let page = test_support::MetricsPage::get(cluster[1].endpoint())?;
+        ensure!(page.value("graven_backup_revision") == Some(1.0), "not yet");
+        Ok(page)
+    })
+    .await?;
+    assert_eq!([page.sum(&["graven_backup_at_risk"]), page.sum(&["graven_backup_healthy"])], [1.0, 0.0]);
+    Ok(())
+}
+
 #[tokio::test]
 #[ignore = "tests/doctor/run"]
 async fn stale_backup() -> Result<()> {
@@ -244,7 +265,8 @@ async fn stale_backup() -> Result<()> {
     let cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
     background_load(&cluster, 0);
     eventually("the backup has a state", async || {
-        let report = expect_none(&cluster, &[0], &[]).await?;
+        // The test has no second disk.
+        let report = expect_first(&cluster, &[0], &[], "backup-at-risk", &[]).await?;
         report["members"][0]["facts"]["backup_age_ms"].as_u64().context("not yet")
     })
     .await?;

@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: The backup lags, or a member cannot reach its store.
           description: 'The log of {{ $labels.instance }} has the cause.'
+      - alert: GravenBackupAtRisk
+        expr: graven_backup_at_risk == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup would be lost together with the member. Its volume may not be mounted.
+          description: '{{ $labels.instance }} has its backup on the {{ $labels.file_system }} file system.'
       - alert: GravenBackupGap
         expr: increase(graven_backup_gaps_total[1h]) > 0
         labels: {severity: warning}

@@ -21,6 +21,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, certificates);
     clock_drift(cluster, findings);
     stale_backup(cluster, findings);
+    findings.for_each(cluster, backup_at_risk);
     differences(cluster, findings);
 }
 
@@ -90,6 +91,17 @@ fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
         "The leader's log gives the error. Check the address, the credentials and the space of --backup-url."
     };
     findings.add(&[], Problem::new(Warning, "backup-stale", cause, remedy));
+}
+
+fn backup_at_risk(facts: &MemberFacts) -> Option<Problem> {
+    let place = facts.alarms.iter().find_map(|alarm| match alarm.name.as_str() {
+        "BACKUP_ON_TMPFS" => Some("a tmpfs, and is lost at a reboot"),
+        "BACKUP_ON_OVERLAY" => Some("an overlay, and is lost with the container"),
+        "BACKUP_ON_DATA" => Some("the data directory's file system, and is lost with the data"),
+        _ => None,
+    })?;
+    let remedy = "Mount the backup's volume, or set --backup-url to another disk or a bucket.";
+    Some(Problem::new(Warning, "backup-at-risk", format!("the backup's directory is on {place}"), remedy))
 }
 
 fn differences(cluster: &Cluster, findings: &mut Findings) {

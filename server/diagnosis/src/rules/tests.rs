@@ -126,6 +126,9 @@ fn thresholds() {
         ("certificate-expired disk-slow", |f, r| (f.certificates, r.sync_p50_us) = (expiring(-1), 20_000)),
         ("", |f, _| f.backup = backup(if f.member_id == 2 { 30_000 } else { 90_000 })),
         ("backup-stale", |f, _| f.backup = backup(30_001)),
+        ("backup-at-risk", |f, _| {
+            f.alarms = vec![AlarmFacts { member_id: 2, name: "BACKUP_ON_OVERLAY".into() }]
+        }),
         ("quotas-differ", |f, _| f.quota_bytes *= f.member_id),
         ("versions-differ", |f, _| f.graven_version = f.member_id.to_string()),
     ];

@@ -32,6 +32,8 @@ pub(in crate::services) async fn own_facts(member: &Member) -> MemberFacts {
     if let Some(backup) = &mut facts.backup {
         backup.max_lag_ms = settings.backup_max_lag.as_millis() as u64;
     }
+    let mut backup_risks = std::mem::take(&mut facts.alarms);
+    backup_risks.retain(|alarm| alarm.name.starts_with("BACKUP_ON_"));
     let alarms = member.alarms.get();
     let alarms = alarms.all().iter();
     MemberFacts {
@@ -45,6 +47,7 @@ pub(in crate::services) async fn own_facts(member: &Member) -> MemberFacts {
         is_lagging: member.status.lag().is_some(),
         alarms: alarms
             .map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() })
+            .chain(backup_risks)
             .collect(),
         has_auto_compaction: settings.has_auto_compaction,
         quota_bytes: member.quota.enforced_bytes().unwrap_or(0),
