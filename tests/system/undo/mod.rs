@@ -1,5 +1,6 @@
 //! `gravenctl changes` and `gravenctl undo`. The tests of `plans` also pass on etcd, with `GRAVEN_BIN`.
 
+mod clusters;
 mod load;
 mod plans;
 mod sources;

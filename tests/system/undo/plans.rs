@@ -133,6 +133,24 @@ fn needs_the_permissions_for_the_whole_prefix_and_prints_no_password() {
 }
 
 #[test]
+fn leaves_out_a_key_whose_lease_has_keys_of_another_user() {
+    let cluster = Fixture::start(&["--bcrypt-cost=4"]);
+    let [own, shared] = [cluster.grant(), cluster.grant()];
+    cluster.fill("/a/", 0..3, "good");
+    for (key, lease) in [("/a/000000-own", &own), ("/a/000001-shared", &shared), ("/b", &shared)] {
+        cluster.ctl(&format!("put {key} good --lease {lease}"));
+    }
+    let revision = cluster.revision();
+    cluster.ctl("del /a/ --prefix");
+    let setup = "user add root:r,user grant-role root root,user add ann:a,role add app,user grant-role ann app,\
+        role grant-permission app readwrite /a/ --prefix,auth enable";
+    setup.split(',').for_each(|line| _ = cluster.ctl(line));
+    let undo = format!("undo /a/ --to-revision {revision} --as-of {} --yes", revision + 1);
+    cluster.expect(&format!("{undo} --user ann:a"), INCOMPLETE, &["denied    /a/000001-shared", "4 created"]);
+    cluster.expect(&format!("{undo} --user root:r"), 0, &["1 created"]);
+}
+
+#[test]
 fn odd_prefixes_survive_the_terminal_and_the_shell() {
     let cluster = Fixture::start(&[]);
     for prefix in ["-x", "it's$HOME;`id`", "\x1b[2J\u{9b}\n'\\", ""] {

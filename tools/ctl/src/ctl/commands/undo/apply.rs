@@ -25,6 +25,7 @@ const MAX_TXN_BYTES: usize = 512 << 10;
 
 const TOO_MANY_OPERATIONS: &str = "etcdserver: too many operations in txn request";
 const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
+const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 struct Writer<'a> {
     prefix: &'a Prefix<'a>,
@@ -105,18 +106,28 @@ impl Writer<'_> {
         let is_too_large = failure.has_message("etcdserver: request is too large")
             || failure.to_string().contains("message larger than max");
         let lacks_lease = failure.has_message(LEASE_NOT_FOUND);
+        // A put with a lease needs the permission for all keys of that lease, which can change at any time.
+        let is_lease_denied = failure.has_message(PERMISSION_DENIED)
+            && steps.iter().any(|step| step.lease != 0)
+            && check_permission(self.prefix).is_ok();
         match steps {
+            [step] if is_lease_denied => self.leave_out(Outcome::LeaseDenied, &step.key),
             [step] if is_too_large => self.leave_out(Outcome::TooLarge, &step.key),
             [step] if lacks_lease && step.lease != 0 => match self.expired_leases {
                 ExpiredLeases::Skip => self.leave_out(Outcome::Expired, &step.key),
                 ExpiredLeases::Detach => self.write(&[Step { lease: 0, ..step.clone() }])?,
             },
-            [_, _, ..] if is_too_large || lacks_lease || failure.has_message(TOO_MANY_OPERATIONS) => {
+            [_, _, ..]
+                if is_too_large
+                    || lacks_lease
+                    || is_lease_denied
+                    || failure.has_message(TOO_MANY_OPERATIONS) =>
+            {
                 let (first, second) = steps.split_at(steps.len() / 2);
                 if is_too_large {
                     self.max_bytes =
                         self.max_bytes.min(steps.iter().map(Step::encoded_len).sum::<usize>() / 2);
-                } else if !lacks_lease {
+                } else if !lacks_lease && !is_lease_denied {
                     self.max_steps = self.max_steps.min(first.len());
                 }
                 self.write(first)?;

@@ -8,7 +8,7 @@
 //!
 //! `source` opens the earlier state. `plan` compares it with the current one, key by key, and `apply` writes each
 //! difference under the guard that the key is still as the plan saw it. `report` prints, and `rerun` builds the command
-//! that repeats the plan.
+//! that repeats the plan, which `identity` binds to this cluster.
 //!
 //! # Why an interruption is harmless
 //!
@@ -17,6 +17,7 @@
 //! again.
 
 mod apply;
+mod identity;
 mod pages;
 mod plan;
 mod report;
@@ -31,10 +32,11 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
+use identity::Identity;
 use plan::{ExpiredLeases, LaterDeletions, Plan, Rules};
 use report::Report;
 use rerun::Rerun;
-use source::Source;
+use source::{Origin, Source};
 
 pub(super) static UNDO: Command = Command {
     usage: "undo <prefix> (--to-revision <n> | --to-time <time>) [options]",
@@ -44,7 +46,7 @@ Deleted keys are created again, changed keys get their old values, and keys crea
 from the cluster's history or, if that is compacted, from --backup-url or --snapshot.
 
 A key that another client changes after the plan's revision (--as-of) is a conflict: it is reported and not overwritten.
-Use the command that the plan prints, also to continue after an interruption.
+Use the command that the plan prints, also to continue after an interruption. It is rejected by any other cluster.
 
 The exit code is 7 if --yes has left out keys.
 ",
@@ -56,6 +58,7 @@ The exit code is 7 if --yes has left out keys.
         Flag::new("to-revision", Kind::Int(0), "Return to the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
         Flag::new("as-of", Kind::Int(0), "Keep all changes after this revision; the default is the current one"),
+        Flag::new("expect-cluster", Kind::Text(""), "Fail on any other cluster: the value from a plan, or a cluster ID"),
         Flag::new("yes", Kind::Bool(false), "Write the changes instead of showing them"),
         Flag::new("all", Kind::Bool(false), "List every key, not only the first 20 and all conflicts"),
         Flag::new("expired-leases", Kind::Text("skip"), "For a key whose lease is gone: skip it, or detach it from the lease"),
@@ -76,6 +79,8 @@ The exit code is 7 if --yes has left out keys.
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [prefix] = invocation.args.clone().try_into().map_err(|_| Exit::bad_args("undo takes one prefix"))?;
     let (target, expired_leases) = parse(&invocation.flags, &prefix)?;
+    let expected = invocation.flags.is_changed("expect-cluster");
+    let expected = expected.then(|| invocation.flags.text("expect-cluster").parse()).transpose()?;
     // Before the environment is merged into the flags.
     let rerun = Rerun::new(&invocation, &prefix);
     let session = Session::open(&mut invocation)?;
@@ -84,6 +89,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let prefix = Prefix::new(&session, &prefix);
 
     let began = prefix.header()?;
+    let mut identity = Identity::of_cluster(&prefix, began.cluster_id, expected)?;
     let as_of = if flags.is_changed("as-of") { flags.int("as-of") } else { began.revision };
     if as_of > began.revision {
         return Err(Exit::error(format_args!("--as-of: the cluster is only at revision {}", began.revision)));
@@ -98,11 +104,15 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             source.revision
         )));
     }
+    // A backup or snapshot is compared with the cluster's keys anyway, and the history at `as_of` may be compacted.
+    if matches!(source.origin, Origin::Cluster) {
+        identity.add_keys(&prefix, [source.revision, as_of], expected)?;
+    }
     let later_deletions =
         if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
     let rules = Rules { as_of, expired_leases, later_deletions };
     let plan = Plan::make(&prefix, &source, rules, &mut report)?;
-    let command = rerun.command(&source, as_of);
+    let command = rerun.command(&source, as_of, identity);
     report.planned(&source, &plan, as_of, &command);
     if !flags.bool("yes") {
         return Ok(());

@@ -26,10 +26,12 @@ pub(super) enum Outcome {
     Expired,
     /// The write with its guard exceeds the limit on requests.
     TooLarge,
+    /// The key's earlier lease also has a key that the user may not write.
+    LeaseDenied,
 }
 
 /// In the order of [`Outcome`].
-const NAMES: [&str; 6] = ["create", "revert", "delete", "conflict", "expired", "too_large"];
+const NAMES: [&str; 7] = ["create", "revert", "delete", "conflict", "expired", "too_large", "denied"];
 
 type Counts = [u64; NAMES.len()];
 
@@ -71,7 +73,7 @@ impl Report {
     pub(super) fn key(&mut self, outcome: Outcome, key: &[u8]) {
         self.actual[outcome as usize] += 1;
         let is_listed = match outcome {
-            Outcome::Conflict | Outcome::TooLarge => true,
+            Outcome::Conflict | Outcome::TooLarge | Outcome::LeaseDenied => true,
             Outcome::Expired => self.actual[outcome as usize] <= LISTED_KEYS,
             Outcome::Create | Outcome::Revert | Outcome::Delete => false,
         };
@@ -125,7 +127,7 @@ impl Report {
     /// `revision` is the result of `apply`.
     pub(super) fn applied(&mut self, target: i64, as_of: i64, revision: Option<i64>) -> Result<(), Exit> {
         let [create, revert, delete, rest @ ..] = self.actual;
-        let is_complete = rest == [0; 3] && revision.is_some();
+        let is_complete = rest == [0; 4] && revision.is_some();
         let out = if self.is_json {
             let result = json!({ "revision": revision, "as_of": as_of, "keys": named(self.actual) });
             format!("{}\n", json!({ "result": result }))
@@ -163,7 +165,7 @@ impl Report {
     }
 }
 
-fn left_out([.., conflict, expired, too_large]: Counts) -> String {
+fn left_out([.., conflict, expired, too_large, denied]: Counts) -> String {
     lines(&[
         (conflict, "in conflict: changed by other clients after the plan's revision, and left as they are"),
         (
@@ -171,6 +173,10 @@ fn left_out([.., conflict, expired, too_large]: Counts) -> String {
             "skipped: the earlier lease is gone; --expired-leases=detach restores them without a lease",
         ),
         (too_large, "skipped: too large for --max-request-bytes"),
+        (
+            denied,
+            "skipped: the earlier lease also has keys that this user may not write; run the command as one who may",
+        ),
     ])
 }
 

@@ -1,14 +1,16 @@
-//! Builds the shell command that applies a plan: this command line, with the revisions that the plan has used.
+//! Builds the shell command that applies a plan: this command line, with the plan's revisions and cluster.
 
 use super::super::super::tree::Invocation;
+use super::identity::Identity;
 use super::source::{Origin, Source};
 use crate::cli::output::printable;
 
 /// The plan replaces these flags, or they are secret.
-const LEFT_OUT: [&str; 9] = [
+const LEFT_OUT: [&str; 10] = [
     "to-revision",
     "to-time",
     "as-of",
+    "expect-cluster",
     "yes",
     "history",
     "ignore-clock-jumps",
@@ -43,12 +45,15 @@ impl Rerun {
         Rerun { program: invocation.path.program.name, prefix: prefix.to_vec(), flags: flags.collect() }
     }
 
-    pub(super) fn command(&self, source: &Source, as_of: i64) -> String {
+    pub(super) fn command(&self, source: &Source, as_of: i64, identity: Identity) -> String {
         let history = match &source.origin {
             Origin::Backup { history } => format!(" --history={history}"),
             Origin::Cluster | Origin::Snapshot => String::new(),
         };
-        let flags = format!("--to-revision {} --as-of {as_of}{}{history} --yes", source.revision, self.flags);
+        let flags = format!(
+            "--to-revision {} --as-of {as_of}{}{history} --expect-cluster {identity} --yes",
+            source.revision, self.flags
+        );
         let (program, prefix) = (self.program, quote(&self.prefix));
         match self.prefix.starts_with(b"-") {
             true => format!("{program} undo {flags} -- {prefix}"),

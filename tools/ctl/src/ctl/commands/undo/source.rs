@@ -68,9 +68,9 @@ impl Source {
             let revision = revision_of(prefix, target, flags.bool("yes"))?;
             progress.line(|| "reading the snapshot".to_owned());
             let mut store = scratch_store()?;
-            let members =
+            let member_ids =
                 load_snapshot(Path::new(flags.text("snapshot")), &mut store).map_err(Exit::error)?;
-            if is_strict && !member_ids(prefix)?.iter().any(|id| members.contains(id)) {
+            if is_strict && !members(prefix)?.iter().any(|member| member_ids.contains(&member.id)) {
                 return Err(foreign("it names none of this cluster's members"));
             }
             let (oldest, newest) = (store.compact_revision().max(1), store.revision());
@@ -171,15 +171,14 @@ fn scratch_store() -> Result<Store, Exit> {
         .map_err(Exit::error)
 }
 
-fn member_ids(prefix: &Prefix<'_>) -> Result<Vec<u64>, Exit> {
+pub(super) fn members(prefix: &Prefix<'_>) -> Result<Vec<pb::Member>, Exit> {
     let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
     let send = async |channel| {
         ClusterClient::new(channel)
             .member_list(client.request(pb::MemberListRequest::default(), deadline))
             .await
     };
-    let response = prefix.session.call(Retry::Yes, deadline, send).map_err(Exit::error)?;
-    Ok(response.members.iter().map(|member| member.id).collect())
+    Ok(prefix.session.call(Retry::Yes, deadline, send).map_err(Exit::error)?.members)
 }
 
 fn foreign(why: impl std::fmt::Display) -> Exit {
