@@ -214,8 +214,12 @@ fn a_mirror_copies_existing_keys_and_later_changes() {
     let mirror = Running::start(&source, &words);
     let wait = |key: &str, expected: &str| wait_until(key, || value(&destination, key) == expected);
     wait("m/1099", "v1099");
-    let count = run(&destination, &["get", "--prefix", "", "--count-only", "-w", "fields"]).stdout;
-    assert!(String::from_utf8(count).expect("text").ends_with("\"Count\" : 1100\n"));
+    let counted = || {
+        let count = run(&destination, &["get", "--prefix", "", "--count-only", "-w", "fields"]).stdout;
+        String::from_utf8(count).expect("text")
+    };
+    wait_until("all keys are copied", || counted().ends_with("\"Count\" : 1100\n"));
+    assert!(counted().contains("\"Revision\" : 1101\n"), "each key has a revision of its own");
     run(&source, &["del", "a/0000"]);
     run(&source, &["put", "a/0001", "new"]);
     wait("m/0001", "new");

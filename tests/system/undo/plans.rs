@@ -72,6 +72,20 @@ fn reports_changes_and_revoked_leases_that_come_between_its_plan_and_its_writes(
     }
 }
 
+/// A Kubernetes informer resumes after the last revision that it has seen, even if that revision had more events.
+#[test]
+fn each_key_gets_a_revision_of_its_own() {
+    let cluster = Fixture::start(&[]);
+    cluster.fill("/a/", 0..200, "good");
+    let revision = cluster.revision();
+    cluster.ctl("del /a/ /a/000100");
+    cluster.fill("/a/", 100..300, "bad");
+    let before = cluster.revision();
+    let parts = ["100 created", "100 reverted", "100 deleted"];
+    cluster.expect(&format!("undo /a/ --to-revision {revision} --yes"), 0, &parts);
+    assert_eq!(cluster.revision(), before + 300);
+}
+
 #[test]
 fn says_what_becomes_of_leases() {
     let cluster = Fixture::start(&[]);

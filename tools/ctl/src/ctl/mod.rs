@@ -8,6 +8,7 @@
 mod backoff;
 mod client;
 mod commands;
+mod concurrent;
 mod dial;
 mod discovery;
 mod environment;

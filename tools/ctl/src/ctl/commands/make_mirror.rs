@@ -1,8 +1,12 @@
 //! The `make-mirror` command: copies keys and all later changes to another cluster, until it is stopped.
 //!
 //! It copies the keys at one revision, then applies later revisions in order. All writes are safe to retry.
+//!
+//! Keys share a revision in the destination only if they changed together in the source. A Kubernetes informer resumes
+//! after the last revision that it has seen, so it would miss the other keys of a revision.
 
 use super::super::client::{CallError, Client, Retry};
+use super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::password;
@@ -22,6 +26,7 @@ use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use prost::Message;
 use std::cell::Cell;
+use std::iter::Peekable;
 use std::time::Duration;
 
 pub(super) static MAKE_MIRROR: Command = Command {
@@ -218,7 +223,7 @@ impl Mirror<'_> {
             };
             let page = call_kv(self.session, page, async |mut kv, request| kv.range(request).await).await?;
             let last = page.kvs.last().map(|kv| kv.key.clone());
-            self.store(page.kvs.into_iter().map(|kv| self.put(kv)).collect()).await?;
+            self.put_each(page.kvs).await?;
             match last {
                 Some(last) if page.more => key = [&last[..], b"\0"].concat().into(),
                 _ => return Ok(revision),
@@ -229,7 +234,7 @@ impl Mirror<'_> {
     fn change(&self, event: &Event) -> Request {
         let kv = event.kv.clone().unwrap_or_default();
         match event.r#type() {
-            EventType::Put => self.put(kv),
+            EventType::Put => Request::RequestPut(self.put(kv)),
             EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
                 key: self.destination_key(&kv.key),
                 ..Default::default()
@@ -237,12 +242,25 @@ impl Mirror<'_> {
         }
     }
 
-    fn put(&self, kv: KeyValue) -> Request {
-        Request::RequestPut(pb::PutRequest {
-            key: self.destination_key(&kv.key),
-            value: kv.value,
-            ..Default::default()
-        })
+    fn put(&self, kv: KeyValue) -> pb::PutRequest {
+        pb::PutRequest { key: self.destination_key(&kv.key), value: kv.value, ..Default::default() }
+    }
+
+    /// Writes each key with a revision of its own.
+    async fn put_each(&self, kvs: Vec<KeyValue>) -> Result<(), CallError> {
+        let mut puts = kvs.into_iter().map(|kv| self.put(kv)).peekable();
+        while puts.peek().is_some() {
+            let batch = take_batch(&mut puts, Message::encoded_len, MAX_CALLS, MAX_CALLS_BYTES);
+            let put = |channel, request| async move { KvClient::new(channel).put(request).await };
+            let responses = try_concurrently(&self.destination, None, batch.clone(), put).await;
+            for (put, response) in batch.into_iter().zip(responses) {
+                if response.is_none() {
+                    self.send(put, async |mut kv, request| kv.put(request).await).await?;
+                }
+                self.copied.set(self.copied.get() + 1);
+            }
+        }
+        Ok(())
     }
 
     fn destination_key(&self, key: &[u8]) -> Bytes {
@@ -250,17 +268,13 @@ impl Mirror<'_> {
         [&self.destination_prefix[..], rest].concat().into()
     }
 
-    /// Writes in as few txns as possible. A single operation needs no txn, so its request keeps its original size.
+    /// Writes one revision of the source in as few txns as possible. A single operation needs no txn, so its request
+    /// keeps its original size.
     async fn store(&self, requests: Vec<Request>) -> Result<(), CallError> {
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {
-            let (mut batch, mut size) = (Vec::new(), TXN_OVERHEAD_BYTES);
-            while let Some(request) = requests.next_if(|request| {
-                size += request.encoded_len();
-                batch.is_empty() || batch.len() < self.max_txn_ops && size <= MAX_TXN_BYTES
-            }) {
-                batch.push(request);
-            }
+            let max_bytes = MAX_TXN_BYTES - TXN_OVERHEAD_BYTES;
+            let mut batch = take_batch(&mut requests, Request::encoded_len, self.max_txn_ops, max_bytes);
             let count = batch.len() as u64;
             match batch.pop() {
                 Some(Request::RequestPut(put)) if batch.is_empty() => {
@@ -294,4 +308,21 @@ impl Mirror<'_> {
         let send = async |channel| send(KvClient::new(channel), client.request(message.clone(), None)).await;
         client.call(Retry::Yes, None, send).await
     }
+}
+
+/// Takes the next items up to these limits, and at least one.
+fn take_batch<T>(
+    items: &mut Peekable<impl Iterator<Item = T>>,
+    size: impl Fn(&T) -> usize,
+    max_items: usize,
+    max_bytes: usize,
+) -> Vec<T> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while let Some(item) = items.next_if(|item| {
+        bytes += size(item);
+        batch.is_empty() || batch.len() < max_items && bytes <= max_bytes
+    }) {
+        batch.push(item);
+    }
+    batch
 }

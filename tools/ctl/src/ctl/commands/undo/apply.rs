@@ -1,7 +1,10 @@
-//! Writes a plan in txns. Each key has a nested txn with its own guard, so a conflict does not hold up other keys, and a
-//! request whose response was lost can be sent again.
+//! Writes a plan with one guarded txn for each key, so a request whose response was lost can be sent again.
+//!
+//! Each key needs a revision of its own. Kubernetes uses the revision as an object's resourceVersion, and an informer
+//! resumes after the last one that it has seen. It would miss all other objects of that revision.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -12,18 +15,13 @@ use api::mvccpb::KeyValue;
 use prost::Message as _;
 
 use super::super::super::client::{CallError, Retry};
+use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::super::exit::Exit;
 use super::super::history::{Events, Prefix, Replayed};
 use super::pages::Pages;
 use super::plan::{ExpiredLeases, Fingerprint, Plan, Step, fingerprint};
 use super::report::{Outcome, Report};
 
-/// The default of `--max-txn-ops` is 128, and the operation of a nested txn counts too.
-const MAX_TXN_STEPS: usize = 127;
-/// A third of the default of `--max-request-bytes`, because a request has each key three times.
-const MAX_TXN_BYTES: usize = 512 << 10;
-
-const TOO_MANY_OPERATIONS: &str = "etcdserver: too many operations in txn request";
 const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
@@ -31,11 +29,8 @@ struct Writer<'a> {
     prefix: &'a Prefix<'a>,
     expired_leases: ExpiredLeases,
     report: &'a mut Report,
-    /// A member does not tell its limits. These shrink when it rejects a request.
-    max_steps: usize,
-    max_bytes: usize,
-    /// The revisions that this run has written.
-    own: HashSet<i64>,
+    /// The revisions that this run has written, in ascending order.
+    own: Vec<RangeInclusive<i64>>,
     /// The keys that were reported as left out.
     left_out: HashSet<Fingerprint>,
     /// The keys that were found as planned without being written, and at which revision.
@@ -63,16 +58,14 @@ pub(super) fn apply(
         prefix,
         expired_leases,
         report,
-        max_steps: MAX_TXN_STEPS,
-        max_bytes: MAX_TXN_BYTES,
-        own: HashSet::new(),
+        own: Vec::new(),
         left_out: std::mem::take(&mut plan.left_out),
         found_done: HashMap::new(),
     };
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for done in 0..plan.steps {
         let step = plan.next_step()?;
-        if batch.len() >= writer.max_steps || bytes + step.encoded_len() > writer.max_bytes {
+        if batch.len() >= MAX_CALLS || bytes + step.encoded_len() > MAX_CALLS_BYTES {
             writer.write(&std::mem::take(&mut batch))?;
             bytes = 0;
         }
@@ -85,83 +78,73 @@ pub(super) fn apply(
 }
 
 impl Writer<'_> {
+    /// Writes the steps concurrently, and then repeats those that failed, one by one.
     fn write(&mut self, steps: &[Step]) -> Result<(), Exit> {
-        let request = match steps {
-            [] => return Ok(()),
-            [step] => guarded(step),
-            _ => {
-                let success =
-                    steps.iter().map(|step| operation(Request::RequestTxn(guarded(step)))).collect();
-                pb::TxnRequest { success, ..Default::default() }
-            }
+        let session = self.prefix.session;
+        let max_bytes = session.client.limits().1;
+        let txn = |channel, request| async move {
+            KvClient::new(channel).max_decoding_message_size(max_bytes).txn(request).await
         };
-        match send(self.prefix, &request) {
-            Ok(response) => self.record(steps, &response),
-            Err(failure) => self.recover(steps, &failure),
+        let requests = steps.iter().map(guarded).collect();
+        let responses = session.run(try_concurrently(&session.client, session.deadline(), requests, txn));
+        let mut revisions = Vec::new();
+        for (step, response) in steps.iter().zip(responses) {
+            revisions.extend(match response {
+                Some(response) => self.record(step, &response),
+                None => self.write_one(step)?,
+            });
         }
+        revisions.sort_unstable();
+        for revision in revisions {
+            match self.own.last_mut() {
+                Some(last) if last.end() + 1 == revision => *last = *last.start()..=revision,
+                _ => self.own.push(revision..=revision),
+            }
+        }
+        Ok(())
     }
 
-    /// Splits a request that the member has rejected as a whole, until the cause is one key.
-    fn recover(&mut self, steps: &[Step], failure: &CallError) -> Result<(), Exit> {
+    /// Returns the revision, if the key was written. A failure that concerns only this key leaves it out.
+    fn write_one(&mut self, step: &Step) -> Result<Option<i64>, Exit> {
+        let failure = match send(self.prefix, &guarded(step)) {
+            Ok(response) => return Ok(self.record(step, &response)),
+            Err(failure) => failure,
+        };
         let is_too_large = failure.has_message("etcdserver: request is too large")
             || failure.to_string().contains("message larger than max");
-        let lacks_lease = failure.has_message(LEASE_NOT_FOUND);
-        // A put with a lease needs the permission for all keys of that lease, which can change at any time.
-        let is_lease_denied = failure.has_message(PERMISSION_DENIED)
-            && steps.iter().any(|step| step.lease != 0)
-            && check_permission(self.prefix).is_ok();
-        match steps {
-            [step] if is_lease_denied => self.leave_out(Outcome::LeaseDenied, &step.key),
-            [step] if is_too_large => self.leave_out(Outcome::TooLarge, &step.key),
-            [step] if lacks_lease && step.lease != 0 => match self.expired_leases {
-                ExpiredLeases::Skip => self.leave_out(Outcome::Expired, &step.key),
-                ExpiredLeases::Detach => self.write(&[Step { lease: 0, ..step.clone() }])?,
-            },
-            [_, _, ..]
-                if is_too_large
-                    || lacks_lease
-                    || is_lease_denied
-                    || failure.has_message(TOO_MANY_OPERATIONS) =>
-            {
-                let (first, second) = steps.split_at(steps.len() / 2);
-                if is_too_large {
-                    self.max_bytes =
-                        self.max_bytes.min(steps.iter().map(Step::encoded_len).sum::<usize>() / 2);
-                } else if !lacks_lease && !is_lease_denied {
-                    self.max_steps = self.max_steps.min(first.len());
-                }
-                self.write(first)?;
-                self.write(second)?;
+        let outcome = if is_too_large {
+            Outcome::TooLarge
+        } else if step.lease != 0 && failure.has_message(LEASE_NOT_FOUND) {
+            match self.expired_leases {
+                ExpiredLeases::Skip => Outcome::Expired,
+                ExpiredLeases::Detach => return self.write_one(&Step { lease: 0, ..step.clone() }),
             }
-            _ => return Err(Exit::error(failure)),
-        }
-        Ok(())
+        } else if step.lease != 0 && failure.has_message(PERMISSION_DENIED) {
+            // A put with a lease needs the permission for all keys of that lease, which can change at any time.
+            check_permission(self.prefix)?;
+            Outcome::LeaseDenied
+        } else {
+            return Err(Exit::error(failure));
+        };
+        self.leave_out(outcome, &step.key);
+        Ok(None)
     }
 
-    fn record(&mut self, steps: &[Step], response: &pb::TxnResponse) -> Result<(), Exit> {
+    /// Returns the revision, if the key was written.
+    fn record(&mut self, step: &Step, response: &pb::TxnResponse) -> Option<i64> {
         let revision = response.header.unwrap_or_default().revision;
-        let nested = response.responses.iter().filter_map(|response| match &response.response {
-            Some(Response::ResponseTxn(result)) => Some(result),
-            _ => None,
-        });
-        let results = if steps.len() == 1 { vec![response] } else { nested.collect() };
-        if results.len() != steps.len() {
-            return Err(Exit::error("the response to a txn lacks results"));
-        }
-        for (step, result) in steps.iter().zip(results) {
-            match result.responses.first().and_then(|response| response.response.as_ref()) {
-                _ if result.succeeded => _ = self.own.insert(revision),
-                Some(Response::ResponseRange(current)) if step.is_done(current.kvs.first()) => {
-                    self.found_done.insert(fingerprint(&step.key), revision);
-                }
-                _ => {
-                    self.leave_out(Outcome::Conflict, &step.key);
-                    continue;
-                }
+        match response.responses.first().and_then(|response| response.response.as_ref()) {
+            _ if response.succeeded => {}
+            Some(Response::ResponseRange(current)) if step.is_done(current.kvs.first()) => {
+                self.found_done.insert(fingerprint(&step.key), revision);
             }
-            self.report.key(step.outcome(), &step.key);
+            _ => {
+                self.leave_out(Outcome::Conflict, &step.key);
+                return None;
+            }
         }
-        Ok(())
+        self.report.key(step.outcome(), &step.key);
+        response.succeeded.then_some(revision)
     }
 
     fn leave_out(&mut self, outcome: Outcome, key: &[u8]) {
@@ -192,7 +175,8 @@ impl Writer<'_> {
     }
 
     fn report_unless_own(&mut self, change: &KeyValue) {
-        if !self.own.contains(&change.mod_revision)
+        let at = self.own.partition_point(|range| *range.end() < change.mod_revision);
+        if !self.own.get(at).is_some_and(|range| range.contains(&change.mod_revision))
             && self.found_done.get(&fingerprint(&change.key)).is_none_or(|at| *at < change.mod_revision)
         {
             self.leave_out(Outcome::Conflict, &change.key);
