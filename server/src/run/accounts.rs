@@ -1,24 +1,21 @@
 //! Starts the accounts of the service `gravenpb.Usage`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use replication::{ReadGate, Reads, Status};
+use replication::{ReadGate, Reads};
 
 use crate::Member;
 use crate::config::Config;
 
 /// In `member/`. No other file refers to it, and it may be deleted.
 const REVISION_TIMES: &str = "revision-times";
-/// The accounts ask ten times a second. After a longer pause the process was stopped, and may have missed entries.
-const MAX_PAUSE: Duration = Duration::from_secs(2);
-
-// The states of a ReadIndex request.
-const NEEDED: u8 = 0;
-const PENDING: u8 = 1;
-const CONFIRMED: u8 = 2;
+/// A client's read waits for a ReadIndex request that is in flight. So on a slow network, the next request of the
+/// accounts starts only after this many times the duration of the last, up to a limit.
+const INTERVAL_PER_DURATION: u32 = 20;
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Call this before clients connect.
 pub(super) fn start(config: &Config, member: &Member) -> Result<usage::Recorder> {
@@ -27,36 +24,31 @@ pub(super) fn start(config: &Config, member: &Member) -> Result<usage::Recorder>
         accounts.stop_counting_requests();
     }
     let path = files::member(&config.storage.data_dir).join(REVISION_TIMES);
-    let is_current = Box::new(has_caught_up(member.status.clone(), member.reads.clone()));
-    usage::Recorder::start(
-        accounts,
-        member.reader.clone(),
-        (path, [member.cluster_id, member.member_id]),
-        is_current,
-    )
-    .context("cannot start the thread of the accounts")
+    let file = (path, [member.cluster_id, member.member_id]);
+    let read_index = Box::new(paced_read_index(member.reads.clone()));
+    usage::Recorder::with_read_index(accounts, member.reader.clone(), file, read_index)
+        .context("cannot start the thread of the accounts")
 }
 
-/// Whether the member's revision is the cluster's: it has a leader, and has completed a ReadIndex request since it last
-/// had none. Otherwise the times of revisions would claim that nothing was written while the member was away.
-fn has_caught_up(status: Status, reads: Reads) -> impl FnMut() -> bool + Send {
-    let (mut state, mut asked_at, mut term) = (Arc::new(AtomicU8::new(NEEDED)), Instant::now(), 0);
+/// The ReadIndex requests that confirm the times of revisions. A request that comes too early fails.
+fn paced_read_index(reads: Reads) -> impl FnMut() -> Option<Receiver<()>> + Send {
+    let (schedule, scheduled) = channel();
+    let mut next_at = Instant::now();
     move || {
-        let was_paused = std::mem::replace(&mut asked_at, Instant::now()).elapsed() > MAX_PAUSE;
-        let is_new_term = std::mem::replace(&mut term, status.term()) != term;
-        if was_paused || is_new_term || status.leader() == 0 {
-            state = Arc::new(AtomicU8::new(NEEDED));
+        let ReadGate::Wait(waiter) = reads.read_index() else { return None };
+        let (confirm, response) = channel();
+        let (started, schedule) = (Instant::now(), schedule.clone());
+        next_at = scheduled.try_iter().last().unwrap_or(next_at);
+        if started >= next_at {
+            // The channels are closed only after the accounts have stopped.
+            waiter.then(move |result| {
+                let _ =
+                    schedule.send(started + (started.elapsed() * INTERVAL_PER_DURATION).min(MAX_INTERVAL));
+                if result.is_ok() {
+                    let _ = confirm.send(());
+                }
+            });
         }
-        if status.leader() != 0 && state.load(Ordering::Acquire) == NEEDED {
-            let state = Arc::clone(&state);
-            state.store(PENDING, Ordering::Release);
-            match reads.read_index() {
-                ReadGate::Wait(waiter) => waiter.then(move |result| {
-                    state.store(if result.is_ok() { CONFIRMED } else { NEEDED }, Ordering::Release);
-                }),
-                ReadGate::Now => state.store(CONFIRMED, Ordering::Release),
-            }
-        }
-        state.load(Ordering::Acquire) == CONFIRMED
+        Some(response)
     }
 }

@@ -16,7 +16,7 @@ use crate::limits::{MAX_SLOW_REQUESTS, or_default};
 use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
-use crate::times::{Mark, RevisionTimes, wall_ms};
+use crate::times::{Mark, RevisionTimes, Sampler, wall_ms};
 use crate::traffic::Traffic;
 
 const DEFAULT_SLOW_REQUESTS: usize = 20;
@@ -29,7 +29,7 @@ pub struct Accounts {
     pub(crate) traffic: Traffic,
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `Recorder` runs.
-    pub(crate) is_current: Mutex<Option<Box<dyn FnMut() -> bool + Send>>>,
+    pub(crate) sampler: Mutex<Option<Sampler>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
@@ -42,7 +42,7 @@ impl Default for Accounts {
             clients: Clients::default(),
             traffic: Traffic::default(),
             times: Mutex::default(),
-            is_current: Mutex::default(),
+            sampler: Mutex::default(),
             slow: Mutex::default(),
         }
     }
@@ -129,10 +129,13 @@ impl Accounts {
 
     fn observe_revision(&self, reader: &Reader) -> (MutexGuard<'_, RevisionTimes>, Mark) {
         let mut times = lock(&self.times);
-        let is_current = lock(&self.is_current).as_mut().is_some_and(|is_current| is_current());
-        let now = Mark::now(reader);
-        if is_current {
-            times.observe(now, self.age_ms());
+        let mut now = Mark::now(reader);
+        let read = || {
+            now = Mark::now(reader);
+            now
+        };
+        if let Some(mark) = lock(&self.sampler).as_mut().and_then(|sampler| sampler.sample(read)) {
+            times.observe(mark, self.age_ms());
         }
         (times, now)
     }

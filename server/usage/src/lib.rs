@@ -12,6 +12,7 @@
 
 mod accounts;
 mod clients;
+mod deprecated;
 mod limits;
 mod lock;
 mod observer;

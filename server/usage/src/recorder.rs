@@ -11,7 +11,7 @@ use engine::Reader;
 
 use crate::accounts::Accounts;
 use crate::lock::lock;
-use crate::times::{RevisionTimes, TimesFile};
+use crate::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};
 
 const TICK: Duration = Duration::from_millis(100);
 const TICKS_PER_SAVE: u64 = 10;
@@ -24,20 +24,21 @@ pub struct Recorder {
 
 impl Recorder {
     /// Loads the times of revisions from `path`, if the member with this cluster id and member id wrote them. A file that
-    /// cannot be read or written costs only a warning and the older times. Times are recorded only while `is_current`
-    /// says that the store has the cluster's revision.
+    /// cannot be read or written costs only a warning and the older times. A time is recorded only after `read_index`
+    /// has confirmed that the store had the cluster's revision.
     ///
     /// # Errors
     /// If the thread cannot start.
-    pub fn start(
+    #[doc(hidden)]
+    pub fn with_read_index(
         accounts: Arc<Accounts>,
         reader: Reader,
         (path, ids): (PathBuf, [u64; 2]),
-        is_current: Box<dyn FnMut() -> bool + Send>,
+        read_index: ReadIndex,
     ) -> io::Result<Recorder> {
         let (mut file, marks) = TimesFile::open(path, ids);
         *lock(&accounts.times) = RevisionTimes::new(marks);
-        *lock(&accounts.is_current) = Some(is_current);
+        *lock(&accounts.sampler) = Some(Sampler::new(read_index));
         accounts.tick(&reader);
         let (stop, stopped) = mpsc::channel();
         let run = move || {
@@ -48,7 +49,7 @@ impl Recorder {
                     file.save(&accounts.times);
                 }
                 if is_last {
-                    *lock(&accounts.is_current) = None;
+                    *lock(&accounts.sampler) = None;
                     return;
                 }
             }

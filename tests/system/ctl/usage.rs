@@ -208,7 +208,7 @@ fn a_user_sees_only_readable_keys_and_no_clients() {
 fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
     let mut server = Server::start(&[]).unwrap();
     let now = |server: &Server| number(&usage(server, "revisiontimes", &json!({}))["now_ms"]);
-    // After a start, times are recorded only once a ReadIndex request has shown that the member is up to date.
+    // After a start, times are recorded only once the member is up to date.
     let wait_for_time = |server: &Server, revision: i64| {
         wait_until("the revision has a time", || {
             let found = usage(server, "revisiontimes", &json!({"revisions": [revision]}));

@@ -57,3 +57,40 @@ fn a_time_never_selects_a_later_revision() {
     cluster.expect("undo /a/ --to-time 2001-01-01T00:00:00Z --yes", 1, &["record of times begins after"]);
     cluster.expect("undo /a/ --to-time 2999-01-01T00:00:00Z --yes", 1, &["in the future"]);
 }
+
+#[tokio::test]
+async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<()> {
+    let cluster = cluster_tests::Plan::of(3).proxied().start().await?;
+    let behind = cluster.follower().await?;
+    let endpoint = cluster[behind].endpoint();
+    let times = |request: String| {
+        let response =
+            test_support::http::call(&endpoint, "POST", "/v3/graven/usage/revisiontimes", &[], request);
+        serde_json::from_str::<Value>(&response.unwrap().body).unwrap()
+    };
+    let wait_for_time = |revision: i64| {
+        test_support::wait_until("the revision has a time", || {
+            times(format!(r#"{{"revisions": [{revision}]}}"#))["times"][0]["latest_ms"].is_string()
+        });
+    };
+    wait_for_time(cluster.put("/a/limit", "old").await?);
+
+    // Until an election timeout has passed, the member believes that it has a leader.
+    cluster.network().isolate(&[behind]);
+    let good = cluster.put("/a/limit", "good").await?;
+    let acknowledged = now();
+    let time = test_support::poll(|| Some(now()).filter(|time| *time > acknowledged)).unwrap();
+    test_support::wait_until("the next millisecond", || now() > time);
+    // This request is an occasion to record the member's revision.
+    times("{}".to_owned());
+    let mistake = cluster.put("/a/limit", "mistake").await?;
+    cluster.network().heal();
+    wait_for_time(mistake);
+
+    let mut undo = Command::new(binary("gravenctl"));
+    undo.env_clear().args(["--endpoints", &endpoint]).args(TIMEOUTS);
+    let output = undo.args(["undo", "/a/", "--to-time", &time, "--yes"]).output()?;
+    let message = String::from_utf8(output.stderr)?;
+    assert!(!output.status.success() && message.contains(&format!("between {} and", good - 1)), "{message}");
+    Ok(())
+}

@@ -1,4 +1,4 @@
-//! When this member applied each revision, as bounds.
+//! When the cluster reached each revision, as bounds.
 //!
 //! A mark says that the store had a revision at a time. Marks ascend in both, so two neighbors enclose the revisions
 //! between them. Losing marks, to thinning, a crash or corruption, only widens the bounds.
@@ -9,6 +9,7 @@
 //! ```
 
 mod file;
+mod sampler;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use admin_api::gravenpb as pb;
 use engine::Reader;
 
 pub(crate) use file::TimesFile;
+pub(crate) use sampler::{ReadIndex, Sampler};
 
 const MAX_MARKS: usize = 16 << 10;
 /// Thinning leaves marks this fraction of their age apart: 7 seconds after an hour, and 3 minutes after a day.

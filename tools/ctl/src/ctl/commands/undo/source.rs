@@ -146,7 +146,7 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
             "the member's record of times begins after {time}: use --to-revision, another member, or --backup-url"
         )));
     }
-    // The revision range spans the member's downtime, so it must not be applied without review.
+    // The revision range spans the time in which the member was down or behind, so it must not be applied without review.
     if earliest < latest && is_applying {
         return Err(Exit::error(format_args!(
             "at {time} the revision was between {earliest} and {latest}: leave out --yes, and run the command in the plan"
@@ -154,8 +154,8 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
     }
     if earliest < latest {
         note(&format!(
-            "at {time} the revision was between {earliest} and {latest}; using {earliest}, which may undo a little more. \
-             To choose a revision, see `changes --since {earliest}`"
+            "at {time} the revision was between {earliest} and {latest}; using {earliest}, which may undo earlier changes too. \
+             Another member may know better. To choose a revision, see `changes --since {earliest}`"
         ));
     }
     Ok(Some(earliest))
