@@ -107,6 +107,7 @@ impl EtcdCheck {
             tls: request.tls.clone(),
             server_name: request.server_name.clone(),
             token: request.token.as_deref().map(Arc::from),
+            credentials: None,
         };
         let version = log_in(&mut target, None)?;
         let CheckRequest { prefix, auto_compact, auto_defrag, .. } = request;

@@ -17,6 +17,8 @@ pub(crate) enum Failure {
     /// The response is not valid gRPC, for this reason.
     Invalid(&'static str),
     Lost(Arc<str>),
+    /// The server has rejected the token of a stream, and the client has a new one. Open the stream again.
+    TokenReplaced,
 }
 
 /// The names of the gRPC status codes, as Go spells them.
@@ -61,10 +63,21 @@ pub(super) fn reset_name(code: u32) -> &'static str {
     usize::try_from(code).ok().and_then(|code| HTTP2_ERRORS.get(code)).copied().unwrap_or("an unknown error")
 }
 
+/// Whether a status message, or the reason why a watch was canceled, says that the token is no longer valid.
+pub(crate) fn is_token_rejection(text: &[u8]) -> bool {
+    let errors = ["invalid auth token", "revision of auth store is old", "user name is empty"];
+    errors.iter().any(|error| text.ends_with(error.as_bytes()))
+}
+
 impl Failure {
     /// The server does not implement the method: it is not an etcd, or an old one.
     pub(crate) fn is_unimplemented(&self) -> bool {
         matches!(self, Failure::Status { code: 12, .. } | Failure::Http(404))
+    }
+
+    /// The server has not executed the call, and a new login may cure that.
+    pub(super) fn is_token_rejection(&self) -> bool {
+        matches!(self, Failure::Status { message, .. } if is_token_rejection(message.as_bytes()))
     }
 
     /// The connection was lost, so the outcome of the call is unknown.
@@ -88,6 +101,7 @@ impl fmt::Display for Failure {
             Failure::Reset(code) => write!(f, "stream reset with {}", reset_name(*code)),
             Failure::Invalid(reason) => write!(f, "invalid response: {reason}"),
             Failure::Lost(reason) => write!(f, "connection lost: {reason}"),
+            Failure::TokenReplaced => write!(f, "the token of a stream is no longer valid"),
         }
     }
 }

@@ -56,6 +56,7 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
                 endpoint_error(target, 0, &format!("--user {name}: {}", login_advice(&failure)))
             })?;
         target.token = Some(Arc::from(response.token));
+        target.credentials = credentials.cloned();
     }
     let mut client = Client::connect(target, endpoints)?;
     let mut first: Option<(u64, String)> = None;

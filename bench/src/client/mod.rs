@@ -31,7 +31,7 @@ mod tls;
 use std::time::Instant;
 
 pub(crate) use events::{Event, Events, Outcome};
-pub(crate) use failure::Failure;
+pub(crate) use failure::{Failure, is_token_rejection};
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
@@ -46,6 +46,8 @@ pub(crate) use tls::TlsFiles;
 pub(crate) struct StreamId {
     connection: usize,
     id: u32,
+    /// The number of the token with which it was opened.
+    token_number: u64,
 }
 
 /// How long a poll may wait.

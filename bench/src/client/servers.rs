@@ -51,7 +51,7 @@ impl Servers {
             return Err(Error::Usage(what.to_owned()));
         }
         let tls = if secure { Some(files.config()?) } else { None };
-        Ok(Target { endpoints, tls, server_name: None, token: None })
+        Ok(Target { endpoints, tls, server_name: None, token: None, credentials: None })
     }
 
     /// The value of `--user`, if given. Fails with [`Error::Usage`] if it is not NAME:PASSWORD.

@@ -73,13 +73,15 @@ pub(crate) struct Target {
     /// The name to verify certificates against, instead of each endpoint's host.
     pub(crate) server_name: Option<String>,
     pub(crate) token: Option<Arc<str>>,
+    /// With these, a client logs in again when a server rejects its token.
+    pub(crate) credentials: Option<Credentials>,
 }
 
 impl Target {
     /// A server on this machine.
     pub(crate) fn local(port: u16, tls: Option<Arc<ClientConfig>>) -> Target {
         let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port, tls: Some(tls.is_some()) };
-        Target { endpoints: vec![endpoint], tls, server_name: None, token: None }
+        Target { endpoints: vec![endpoint], tls, server_name: None, token: None, credentials: None }
     }
 
     pub(crate) fn endpoint(&self, connection: usize) -> &Endpoint {

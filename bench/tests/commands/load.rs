@@ -237,6 +237,24 @@ fn works_with_tls_and_authentication() {
     assert_eq!(document["results"]["requests"], 1000);
 }
 
+#[test]
+fn logs_in_again_when_the_token_expires() {
+    for (line, uses) in [
+        ("put --total 300 --clients 8 --connections 2 --threads 2", 40),
+        ("range --fill --key-space 100 --total 100", 40),
+        ("stm --verify --txn-keyspace 20 --total 100", 40),
+        ("lease --total 300 --clients 4 --keep-alives 3", 40),
+        ("snapshot --total 8", 3),
+        ("watch-get --history 2 --streams 2 --watchers 4 --watched-keys 2 --total 300", 40),
+    ] {
+        let fake = Fake::start(Faults { requires_token: true, token_uses: Some(uses), ..Faults::default() });
+        let words: Vec<_> = line.split(' ').chain(["--user", "root:right:one"]).collect();
+        let (document, _) = measured(load(&fake, &words), 0);
+        assert_eq!(failures(&document), [], "{line}");
+        assert_eq!(document["results"]["requests"], document["load"]["total"], "{line}");
+    }
+}
+
 /// Scripts that pass `--client` keep working, and get a warning that it has no effect.
 #[test]
 fn accepts_the_client_option_with_a_warning() {

@@ -88,6 +88,10 @@ pub(super) struct Connection {
     /// An incomplete header block: its stream, the flags of its first frame, and the bytes so far.
     pub(super) partial_headers: Option<(u32, u8, Vec<u8>)>,
     spare_buffers: Vec<Vec<u8>>,
+    /// How often the token was replaced.
+    pub(super) token_number: u64,
+    /// The calls whose token the server has rejected. `None` if the client cannot log in again, so that they fail.
+    pub(super) awaiting_login: Option<Vec<(Stream, Failure)>>,
 }
 
 impl Connection {
@@ -124,6 +128,8 @@ impl Connection {
             closing: None,
             partial_headers: None,
             spare_buffers: Vec::new(),
+            token_number: 0,
+            awaiting_login: None,
         }
     }
 
@@ -152,6 +158,8 @@ impl Connection {
             end_sent: false,
             has_headers: false,
             body: self.spare_buffers.pop().unwrap_or_default(),
+            token_number: self.token_number,
+            request: message.filter(|_| self.awaiting_login.is_some()).unwrap_or_default().to_vec(),
         };
         if is_queued {
             self.waiting.push_back(id);
@@ -248,6 +256,7 @@ impl Connection {
 
     pub(super) fn set_token(&mut self, token: Option<&str>) {
         self.headers.token = token.map(str::to_owned);
+        self.token_number += 1;
         self.blocks.iter_mut().for_each(|block| block.bytes.clear());
     }
 

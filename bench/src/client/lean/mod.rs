@@ -11,6 +11,7 @@
 mod close_reason;
 mod connection;
 mod receive;
+mod renewal;
 mod socket;
 mod stream;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use rustix::io::Errno;
 
 use self::close_reason::CloseReason;
 use self::connection::{Connection, RequestHeaders};
+use self::renewal::Renewal;
 use self::socket::{Sent, Socket};
 use self::stream::CallKind;
 use super::target::CONNECT_TIMEOUT;
@@ -50,6 +52,8 @@ pub(crate) struct Client {
     dirty: Vec<usize>,
     /// Calls started on a closed connection. They fail in the next poll.
     rejected: Vec<(usize, u64, Arc<str>)>,
+    /// `None` without a password.
+    renewal: Option<Renewal>,
 }
 
 struct Link {
@@ -93,7 +97,7 @@ impl Client {
         let ready = Vec::with_capacity(MAX_READY_EVENTS);
         // The handshakes may have left data to send.
         let dirty = (0..connections).collect();
-        Ok(Client { epoll, links, buffer, ready, dirty, rejected: Vec::new() })
+        Ok(Client { epoll, links, buffer, ready, dirty, rejected: Vec::new(), renewal: Renewal::new(target) })
     }
 
     fn start(
@@ -216,7 +220,7 @@ impl Client {
     /// Opens a stream. It yields any number of `Message` events and then `Ended` or `Failed`, all with `tag`.
     pub(crate) fn open(&mut self, connection: usize, method: Method, tag: u64) -> StreamId {
         let id = self.start(connection, method, CallKind::Streaming, None, tag);
-        StreamId { connection, id }
+        StreamId { connection, id, token_number: self.links[connection].connection.token_number }
     }
 
     /// Sends a message on a stream. Does nothing if the stream is closed.
@@ -262,6 +266,7 @@ impl Client {
                 Err(reason) => link.fail(reason, events),
             }
         }
+        self.retry_after_login(events);
         Ok(())
     }
 }
@@ -279,7 +284,8 @@ impl Link {
             authority: endpoint.authority(),
             token: target.token.as_deref().map(str::to_owned),
         };
-        let connection = Connection::new(index, headers);
+        let mut connection = Connection::new(index, headers);
+        connection.awaiting_login = target.credentials.is_some().then(Vec::new);
         let mut link = Link { socket: Some(socket), connection, is_dirty: true, is_write_blocked: false };
         link.handshake(buffer).map_err(|reason| failed(handshake_advice(&reason, target.tls.is_some())))?;
         Ok(link)

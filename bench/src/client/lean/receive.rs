@@ -209,9 +209,13 @@ impl Connection {
     }
 
     fn fail(&mut self, id: u32, failure: Failure, server_is_done: bool, at: Instant, events: &mut Events) {
-        if let Some(stream) = self.close(id, server_is_done) {
-            events.for_call(self.index, stream.tag, at).failed(failure);
-            self.recycle(stream);
+        let Some(stream) = self.close(id, server_is_done) else { return };
+        match &mut self.awaiting_login {
+            Some(calls) if failure.is_token_rejection() => calls.push((stream, failure)),
+            _ => {
+                events.for_call(self.index, stream.tag, at).failed(failure);
+                self.recycle(stream);
+            }
         }
     }
 

@@ -36,6 +36,10 @@ pub(super) struct Stream {
     pub(super) has_headers: bool,
     /// Response bytes that have not been delivered yet.
     pub(super) body: Vec<u8>,
+    /// The number of the connection's token when the call started.
+    pub(super) token_number: u64,
+    /// The message of a unary call, if the connection can send it again after a login.
+    pub(super) request: Vec<u8>,
 }
 
 /// The relevant fields of response headers or trailers.

@@ -24,7 +24,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn target(address: SocketAddr) -> Target {
     let endpoint = address.to_string().parse::<Endpoint>().unwrap();
-    Target { endpoints: vec![endpoint], tls: None, server_name: None, token: Some("secret.7".into()) }
+    Target {
+        endpoints: vec![endpoint],
+        tls: None,
+        server_name: None,
+        token: Some("secret.7".into()),
+        credentials: None,
+    }
 }
 
 /// The HTTP/2 settings of a test server.

@@ -272,9 +272,9 @@ impl Scenario for Leases {
         grpc.call(connection, method, message, client as u64);
     }
 
-    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
+    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
         if Streams::owns(event.tag) {
-            return self.on_stream_event(event, finished);
+            return self.on_stream_event(grpc, event, finished);
         }
         let client = event.tag as usize;
         let result = match event.outcome {
@@ -309,7 +309,7 @@ impl Scenario for Leases {
 }
 
 impl Leases {
-    fn on_stream_event(&mut self, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
+    fn on_stream_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
         let connection = event.connection;
         let ended = match event.outcome {
             Outcome::Message(response) => {
@@ -330,6 +330,14 @@ impl Leases {
                     Err(why) => OpResult::Wrong(why),
                 };
                 return finished.push(FinishedOp { client, result });
+            }
+            Outcome::Failed(Failure::TokenReplaced) => {
+                for client in self.streams.ended(connection) {
+                    self.message.clear();
+                    encode::number(1, self.clients[client].id.cast_unsigned(), &mut self.message);
+                    self.streams.send(grpc, connection, client, &self.message);
+                }
+                return;
             }
             Outcome::Failed(failure) => failure.clone(),
             Outcome::Ended => Failure::Invalid("the server closed the keep-alive stream"),

@@ -13,7 +13,7 @@ use super::super::stats::{Stats, Streamed};
 use super::super::workload::Violation;
 use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};
-use crate::client::{Client, Event, Events, Method, Outcome, StreamId};
+use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId};
 use crate::error::Result;
 
 /// How often the loop checks for Ctrl-C and the end of the load.
@@ -140,6 +140,10 @@ impl<'a> Streams<'a> {
                 }
             }
             Outcome::Ended => std::mem::take(&mut reader.check).end(),
+            Outcome::Failed(Failure::TokenReplaced) => {
+                self.left += 1;
+                return self.finish_stream(at);
+            }
             Outcome::Failed(failure) => {
                 self.stats.failure(&failure.to_string(), now);
                 if failure.is_lost() {

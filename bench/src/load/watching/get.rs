@@ -21,7 +21,7 @@ use super::super::workload::{MALFORMED, Range, ReadOptions, RequestSource, Viola
 use super::create::create_request;
 use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use super::{Created, Event, Response, WatchMessage, WatchOptions, create, history, parse_event, run_number};
-use crate::client::{self, Client};
+use crate::client::{self, Client, Method, is_token_rejection};
 use crate::error::Result;
 
 /// The prefix of the watched keys, which the reads never use.
@@ -45,6 +45,8 @@ pub(crate) struct WatchGet {
     /// The revisions of each key's events.
     revisions: Vec<Vec<i64>>,
     created: Created,
+    /// When each stream was last replaced. Messages from before then belong to its predecessor.
+    reopened: Vec<Option<Instant>>,
     watches: Vec<CatchingUp>,
     /// The number of watches that have not caught up.
     behind: usize,
@@ -92,6 +94,7 @@ impl WatchGet {
             random,
             revisions: Vec::new(),
             created: Created::default(),
+            reopened: vec![None; share(watching.streams) as usize],
             watches: Vec::new(),
             behind: 0,
             samples: StreamSamples::new(),
@@ -115,13 +118,39 @@ impl WatchGet {
         let cancel = WatchCancelRequest { watch_id: self.watches[watch].watch_id };
         let request = WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) };
         grpc.send(stream, &request.encode_to_vec());
+        self.recreate(watch, grpc);
+        self.behind += 1;
+    }
+
+    fn recreate(&mut self, watch: usize, grpc: &mut Client) {
+        let stream = self.created.streams[watch % self.created.streams.len()];
         let watching = &mut self.watches[watch];
         watching.watch_id += i64::from(self.watching.watchers);
         (watching.seen, watching.began) = (0, Instant::now());
         let watch_id = watching.watch_id;
         let first = self.revisions[watch % self.names.len()][0];
         grpc.send(stream, &create_request(self.request(watch, first), watch_id));
-        self.behind += 1;
+    }
+
+    /// A stream keeps the token with which it was opened. Replaces one whose token no longer creates watches.
+    fn reopen(&mut self, event: &client::Event<'_>, response: Response<'_>, grpc: &mut Client) {
+        let number = (event.tag & !STREAM_TAG) as usize;
+        if self.reopened[number].is_some_and(|reopened| event.at <= reopened) {
+            return;
+        }
+        let stream = self.created.streams[number];
+        if !grpc.replace_token_of(stream) {
+            self.lost = Some(response.why());
+            return;
+        }
+        grpc.cancel(stream);
+        self.created.streams[number] = grpc.open(event.connection, Method::Watch, event.tag);
+        self.reopened[number] = Some(Instant::now());
+        for watch in (number..self.watches.len()).step_by(self.created.streams.len()) {
+            if self.is_behind(watch) {
+                self.recreate(watch, grpc);
+            }
+        }
     }
 
     /// Checks the next event of a watch.
@@ -194,6 +223,9 @@ impl Scenario for WatchGet {
         match parse_event(event) {
             WatchMessage::Watch(response) => self.response(response, event.at, grpc),
             WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
+            WatchMessage::Canceled(response) if is_token_rejection(response.cancel_reason) => {
+                self.reopen(event, response, grpc);
+            }
             WatchMessage::Canceled(response) if self.find(response.watch_id).is_some() => {
                 self.lost = Some(response.why());
             }

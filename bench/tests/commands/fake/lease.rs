@@ -76,11 +76,23 @@ impl State {
 }
 
 /// Serves a keep-alive stream until the client closes it.
-pub(super) async fn keep_alive(mut body: RecvStream, mut respond: SendResponse<Bytes>, state: &State) {
+pub(super) async fn keep_alive(
+    mut body: RecvStream,
+    mut respond: SendResponse<Bytes>,
+    state: &State,
+    token: Option<String>,
+) {
     let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let Ok(mut send) = respond.send_response(head, false) else { return };
     let mut bytes = BytesMut::new();
     while let Some(message) = super::next_message(&mut body, &mut bytes).await {
+        if let Err((code, message)) = state.check_token(token.as_deref()) {
+            let mut trailers = success();
+            trailers.insert("grpc-status", code.parse().unwrap());
+            trailers.insert("grpc-message", message.parse().unwrap());
+            let _ = send.send_trailers(trailers);
+            return;
+        }
         let LeaseKeepAliveRequest { id } = LeaseKeepAliveRequest::decode(message).unwrap();
         let kept = state.leases.kept.fetch_add(1, Ordering::Relaxed) + 1;
         let ttl = state.leases.live.lock().unwrap().get(&id).copied().unwrap_or(0);

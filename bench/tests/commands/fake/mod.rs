@@ -51,6 +51,8 @@ pub(crate) struct Faults {
     /// Omits the first key of a range from the keys and from the count.
     pub(crate) hides_key: bool,
     pub(crate) requires_token: bool,
+    /// With `requires_token`: a token expires after this many uses.
+    pub(crate) token_uses: Option<u64>,
     /// Does not implement `Authenticate`.
     pub(crate) no_auth: bool,
     /// Lists different members under the same cluster id.
@@ -61,7 +63,7 @@ pub(crate) struct Faults {
 const STALL: Duration = Duration::from_secs(1);
 /// Identifies the reads with which a load checks for other keys. They are not counted, and have no faults.
 const CHECKED_PAGE_KEYS: i64 = 50_000;
-const TOKEN: &str = "abcdefgh.12";
+const INVALID_TOKEN: Rejection = ("16", "etcdserver: invalid auth token");
 
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
@@ -79,6 +81,7 @@ struct State {
     faults: Faults,
     request_count: AtomicU64,
     writes: AtomicU64,
+    token_uses: AtomicU64,
     conditional_txns: AtomicU64,
     /// Shared by the members of a cluster.
     revision: Arc<AtomicI64>,
@@ -229,9 +232,11 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, st
     assert_eq!(request.headers()["content-type"], "application/grpc");
     let mut body = request.into_body();
     match path.as_str() {
-        "/etcdserverpb.Lease/LeaseKeepAlive" => return lease::keep_alive(body, respond, &state).await,
-        "/etcdserverpb.Watch/Watch" => return watch::stream(body, respond, state).await,
-        "/etcdserverpb.Maintenance/Snapshot" => return snapshot::stream(respond, &state).await,
+        "/etcdserverpb.Lease/LeaseKeepAlive" => return lease::keep_alive(body, respond, &state, token).await,
+        "/etcdserverpb.Watch/Watch" => return watch::stream(body, respond, state, token).await,
+        "/etcdserverpb.Maintenance/Snapshot" if state.check_token(token.as_deref()).is_ok() => {
+            return snapshot::stream(respond, &state).await;
+        }
         _ => {}
     }
     let mut bytes = BytesMut::new();
@@ -300,6 +305,23 @@ impl State {
         self.header(self.revision.load(Ordering::Relaxed))
     }
 
+    fn token(&self) -> String {
+        let uses = self.token_uses.load(Ordering::Relaxed);
+        format!("abcdefgh.{}", uses / self.faults.token_uses.unwrap_or(u64::MAX))
+    }
+
+    fn check_token(&self, token: Option<&str>) -> Result<(), Rejection> {
+        match token {
+            _ if !self.faults.requires_token => Ok(()),
+            None => Err(("3", "etcdserver: user name is empty")),
+            Some(token) if token != self.token() => Err(INVALID_TOKEN),
+            Some(_) => {
+                self.token_uses.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            }
+        }
+    }
+
     fn handle(&self, path: &str, token: Option<&str>, request: &[u8]) -> Result<Vec<u8>, Rejection> {
         let now = || self.now();
         if path == "/etcdserverpb.Auth/Authenticate" {
@@ -313,11 +335,9 @@ impl State {
             if (name.as_str(), password.as_str()) != ("root", "right:one") {
                 return Err(("3", "etcdserver: authentication failed, invalid user ID or password"));
             }
-            return Ok(AuthenticateResponse { header: now(), token: TOKEN.to_owned() }.encode_to_vec());
+            return Ok(AuthenticateResponse { header: now(), token: self.token() }.encode_to_vec());
         }
-        if self.faults.requires_token && token != Some(TOKEN) {
-            return Err(("3", "etcdserver: user name is empty"));
-        }
+        self.check_token(token)?;
         if path == "/etcdserverpb.Maintenance/Status" {
             let status = StatusResponse {
                 header: now(),

@@ -155,7 +155,12 @@ impl super::Fake {
 }
 
 /// Serves a watch stream until the client or a fault closes it.
-pub(super) async fn stream(mut body: RecvStream, mut respond: SendResponse<Bytes>, state: Arc<State>) {
+pub(super) async fn stream(
+    mut body: RecvStream,
+    mut respond: SendResponse<Bytes>,
+    state: Arc<State>,
+    token: Option<String>,
+) {
     let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let Ok(mut send) = respond.send_response(head, false) else { return };
     let (out, mut messages) = unbounded_channel::<Option<Vec<u8>>>();
@@ -176,7 +181,20 @@ pub(super) async fn stream(mut body: RecvStream, mut respond: SendResponse<Bytes
     let mut bytes = BytesMut::new();
     while let Some(message) = super::next_message(&mut body, &mut bytes).await {
         match WatchRequest::decode(message).unwrap().request_union.unwrap() {
-            RequestUnion::CreateRequest(request) => state.create(request, &out),
+            RequestUnion::CreateRequest(request) => match state.check_token(token.as_deref()) {
+                Ok(()) => state.create(request, &out),
+                Err((_, message)) => {
+                    let cancel_reason = format!("rpc error: code = Unauthenticated desc = {message}");
+                    let response = WatchResponse {
+                        watch_id: -1,
+                        created: true,
+                        canceled: true,
+                        cancel_reason,
+                        ..WatchResponse::default()
+                    };
+                    let _ = out.send(Some(response.encode_to_vec()));
+                }
+            },
             RequestUnion::CancelRequest(cancel) => {
                 let mut list = state.watches.list.lock().unwrap();
                 let mine = |watch: &Watch| watch.id == cancel.watch_id && watch.out.same_channel(&out);
