@@ -80,7 +80,7 @@ and {endpoint} by 127.0.0.1:PORT:\n  --b 'etcd --data-dir {dir}/data --listen-cl
 --listen-peer-urls http://127.0.0.1:{peer-port}'\n\nWith --members the command runs once per member, with {name} and \
 {initial-cluster}. {flags} expands to all flags that a member without TLS needs:\n  --b 'etcd {flags}'\n\n\
 A command with https://{endpoint} is measured over TLS, with generated certificates: \
-{cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync, 2 the request cannot be \
+{cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
 carried out or a server exited midway, 130 interrupted.";
 
 const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt.";
@@ -88,7 +88,7 @@ const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file
 const CHECK_HELP: &str = "Loads: s (50 clients, 150 puts/s or 10,000 keys), m (200; 1,000; 100,000), l (500; 8,000; 1,000,000), xl \
     (1,000; 15,000; 3,000,000).\n\nExit codes: 0 passed, 1 failed, 2 the request cannot be carried out, 130 interrupted.";
 
-/// Runs the command line of this process. The exit code is 0 if all measurements finished, even if goals were missed; 2
+/// Runs the command line of this process. The exit code is 0 if all requests succeeded, even if goals were missed; 2
 /// for a usage error or a server that dies midway; 130 after Ctrl-C; 1 otherwise.
 pub fn run() -> ExitCode {
     let cli = match Cli::try_parse() {

@@ -113,6 +113,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(path) = &arguments.html {
         write_page(&document, path)?;
     }
+    let failed: u64 = document.servers.iter().flat_map(|server| &server.loads).map(|load| load.failed).sum();
     match (measured, complaint) {
         (Err(error), _) if error.is_interruption() => Err(Error::Interrupted),
         (Err(Error::ServerLost(text)), _) => {
@@ -120,6 +121,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
         (Err(error), _) => Err(error),
         (Ok(()), Some((parity::Verdict::DoesNotSync, text))) => Err(Error::Runtime(text)),
+        (Ok(()), _) if failed > 0 => Err(Error::Runtime(format!("{failed} requests failed; see the table"))),
         (Ok(()), _) => Ok(()),
     }
 }

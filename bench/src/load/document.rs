@@ -341,6 +341,12 @@ impl Document {
         self.results.failures.iter().map(|failure| failure.count).sum()
     }
 
+    /// Says that requests have failed, if any have.
+    pub(crate) fn failure_text(&self) -> Option<String> {
+        let most = self.results.failures.iter().max_by_key(|failure| failure.count)?;
+        Some(format!("{} requests failed; most frequent error: {}", self.failed(), most.what))
+    }
+
     /// Why the results are incomplete or invalid, if they are.
     pub(crate) fn error_text(&self) -> Option<String> {
         let Results { requests, wrong, lost_connections, verified, .. } = &self.results;

@@ -38,7 +38,7 @@ const FILL_CLIENTS: usize = 256;
 ///
 /// # Errors
 /// [`Error::Usage`] if nothing could be measured. [`Error::ServerLost`], [`Error::Runtime`] or an interruption if the
-/// printed results are incomplete or invalid.
+/// printed results are incomplete or invalid, or if a request has failed.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
@@ -53,7 +53,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
         _ if document.ending == Ending::Interrupted => Err(Error::Interrupted),
         Some(error_text) if document.lost_a_server() => Err(Error::ServerLost(error_text)),
         Some(error_text) => Err(Error::Runtime(error_text)),
-        None => Ok(()),
+        None => document.failure_text().map_or(Ok(()), |text| Err(Error::Runtime(text))),
     }
 }
 

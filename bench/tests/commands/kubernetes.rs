@@ -77,7 +77,7 @@ fn counts_rejections_and_continues() {
     assert!(text(&output.stderr).contains("objects: ResourceExhausted"), "{}", text(&output.stderr));
     let arguments =
         ["kubernetes", "--nodes", "5", "--pods-per-node", "1", "--speed", "200", "--duration", "1s"];
-    let (document, _) = measured(load(&fake, &arguments), 0);
+    let (document, _) = measured(load(&fake, &arguments), 1);
     let found = failures(&document);
     assert!(found.len() == 1 && found[0].0.starts_with("ResourceExhausted"), "{found:?}");
     assert_eq!(document["results"]["wrong"], 0);

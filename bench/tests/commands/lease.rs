@@ -69,7 +69,7 @@ fn detects_wrong_lease_responses() {
 fn reopens_a_closed_keep_alive_stream() {
     let fake = Fake::start(Faults { lease: Some((LeaseFault::StreamEnds, 50)), ..Faults::default() });
     let arguments = ["lease", "--clients", "4", "--connections", "2", "--total", "1000"];
-    let (document, _) = measured(load(&fake, &arguments), 0);
+    let (document, _) = measured(load(&fake, &arguments), 1);
     let found = failures(&document);
     assert!(found.len() == 1 && found[0].0.contains("closed the keep-alive stream"), "{found:?}");
     let requests = document["results"]["requests"].as_u64().unwrap();

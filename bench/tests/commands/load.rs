@@ -138,7 +138,8 @@ fn a_stall_delays_the_requests_of_an_open_loop() {
 #[test]
 fn counts_failures_by_message() {
     let fake = Fake::start(Faults { reject_each: Some(10), ..Faults::default() });
-    let (document, output) = measured(load(&fake, &["put", "--total", "500", "--clients", "5"]), 0);
+    let (document, output) = measured(load(&fake, &["put", "--total", "500", "--clients", "5"]), 1);
+    assert!(text(&output.stderr).contains("50 requests failed; most frequent error: ResourceExhausted"));
     assert_eq!(failures(&document), [("ResourceExhausted: etcdserver: too many requests".to_owned(), 50)]);
     assert_eq!(document["results"]["requests"], 450);
     assert!(text(&output.stdout).contains("50 x ResourceExhausted"));

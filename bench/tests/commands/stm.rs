@@ -77,7 +77,7 @@ fn rejections_are_not_lost_updates() {
     let fake = Fake::start(Faults { reject_each: Some(13), ..Faults::default() });
     // The counter is set and read by single requests, too few to be rejected.
     let arguments = ["stm", "--verify", "--txn-keyspace", "1", "--total", "300", "--clients", "5"];
-    let (document, _) = measured(load(&fake, &arguments), 0);
+    let (document, _) = measured(load(&fake, &arguments), 1);
     let verified = &document["results"]["verified"];
     let number = |which: &str| verified[which].as_u64().unwrap();
     let (committed, unknown, found) = (number("committed"), number("unknown"), number("found"));
