@@ -1,13 +1,14 @@
 //! The command line.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use measure::note;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
-use crate::{compare, local_cluster, preset, report, server, storage};
+use crate::{compare, etcd_flags, local_cluster, preset, report, server, storage};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -91,9 +92,15 @@ const CHECK_HELP: &str = "Loads: s (50 clients, 150 puts/s or 10,000 keys), m (2
 /// Runs the command line of this process. The exit code is 0 if all requests succeeded, even if goals were missed; 2
 /// for a usage error or a server that dies midway; 130 after Ctrl-C; 1 otherwise.
 pub fn run() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let mut words = std::env::args_os();
+    let program = words.next().unwrap_or_default();
+    let arguments = match etcd_flags::translate(words.collect()) {
+        Ok(arguments) => arguments,
+        Err(error) => return report_error(&error),
+    };
+    let cli = match Cli::try_parse_from([&program].into_iter().chain(&arguments)) {
         Ok(cli) => cli,
-        Err(error) => return report_usage_error(&error),
+        Err(error) => return report_usage_error(&error, &arguments),
     };
     let result = match cli.command {
         Command::Put(load) => run_load(Ok(Kind::Put), &load.shared, false),
@@ -149,13 +156,12 @@ pub fn run() -> ExitCode {
             Ok(())
         }
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            note(format_args!("graven-bench: {error}"));
-            error.exit_code()
-        }
-    }
+    result.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS)
+}
+
+fn report_error(error: &Error) -> ExitCode {
+    note(format_args!("graven-bench: {error}"));
+    error.exit_code()
 }
 
 /// The commands and flags, for man pages and shell completions.
@@ -164,8 +170,8 @@ pub fn definition() -> clap::Command {
 }
 
 /// Prints clap's help or version, or a usage error as one line.
-fn report_usage_error(error: &clap::Error) -> ExitCode {
-    let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
+fn report_usage_error(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    let arguments = arguments.iter().map(|argument| argument.to_string_lossy().into_owned());
     let command = measure::command_of(&Cli::command(), arguments);
     match measure::usage_error_in("graven-bench", &command, error) {
         Some(line) => {

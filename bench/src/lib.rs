@@ -9,6 +9,7 @@ mod deprecated;
 mod document;
 mod error;
 mod etcd_check;
+mod etcd_flags;
 mod load;
 mod local_cluster;
 mod login;

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
 use prost::Message;
 
 use super::target::CONNECT_TIMEOUT;
-use super::{Client, Credentials, Events, Failure, Method, Outcome, Target, Until};
+use super::{Client, Credentials, Endpoint, Events, Failure, Method, Outcome, Target, Until};
 use crate::error::{Error, Result};
 
 /// Makes one unary call and waits for its response. The client must have no other call in flight.
@@ -82,6 +82,22 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
         }
     }
     Ok(first.map_or_else(String::new, |(_, version)| version))
+}
+
+/// The endpoint of the leader. Fails with [`Error::Usage`] if it is not among the endpoints.
+pub(crate) fn find_leader(target: &Target) -> Result<Endpoint> {
+    let mut client = Client::connect(target, target.endpoints.len())?;
+    for (connection, endpoint) in target.endpoints.iter().enumerate() {
+        let status: StatusResponse =
+            call_unary(&mut client, connection, Method::Status, &StatusRequest {})
+                .map_err(|failure| endpoint_error(target, connection, &advice(&failure)))?;
+        if status.header.is_some_and(|header| header.member_id == status.leader) {
+            return Ok(endpoint.clone());
+        }
+    }
+    Err(Error::Usage(
+        "--target-leader: none of --endpoints is the leader; give those of all members".to_owned(),
+    ))
 }
 
 /// The sorted member ids and client URLs that this endpoint reports. `None` if the call fails.

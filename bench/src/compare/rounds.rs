@@ -251,6 +251,7 @@ impl Rounds<'_> {
         Plan {
             kind,
             target,
+            targets_leader: false,
             credentials: None,
             process: None,
             threads: 1,

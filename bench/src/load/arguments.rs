@@ -96,6 +96,9 @@ pub(crate) struct LoadArguments {
     /// The process id of a local server. Its CPU time, memory and writes are added to the results.
     #[arg(long, help_heading = SERVER)]
     pub(crate) pid: Option<u32>,
+    /// Send all requests to the one of --endpoints that is the leader at the start.
+    #[arg(long, help_heading = SERVER)]
+    pub(crate) target_leader: bool,
 
     /// The number of connections.
     #[arg(long, visible_alias = "conns", value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = LOAD)]

@@ -188,6 +188,8 @@ pub(crate) enum End {
 pub(crate) struct Plan {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
+    /// Whether only the leader among the endpoints gets requests.
+    pub(crate) targets_leader: bool,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) process: Option<Process>,
     pub(crate) threads: usize,
@@ -280,6 +282,7 @@ impl Plan {
         let plan = Plan {
             kind,
             target: arguments.servers.target()?,
+            targets_leader: arguments.target_leader,
             credentials: arguments.servers.credentials()?,
             process: arguments.pid.map(Process::find).transpose()?,
             threads,

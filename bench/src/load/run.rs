@@ -25,7 +25,7 @@ use super::stm::{self, Stm};
 use super::values::ValueSizes;
 use super::watching::{Watch, WatchGet, WatchMode};
 use super::workload::{self, RequestSource};
-use crate::client::{Client, log_in};
+use crate::client::{Client, find_leader, log_in};
 use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
 
@@ -67,6 +67,9 @@ pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Resu
 fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     let mut plan = plan.clone();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
+    if plan.targets_leader {
+        plan.target.endpoints = vec![find_leader(&plan.target)?];
+    }
     if plan.checks_other_keys {
         other_keys::check(&plan, stop)?;
     }

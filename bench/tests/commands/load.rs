@@ -256,6 +256,21 @@ fn logs_in_again_when_the_token_expires() {
     }
 }
 
+#[test]
+fn runs_the_commands_of_etcds_manual() {
+    let leader = Fake::start(Faults::default());
+    let follower = leader.add_member(Faults { is_follower: true, ..Faults::default() });
+    let both = format!("--endpoints={},{}", follower.address, leader.address);
+    for own in ["put --key-size=8 --sequential-keys --val-size=256", "range YOUR_KEY --consistency=s"] {
+        let line = format!("{both} --target-leader --conns=2 --clients=4 {own} --total=10 --warm-up=0");
+        measured(command(&line.split(' ').collect::<Vec<_>>()), 0);
+    }
+    assert_eq!((leader.request_count(), follower.request_count()), (20, 0));
+    assert_eq!(leader.keys(), (0..10).map(|number| format!("{number:08}")).collect::<Vec<_>>());
+    let message = rejected(&["put", "--target-leader", "--endpoints", &follower.address.to_string()]);
+    assert!(message.contains("none of --endpoints is the leader"), "{message}");
+}
+
 /// Scripts that pass `--client` keep working, and get a warning that it has no effect.
 #[test]
 fn accepts_the_client_option_with_a_warning() {

@@ -57,6 +57,7 @@ pub(crate) struct Faults {
     pub(crate) no_auth: bool,
     /// Lists different members under the same cluster id.
     pub(crate) other_members: bool,
+    pub(crate) is_follower: bool,
     pub(crate) tls: bool,
 }
 
@@ -342,6 +343,7 @@ impl State {
             let status = StatusResponse {
                 header: now(),
                 version: "3.7.1-fake".to_owned(),
+                leader: if self.faults.is_follower { 1 } else { 2 },
                 ..StatusResponse::default()
             };
             return Ok(status.encode_to_vec());

@@ -1,0 +1,188 @@
+//! Translates a command line of etcd's `benchmark` into that of `graven-bench`. Other command lines stay as they are.
+
+use std::ffi::OsString;
+
+use measure::note;
+
+use crate::error::{Error, Result};
+
+/// The commands that `benchmark` has too.
+const COMMANDS: [&str; 9] =
+    ["put", "range", "txn-put", "txn-mixed", "stm", "watch", "watch-get", "watch-latency", "lease-keepalive"];
+
+/// The flags with a value that `benchmark` accepts before the command.
+const GLOBAL_FLAGS: [&str; 9] = [
+    "--auto-sync-interval",
+    "--cacert",
+    "--cert",
+    "--clients",
+    "--conns",
+    "--dial-timeout",
+    "--endpoints",
+    "--key",
+    "--user",
+];
+
+/// Flags that would change the load and have no equivalent, each with what to do.
+const UNSUPPORTED: [(&str, &str); 8] = [
+    ("--check-hashkv", "run `gravenctl endpoint hashkv --cluster` afterwards"),
+    ("--compact-index-delta", "start the server with --auto-compaction-retention"),
+    ("--compact-interval", "start the server with --auto-compaction-retention"),
+    ("--end-key", "give the end of the range as the argument after KEY"),
+    ("--paginate", "give --limit to read the first page"),
+    ("--stm-locker", "leave it out: transactions use no lock"),
+    ("--stream", "leave it out: reads use Range"),
+    ("--txn-wr-percent", "leave it out: each transaction writes all of its --keys-per-txn"),
+];
+
+/// The default of `--streams` in `benchmark`.
+const STREAMS: u64 = 10;
+
+/// `words` are the arguments after the program's name. Fails with [`Error::Usage`] for a flag without an equivalent.
+pub(crate) fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
+    let Some(texts) = words.iter().map(|word| word.to_str()).collect::<Option<Vec<_>>>() else {
+        return Ok(words);
+    };
+    let mut at = 0;
+    while let Some(flag) = texts.get(at).filter(|word| word.starts_with("--")) {
+        at += 1 + usize::from(GLOBAL_FLAGS.contains(flag));
+    }
+    match texts.get(at) {
+        Some(&"mvcc") => {
+            Err(Error::Usage("mvcc is not supported: `graven-bench storage` measures the engine".into()))
+        }
+        Some(command) if COMMANDS.contains(command) => {
+            let translated = translate_load(command, &[&texts[..at], &texts[at + 1..]].concat())?;
+            Ok(translated.into_iter().map(OsString::from).collect())
+        }
+        _ => Ok(words),
+    }
+}
+
+fn translate_load(command: &str, arguments: &[&str]) -> Result<Vec<String>> {
+    let mut out = match command {
+        "lease-keepalive" => vec!["lease".to_owned(), "--keep-alives=1000000".to_owned()],
+        _ => vec![command.to_owned()],
+    };
+    let (mut streams, mut watchers_per_stream) = (None, None);
+    let mut words = arguments.iter().copied();
+    while let Some(word) = words.next() {
+        let (flag, attached) = word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
+        if let Some((_, advice)) = UNSUPPORTED.iter().find(|(name, _)| *name == flag) {
+            return Err(Error::Usage(format!("{flag} of etcd's benchmark is not supported; {advice}")));
+        }
+        let mut value = || attached.or_else(|| words.next()).unwrap_or_default();
+        let switch = |name: &str| match attached {
+            None | Some("true") => Ok(Some(name.to_owned())),
+            Some("false") => Ok(None),
+            Some(other) => Err(invalid(flag, other, "true or false")),
+        };
+        match flag {
+            "--" => out.extend([word].into_iter().chain(words.by_ref()).map(str::to_owned)),
+            "--sequential-keys" => out.extend(switch("--distribution=sequential")?),
+            "--prevkv" => out.extend(switch("--prev-kv")?),
+            "--count-only"
+            | "--keys-only"
+            | "--prefix"
+            | "--target-leader"
+            | "--insecure-skip-tls-verify" => {
+                out.extend(switch(flag)?);
+            }
+            "--consistency" => match value() {
+                "l" => {}
+                "s" => out.push("--serializable".to_owned()),
+                other => return Err(invalid(flag, other, "l or s")),
+            },
+            "--events" => out.push(format!("--history={}", value())),
+            "--put-total" => out.push(format!("--total={}", value())),
+            "--put-rate" => {
+                out.extend(Some(value()).filter(|rate| *rate != "0").map(|rate| format!("--rate={rate}")))
+            }
+            "--watched-key-total" => out.push(format!("--watched-keys={}", value())),
+            "--rw-ratio" => {
+                let ratio: f64 = number(flag, value())?;
+                out.push(format!("--reads={}", 100.0 * ratio / (ratio + 1.0)));
+            }
+            "--keys" if command == "stm" => {
+                let keys = value();
+                let name = if keys.parse::<u64>().is_ok() { "--txn-keyspace" } else { flag };
+                out.push(format!("{name}={keys}"));
+            }
+            "--streams" => streams = Some(number::<u64>(flag, value())?),
+            "--watch-per-stream" | "--watchers-per-stream" => {
+                watchers_per_stream = Some(number::<u64>(flag, value())?);
+            }
+            "--auto-sync-interval" | "--dial-timeout" => {
+                note(format_args!("{flag}={} has no effect", value()))
+            }
+            "--precise" | "--report-perfdash" | "--sample" => {
+                note(format_args!("{flag} has no effect: --json writes all figures, for each second too"));
+            }
+            _ => out.push(word.to_owned()),
+        }
+    }
+    if let Some(each) = watchers_per_stream {
+        out.insert(1, format!("--watchers={}", each.saturating_mul(*streams.get_or_insert(STREAMS))));
+    }
+    if let Some(streams) = streams {
+        out.insert(1, format!("--streams={streams}"));
+    }
+    Ok(out)
+}
+
+fn number<T: std::str::FromStr>(flag: &str, value: &str) -> Result<T> {
+    value.parse().map_err(|_| invalid(flag, value, "a number"))
+}
+
+fn invalid(flag: &str, value: &str, expected: &str) -> Error {
+    Error::Usage(format!("invalid value {value:?} for {flag}: give {expected}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn translated(line: &str) -> Result<String> {
+        let words = translate(line.split(' ').map(OsString::from).collect())?;
+        Ok(words.join(" ".as_ref()).into_string().unwrap())
+    }
+
+    #[test]
+    fn translates_into_flags_that_exist() {
+        for (line, expected) in [
+            ("--conns 2 --precise put --sequential-keys", "put --conns 2 --distribution=sequential"),
+            ("--key put range k --consistency s --prefix=false", "range --key put k --serializable"),
+            ("range --consistency=l -- --stream", "range -- --stream"),
+            ("txn-mixed k --rw-ratio=3 --dial-timeout 2s", "txn-mixed k --reads=75"),
+            ("stm --keys 9", "stm --txn-keyspace=9"),
+            ("stm --keys kubernetes", "stm --keys=kubernetes"),
+            (
+                "watch --watch-per-stream=3 --put-rate=0 --put-total=5",
+                "watch --streams=10 --watchers=30 --total=5",
+            ),
+            ("watch --watched-key-total 2 --put-rate 9", "watch --watched-keys=2 --rate=9"),
+            (
+                "watch-latency --watchers-per-stream 3 --streams 2 --prevkv",
+                "watch-latency --streams=2 --watchers=6 --prev-kv",
+            ),
+            ("watch-get --events=8", "watch-get --history=8"),
+            ("lease-keepalive --total=5", "lease --keep-alives=1000000 --total=5"),
+            ("cluster -- --sample", "cluster -- --sample"),
+        ] {
+            assert_eq!(translated(line).unwrap(), expected);
+            let words = ["graven-bench"].into_iter().chain(expected.split(' '));
+            crate::cli::definition().try_get_matches_from(words).unwrap();
+        }
+    }
+
+    #[test]
+    fn says_what_replaces_a_flag_without_an_equivalent() {
+        for (line, advice) in [
+            ("put --compact-interval=5m", "--auto-compaction-retention"),
+            ("range k --consistency=x", "l or s"),
+            ("mvcc put", "graven-bench storage"),
+        ] {
+            assert!(translated(line).unwrap_err().to_string().contains(advice), "{line}");
+        }
+    }
+}
