@@ -140,12 +140,18 @@ impl<'s> Prefix<'s> {
         // The member rounds its times down, so its record for this millisecond may be from after `time`.
         let time_ms = time.0.div_euclid(1000);
         let request = RevisionTimesRequest { times_ms: vec![time_ms - 1, time_ms], ..Default::default() };
+        let current = self.header()?.revision;
         let response = self.times(request)?.ok_or_else(has_no_times)?;
         if time_ms > response.now_ms {
             let now = Time(response.now_ms.saturating_mul(1000));
             return Err(Exit::error(format_args!("{time} is in the future: the member's clock shows {now}")));
         }
+        // After a failover, the response may be from a member that is behind. Its own revision is then no upper bound.
+        let own = response.header.unwrap_or_default().revision;
         match &response.revisions[..] {
+            [before, at] if at.at_most == own && own < current => {
+                Ok(RevisionBounds { at_least: before.at_least, at_most: current })
+            }
             [before, at] => Ok(RevisionBounds { at_least: before.at_least, at_most: at.at_most }),
             _ => Err(has_no_times()),
         }

@@ -155,7 +155,7 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
     if earliest < latest {
         note(&format!(
             "at {time} the revision was between {earliest} and {latest}; using {earliest}, which may undo earlier changes too. \
-             Another member may know better. To choose a revision, see `changes --since {earliest}`"
+             Another member may have exact times. To choose a revision, see `changes --since {earliest}`"
         ));
     }
     Ok(Some(earliest))
