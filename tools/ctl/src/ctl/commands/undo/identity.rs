@@ -10,7 +10,7 @@ use api::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::super::super::exit::Exit;
-use super::super::history::Prefix;
+use super::super::history::{COMPACTED, Prefix};
 use super::pages::Pages;
 use super::plan::fingerprint;
 use super::source::members;
@@ -51,11 +51,11 @@ impl Identity {
     pub(super) fn add_keys(
         &mut self,
         prefix: &Prefix<'_>,
-        revisions: [i64; 2],
+        revisions: &[i64],
         expected: Option<Identity>,
     ) -> Result<(), Exit> {
         let mut sample = Vec::new();
-        for revision in revisions {
+        for &revision in revisions {
             let mut pages = Pages::new(prefix, None, revision);
             for _ in 0..SAMPLE_KEYS {
                 let Some(kv) = pages.peek()?.cloned() else { break };
@@ -97,6 +97,13 @@ impl fmt::Display for Identity {
             .map_while(|hash| hash)
             .try_for_each(|hash| write!(f, "-{hash:08x}"))
     }
+}
+
+/// Whether the cluster's history no longer has this revision.
+pub(super) fn is_compacted(prefix: &Prefix<'_>, revision: i64) -> bool {
+    let request =
+        pb::RangeRequest { key: prefix.key.clone(), revision, count_only: true, ..Default::default() };
+    prefix.range(&request).is_err_and(|failure| failure.has_message(COMPACTED))
 }
 
 fn hash_member(mut member: pb::Member) -> u64 {

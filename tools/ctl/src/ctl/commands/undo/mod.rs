@@ -104,9 +104,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             source.revision
         )));
     }
-    // A backup or snapshot is compared with the cluster's keys anyway, and the history at `as_of` may be compacted.
-    if matches!(source.origin, Origin::Cluster) {
-        identity.add_keys(&prefix, [source.revision, as_of], expected)?;
+    match source.origin {
+        Origin::Cluster => identity.add_keys(&prefix, &[source.revision, as_of], expected)?,
+        _ if identity::is_compacted(&prefix, as_of) => {}
+        _ => identity.add_keys(&prefix, &[as_of], expected)?,
     }
     let later_deletions =
         if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };

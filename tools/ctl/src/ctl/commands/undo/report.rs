@@ -175,7 +175,7 @@ fn left_out([.., conflict, expired, too_large, denied]: Counts) -> String {
         (too_large, "skipped: too large for --max-request-bytes"),
         (
             denied,
-            "skipped: the earlier lease also has keys that this user may not write; run the command as one who may",
+            "skipped: the earlier lease also has keys that this user may not write; repeat as a user with that permission",
         ),
     ])
 }
