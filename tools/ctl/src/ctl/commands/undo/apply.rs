@@ -87,12 +87,16 @@ impl Writer<'_> {
         };
         let requests = steps.iter().map(guarded).collect();
         let responses = session.run(try_concurrently(&session.client, session.deadline(), requests, txn));
-        let mut revisions = Vec::new();
+        // Report all written keys first, because a repeated step may end the run.
+        let (mut revisions, mut failed) = (Vec::new(), Vec::new());
         for (step, response) in steps.iter().zip(responses) {
-            revisions.extend(match response {
-                Some(response) => self.record(step, &response),
-                None => self.write_one(step)?,
-            });
+            match response {
+                Some(response) => revisions.extend(self.record(step, &response)),
+                None => failed.push(step),
+            }
+        }
+        for step in failed {
+            revisions.extend(self.write_one(step)?);
         }
         revisions.sort_unstable();
         for revision in revisions {
