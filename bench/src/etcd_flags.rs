@@ -121,7 +121,16 @@ fn translate_load(command: &str, arguments: &[&str]) -> Result<Vec<String>> {
             _ => out.push(word.to_owned()),
         }
     }
+    let has = |flag: &str| out.iter().any(|word| word.split('=').next() == Some(flag));
+    let (has_watchers, has_watched_keys) = (has("--watchers"), has("--watched-keys"));
+    // Each stream needs a watcher, and `benchmark watch-latency` counts watchers for each stream.
+    if command == "watch-latency" && !has_watchers && streams.is_some_and(|streams| streams > 1) {
+        watchers_per_stream.get_or_insert(1);
+    }
     if let Some(each) = watchers_per_stream {
+        if !has_watched_keys {
+            out.insert(1, "--watched-keys=1".to_owned());
+        }
         out.insert(1, format!("--watchers={}", each.saturating_mul(*streams.get_or_insert(STREAMS))));
     }
     if let Some(streams) = streams {
@@ -158,13 +167,14 @@ mod tests {
             ("stm --keys kubernetes", "stm --keys=kubernetes"),
             (
                 "watch --watch-per-stream=3 --put-rate=0 --put-total=5",
-                "watch --streams=10 --watchers=30 --total=5",
+                "watch --streams=10 --watchers=30 --watched-keys=1 --total=5",
             ),
             ("watch --watched-key-total 2 --put-rate 9", "watch --watched-keys=2 --rate=9"),
             (
                 "watch-latency --watchers-per-stream 3 --streams 2 --prevkv",
-                "watch-latency --streams=2 --watchers=6 --prev-kv",
+                "watch-latency --streams=2 --watchers=6 --watched-keys=1 --prev-kv",
             ),
+            ("watch-latency --streams=5", "watch-latency --streams=5 --watchers=5 --watched-keys=1"),
             ("watch-get --events=8", "watch-get --history=8"),
             ("lease-keepalive --total=5", "lease --keep-alives=1000000 --total=5"),
             ("cluster -- --sample", "cluster -- --sample"),

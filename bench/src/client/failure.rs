@@ -75,7 +75,7 @@ impl Failure {
         matches!(self, Failure::Status { code: 12, .. } | Failure::Http(404))
     }
 
-    /// The server has not executed the call, and a new login may cure that.
+    /// The server has not executed the call, and a new login may fix that.
     pub(super) fn is_token_rejection(&self) -> bool {
         matches!(self, Failure::Status { message, .. } if is_token_rejection(message.as_bytes()))
     }
