@@ -145,6 +145,10 @@ impl Shipper {
             let lacks_parent = parent.is_some_and(|parent| !parent.exists());
             self.remote.create_directory()?;
             self.shared.state().has_created_parent = lacks_parent;
+            if lacks_parent {
+                let url = &self.remote.location;
+                tracing::warn!(%url, "created the parent of the backup's directory; check that its volume is mounted");
+            }
             self.has_directory = true;
         }
         self.shared.update_risk();
