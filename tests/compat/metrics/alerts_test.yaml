@@ -76,7 +76,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="GravenBackupTooOld", job="stuck"}', value: 1}
           - {labels: '{alertname="GravenBackupUnhealthy", job="recent", instance="cut off"}', value: 1}
-          - {labels: '{alertname="GravenBackupAtRisk", job="recent", instance="writer", file_system="overlay"}', value: 1}
+          - {labels: '{alertname="GravenBackupAtRisk", job="recent", instance="writer"}', value: 1}
           - {labels: '{alertname="GravenBackupGap", job="recent", instance="writer"}', value: 1}
     alert_rule_test:
       - alertname: GravenBackupTooOld
