@@ -31,12 +31,11 @@ mod tls;
 use std::time::Instant;
 
 pub(crate) use events::{Event, Events, Outcome};
-pub(crate) use failure::Failure;
+pub(crate) use failure::{Failure, is_token_rejection};
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
-pub(crate) use login::call_unary;
-pub(crate) use login::log_in;
+pub(crate) use login::{call_unary, find_leader, log_in};
 pub(crate) use method::Method;
 pub(crate) use servers::Servers;
 pub(crate) use target::{Credentials, Endpoint, Target};
@@ -46,6 +45,8 @@ pub(crate) use tls::TlsFiles;
 pub(crate) struct StreamId {
     connection: usize,
     id: u32,
+    /// The number of the token with which it was opened.
+    token_number: u64,
 }
 
 /// How long a poll may wait.

@@ -251,6 +251,7 @@ impl Rounds<'_> {
         Plan {
             kind,
             target,
+            targets_leader: false,
             credentials: None,
             process: None,
             threads: 1,
@@ -266,6 +267,7 @@ impl Rounds<'_> {
             value_sizes: self.arguments.value_size,
             seed: self.arguments.seed,
             fills: false,
+            checks_other_keys: false,
             files: load::Files::default(),
         }
     }

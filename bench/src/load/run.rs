@@ -14,6 +14,7 @@ use super::kubernetes::ControlPlane;
 use super::lease::Leases;
 use super::live::LiveLatencies;
 use super::login::Logins;
+use super::other_keys;
 use super::plan::{End, Files, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
 use super::scenario::{Scenario, SingleCalls};
@@ -24,7 +25,7 @@ use super::stm::{self, Stm};
 use super::values::ValueSizes;
 use super::watching::{Watch, WatchGet, WatchMode};
 use super::workload::{self, RequestSource};
-use crate::client::{Client, log_in};
+use crate::client::{Client, find_leader, log_in};
 use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
 
@@ -37,7 +38,7 @@ const FILL_CLIENTS: usize = 256;
 ///
 /// # Errors
 /// [`Error::Usage`] if nothing could be measured. [`Error::ServerLost`], [`Error::Runtime`] or an interruption if the
-/// printed results are incomplete or invalid.
+/// printed results are incomplete or invalid, or if a request has failed.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
@@ -52,7 +53,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
         _ if document.ending == Ending::Interrupted => Err(Error::Interrupted),
         Some(error_text) if document.lost_a_server() => Err(Error::ServerLost(error_text)),
         Some(error_text) => Err(Error::Runtime(error_text)),
-        None => Ok(()),
+        None => document.failure_text().map_or(Ok(()), |text| Err(Error::Runtime(text))),
     }
 }
 
@@ -66,6 +67,12 @@ pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Resu
 fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     let mut plan = plan.clone();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
+    if plan.targets_leader {
+        plan.target.endpoints = vec![find_leader(&plan.target)?];
+    }
+    if plan.checks_other_keys {
+        other_keys::check(&plan, stop)?;
+    }
     if plan.fills {
         fill(&plan, stop)?;
     }

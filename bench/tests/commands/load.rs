@@ -138,7 +138,8 @@ fn a_stall_delays_the_requests_of_an_open_loop() {
 #[test]
 fn counts_failures_by_message() {
     let fake = Fake::start(Faults { reject_each: Some(10), ..Faults::default() });
-    let (document, output) = measured(load(&fake, &["put", "--total", "500", "--clients", "5"]), 0);
+    let (document, output) = measured(load(&fake, &["put", "--total", "500", "--clients", "5"]), 1);
+    assert!(text(&output.stderr).contains("50 requests failed; most frequent error: ResourceExhausted"));
     assert_eq!(failures(&document), [("ResourceExhausted: etcdserver: too many requests".to_owned(), 50)]);
     assert_eq!(document["results"]["requests"], 450);
     assert!(text(&output.stdout).contains("50 x ResourceExhausted"));
@@ -235,6 +236,39 @@ fn works_with_tls_and_authentication() {
     let plain = Fake::start(Faults { requires_token: true, ..Faults::default() });
     let (document, _) = measured(load(&plain, &arguments), 0);
     assert_eq!(document["results"]["requests"], 1000);
+}
+
+#[test]
+fn logs_in_again_when_the_token_expires() {
+    for (line, uses) in [
+        ("put --total 300 --clients 8 --connections 2 --threads 2", 40),
+        ("range --fill --key-space 100 --total 100", 40),
+        ("stm --verify --txn-keyspace 20 --total 100", 40),
+        ("lease --total 300 --clients 4 --keep-alives 3", 40),
+        ("snapshot --total 8", 3),
+        ("watch-get --history 2 --streams 2 --watchers 4 --watched-keys 2 --total 300", 40),
+    ] {
+        let fake = Fake::start(Faults { requires_token: true, token_uses: Some(uses), ..Faults::default() });
+        let words: Vec<_> = line.split(' ').chain(["--user", "root:right:one"]).collect();
+        let (document, _) = measured(load(&fake, &words), 0);
+        assert_eq!(failures(&document), [], "{line}");
+        assert_eq!(document["results"]["requests"], document["load"]["total"], "{line}");
+    }
+}
+
+#[test]
+fn runs_the_commands_of_etcds_manual() {
+    let leader = Fake::start(Faults::default());
+    let follower = leader.add_member(Faults { is_follower: true, ..Faults::default() });
+    let both = format!("--endpoints={},{}", follower.address, leader.address);
+    for own in ["put --key-size=8 --sequential-keys --val-size=256", "range YOUR_KEY --consistency=s"] {
+        let line = format!("{both} --target-leader --conns=2 --clients=4 {own} --total=10 --warm-up=0");
+        measured(command(&line.split(' ').collect::<Vec<_>>()), 0);
+    }
+    assert_eq!((leader.request_count(), follower.request_count()), (20, 0));
+    assert_eq!(leader.keys(), (0..10).map(|number| format!("{number:08}")).collect::<Vec<_>>());
+    let message = rejected(&["put", "--target-leader", "--endpoints", &follower.address.to_string()]);
+    assert!(message.contains("none of --endpoints is the leader"), "{message}");
 }
 
 /// Scripts that pass `--client` keep working, and get a warning that it has no effect.

@@ -72,6 +72,20 @@ fn reports_changes_and_revoked_leases_that_come_between_its_plan_and_its_writes(
     }
 }
 
+/// A Kubernetes informer resumes after the last revision that it has seen, even if that revision had more events.
+#[test]
+fn each_key_gets_a_revision_of_its_own() {
+    let cluster = Fixture::start(&[]);
+    cluster.fill("/a/", 0..200, "good");
+    let revision = cluster.revision();
+    cluster.ctl("del /a/ /a/000100");
+    cluster.fill("/a/", 100..300, "bad");
+    let before = cluster.revision();
+    let parts = ["100 created", "100 reverted", "100 deleted"];
+    cluster.expect(&format!("undo /a/ --to-revision {revision} --yes"), 0, &parts);
+    assert_eq!(cluster.revision(), before + 300);
+}
+
 #[test]
 fn says_what_becomes_of_leases() {
     let cluster = Fixture::start(&[]);
@@ -130,6 +144,24 @@ fn needs_the_permissions_for_the_whole_prefix_and_prints_no_password() {
     assert_eq!(cluster.ctl("get /a/ --prefix --user root:r"), "");
     cluster.ctl("role grant-permission app readwrite /a/ --prefix --user root:r");
     cluster.expect(&format!("undo /a/ {flags} --yes"), 0, &["200 created"]);
+}
+
+#[test]
+fn leaves_out_a_key_whose_lease_has_keys_of_another_user() {
+    let cluster = Fixture::start(&["--bcrypt-cost=4"]);
+    let [own, shared] = [cluster.grant(), cluster.grant()];
+    cluster.fill("/a/", 0..3, "good");
+    for (key, lease) in [("/a/000000-own", &own), ("/a/000001-shared", &shared), ("/b", &shared)] {
+        cluster.ctl(&format!("put {key} good --lease {lease}"));
+    }
+    let revision = cluster.revision();
+    cluster.ctl("del /a/ --prefix");
+    let setup = "user add root:r,user grant-role root root,user add ann:a,role add app,user grant-role ann app,\
+        role grant-permission app readwrite /a/ --prefix,auth enable";
+    setup.split(',').for_each(|line| _ = cluster.ctl(line));
+    let undo = format!("undo /a/ --to-revision {revision} --as-of {} --yes", revision + 1);
+    cluster.expect(&format!("{undo} --user ann:a"), INCOMPLETE, &["denied    /a/000001-shared", "4 created"]);
+    cluster.expect(&format!("{undo} --user root:r"), 0, &["1 created"]);
 }
 
 #[test]
