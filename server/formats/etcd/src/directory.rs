@@ -1,33 +1,63 @@
 //! Reads a stopped etcd member's data directory.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::Bound;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use bolt::{Entry, Reader};
 use bytes::Bytes;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use crate::Error;
-use crate::log::{Identity, Log, TornTail};
+use crate::database::Database;
+use crate::log::{Identity, Log, TornTail, between};
 use crate::members::{Member, Members};
 use crate::raft_state::RaftState;
-use crate::request::{Effect, MEMBERSHIP, effect_of};
-use crate::snapshot::{LoadedSnapshot, Position, snapshots};
+use crate::snapshot::{self, Position};
+use crate::v2_store::V2Store;
 
 /// A stopped member's directory, read-only. Its lock prevents etcd from starting while this value exists.
 ///
 /// etcd syncs its log with every request, but its database only periodically. So the member's state is the database
 /// plus the later requests in the log.
 pub struct Directory {
-    database: PathBuf,
-    applied: u64,
+    database: Database,
     log: Log,
-    /// The newest snapshot that the log references.
-    snapshot: Option<LoadedSnapshot>,
+    base: BaseState,
+    is_ahead_of_log: bool,
     _lock: File,
+}
+
+/// The cluster's state at one index, which the log continues: that of a snapshot file or of the database.
+#[derive(Default)]
+struct BaseState {
+    index: u64,
+    members: Members,
+    cluster_version: Option<String>,
+    has_v2_keys: bool,
+}
+
+impl BaseState {
+    /// etcd 3.7 reads no snapshot files, and also starts on the directory of a cluster of version 3.6.
+    fn read(snap_dir: &Path, database: &Database, log: &Log) -> Result<BaseState, Error> {
+        let of_database = || BaseState {
+            index: database.applied.index,
+            members: database.members.clone(),
+            cluster_version: database.cluster_version.clone(),
+            has_v2_keys: false,
+        };
+        if database.has_members_since(7) {
+            return Ok(of_database());
+        }
+        let snapshot = snapshot::newest(snap_dir, |at| log.has_snapshot(at))?;
+        let index = snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
+        if index < log.before && database.has_members_since(6) {
+            return Ok(of_database());
+        }
+        let Some(snapshot) = snapshot else { return Ok(BaseState::default()) };
+        let V2Store { members, cluster_version, has_keys } = snapshot.v2_store()?;
+        Ok(BaseState { index, members, cluster_version, has_v2_keys: has_keys })
+    }
 }
 
 /// How to treat the cluster's other members.
@@ -60,49 +90,34 @@ impl Directory {
             return Err(Error::foreign(data_dir, reason));
         }
         let lock = lock(&database)?;
-        let applied = consistent_index(&database)?;
-        let log = Log::read(&wal_dir, applied)?;
-        let known = |found: &LoadedSnapshot| {
-            log.snapshots.get(&found.at.index) == Some(&found.at.term) && found.at.index <= log.last
-        };
-        let snapshot = snapshots(&snap_dir)?.into_iter().find(known);
-        let mut directory = Directory { database, applied, log, snapshot, _lock: lock };
-        directory.use_received_database(&snap_dir)?;
+        let database = Database::read(database)?;
+        let mut log = Log::read(&wal_dir, database.applied.index)?;
+        let database = or_received(database, &snap_dir, log.newest_snapshot())?;
+        let is_ahead_of_log = is_ahead(&database, &log) && log.has_open_end()?;
+        if is_ahead_of_log {
+            log.restart_at(database.applied);
+        }
+        let base = BaseState::read(&snap_dir, &database, &log)?;
+        let directory = Directory { database, log, base, is_ahead_of_log, _lock: lock };
         directory.check()?;
         Ok(directory)
     }
 
-    /// Uses a snapshot from the leader that was received but, because of a crash, not yet renamed to the database.
-    fn use_received_database(&mut self, snap_dir: &Path) -> Result<(), Error> {
-        let newest = self.snapshot_index();
-        if newest <= self.applied {
-            return Ok(());
-        }
-        let received = snap_dir.join(format!("{newest:016x}.snap.db"));
-        if !received.exists() {
-            let reason =
-                format!("it ends with entry {}, before the snapshot of entry {newest}", self.applied);
-            return Err(Error::foreign(&self.database, reason));
-        }
-        self.applied = consistent_index(&received)?.max(newest);
-        self.database = received;
-        Ok(())
-    }
-
     fn check(&self) -> Result<(), Error> {
-        let Log { before, last, .. } = self.log;
-        let begins = self.snapshot_index();
-        let reason = if begins < before {
-            format!("the log begins after entry {before}, and the newest snapshot is of entry {begins}")
-        } else if self.applied > last {
+        let (Log { before, last, .. }, applied, base) = (&self.log, self.applied(), self.base.index);
+        let reason = if applied < base.max(*before) {
+            format!("it ends with entry {applied}, before the snapshot of entry {}", base.max(*before))
+        } else if base < *before {
             format!(
-                "it has entry {}, and the log ends with entry {last}: they do not belong together",
-                self.applied
+                "the log begins after entry {before}, and the newest snapshot is of entry {base}: put the missing \
+                 .snap file back, or replace this member"
             )
+        } else if applied > *last {
+            format!("it has entry {applied}, and the log ends with entry {last}: they do not belong together")
         } else {
             return Ok(());
         };
-        Err(Error::foreign(&self.database, reason))
+        Err(Error::foreign(self.database(), reason))
     }
 
     /// The directory's cluster and member ids.
@@ -112,7 +127,7 @@ impl Directory {
 
     /// The bbolt file to start from.
     pub fn database(&self) -> &Path {
-        &self.database
+        &self.database.path
     }
 
     /// The log's last write, if it was torn.
@@ -120,12 +135,41 @@ impl Directory {
         self.log.torn_tail.as_ref()
     }
 
+    /// Whether the database has applied entries that a crash has kept from reaching the log.
+    #[doc(hidden)]
+    pub fn is_ahead_of_log(&self) -> bool {
+        self.is_ahead_of_log
+    }
+
+    /// Whether clients have written keys by the v2 API. No conversion keeps them.
+    #[doc(hidden)]
+    pub fn has_v2_keys(&self) -> bool {
+        self.base.has_v2_keys || self.log.v2_writes.range(after(self.base.index)).next().is_some()
+    }
+
+    /// The cluster version after the database's last entry. etcd 3.5 reads it from the snapshot file and the log, and
+    /// its database may have none.
+    #[doc(hidden)]
+    pub fn cluster_version(&self) -> Option<&str> {
+        let stored = self.database.cluster_version.as_ref();
+        let logged = self.log.versions.range(between(self.base.index, self.applied())).next_back();
+        let replayed = logged.map(|(_, version)| version).or(self.base.cluster_version.as_ref());
+        stored.filter(|_| self.database.has_members_since(6)).or(replayed).or(stored).map(String::as_str)
+    }
+
+    /// The lowest version that the etcd of this directory can have, if the files show it.
+    #[doc(hidden)]
+    pub fn min_etcd_version(&self) -> Option<&str> {
+        let stored = self.database.storage_version.as_deref().filter(|version| !version.is_empty());
+        stored.or((self.log.has_only_v3_attributes == Some(true)).then_some("3.6.0"))
+    }
+
     /// Reads the state that is not in the database.
     pub fn state(&self, cluster: Cluster) -> Result<State, Error> {
         let id = self.log.identity.member_id;
         // Applied entries are committed, even if the log does not record that.
-        let committed = self.log.hard_state.commit.max(self.applied);
-        let mut members = self.members_at(committed)?;
+        let committed = self.log.hard_state.commit.max(self.applied());
+        let mut members = self.members_at(committed);
         let mut last = committed;
         if members.is_only_voter(id) {
             // The only voter commits its whole log as soon as it starts.
@@ -133,60 +177,75 @@ impl Directory {
             last = self.log.last;
         }
         let member = as_single_member(id, &members, cluster)?;
-        Ok(State { member, requests: self.log.requests(self.applied, last)? })
+        Ok(State { member, requests: self.log.requests(self.applied(), last)? })
     }
 
     /// Reads what the member needs besides its database to go on in its cluster.
     pub fn raft_state(&self) -> Result<RaftState, Error> {
-        let id = self.log.identity.member_id;
-        // Keys of the v2 API that were written after the snapshot are only in the log.
-        self.log.check_entries(self.snapshot_index(), self.log.last)?;
+        let (id, index) = (self.log.identity.member_id, self.applied());
+        self.log.check_entries(self.base.index, self.log.last)?;
         let term_at = |index| {
             let term = self.log.term_at(index).or((index == 0).then_some(0));
-            term.ok_or_else(|| Error::foreign(&self.database, format!("the log has no entry {index}")))
+            term.ok_or_else(|| Error::foreign(self.database(), format!("the log has no entry {index}")))
         };
-        let applied = Position { index: self.applied, term: term_at(self.applied)? };
-        let hard_state = self.log.hard_state.covering(self.applied, term_at(self.log.last)?);
-        let members = self.members_at(self.applied)?;
-        if members.removed.contains(&id) {
+        let applied = Position { index, term: term_at(index)? };
+        let hard_state = self.log.hard_state.covering(index, term_at(self.log.last)?);
+        let members = self.members_at(index);
+        if members.is_removed(id) {
             return Err(Error::Removed(id));
         }
         // A founder that has applied nothing is added by the first entries.
-        let is_founder = self.applied == 0 && self.members_at(hard_state.commit)?.known.contains_key(&id);
+        let is_founder = index == 0 && self.members_at(hard_state.commit).known.contains_key(&id);
         if !members.known.contains_key(&id) && !is_founder {
             let reason = format!("member {id:x} has not finished joining: run etcd until it has caught up");
-            return Err(Error::foreign(&self.database, reason));
+            return Err(Error::foreign(self.database(), reason));
         }
-        let entries = self.log.entries(self.applied)?;
-        if !entries.iter().map(|entry| entry.at.index).eq(self.applied + 1..=self.log.last) {
-            return Err(Error::foreign(
-                &self.database,
-                format!("the log has a gap after entry {}", self.applied),
-            ));
+        let entries = self.log.entries(index)?;
+        if !entries.iter().map(|entry| entry.at.index).eq(index + 1..=self.log.last) {
+            return Err(Error::foreign(self.database(), format!("the log has a gap after entry {index}")));
         }
         let Members { known, removed } = members;
         let (members, removed) = (known.into_values().collect(), removed.into_iter().collect());
         Ok(RaftState { applied, members, removed, hard_state, entries })
     }
 
-    fn snapshot_index(&self) -> u64 {
-        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index)
+    fn applied(&self) -> u64 {
+        self.database.applied.index
     }
 
     /// The membership after the entry with index `last`.
-    fn members_at(&self, last: u64) -> Result<Members, Error> {
-        let mut members = match &self.snapshot {
-            Some(snapshot) => snapshot.members()?,
-            None => Members::default(),
-        };
+    fn members_at(&self, last: u64) -> Members {
+        let mut members = self.base.members.clone();
         let id = self.log.identity.member_id;
-        let ever_added = Some(member_ids(&self.database)?).filter(|ids| ids.contains(&id));
-        let changes = self.log.changes.range(after(self.snapshot_index()));
-        for (index, change) in changes.take_while(|(index, _)| **index <= last) {
-            members.apply(change, ever_added.as_ref().filter(|_| *index <= self.applied));
+        let ever_added = Some(&self.database.member_ids).filter(|ids| ids.contains(&id));
+        for (index, change) in self.log.changes.range(between(self.base.index, last)) {
+            members.apply(change, ever_added.filter(|_| *index <= self.applied()));
         }
-        Ok(members)
+        members
     }
+}
+
+/// Prefers a database from the leader that was received but, because of a crash, not yet renamed.
+fn or_received(database: Database, snap_dir: &Path, snapshot: Position) -> Result<Database, Error> {
+    let path = snap_dir.join(format!("{:016x}.snap.db", snapshot.index));
+    if snapshot.index <= database.applied.index || !path.exists() {
+        return Ok(database);
+    }
+    let received = Database::read(path)?;
+    Ok(Database { applied: received.applied.max(snapshot), ..received })
+}
+
+/// Whether the database has applied entries that the log lacks. Since etcd 3.6 a follower applies committed entries
+/// while it writes them, so a crash can leave that state. The only voter commits nothing that is not in its log.
+fn is_ahead(database: &Database, log: &Log) -> bool {
+    let (id, applied) = (log.identity.member_id, database.applied);
+    let has_other_voters = database.members.known.contains_key(&id) && !database.members.is_only_voter(id);
+    let is_missing = applied.index > log.last || log.term_at(applied.index) < Some(applied.term);
+    database.has_members_since(6)
+        && has_other_voters
+        && applied.term > 0
+        && (log.hard_state.commit.max(log.before) + 1..u64::MAX).contains(&applied.index)
+        && is_missing
 }
 
 fn after(index: u64) -> (Bound<u64>, Bound<u64>) {
@@ -202,13 +261,10 @@ pub fn single_member<'l>(
     cluster: Cluster,
     log: &Path,
 ) -> Result<Member, Error> {
-    let mut members = Members::default();
-    members.known.extend(stored.map(|member| (member.id, member)));
+    let mut members = Members::new(stored, &[]);
     for change in changes {
         let invalid = |reason| Error::foreign(log, format!("a change of the members {reason}"));
-        if let Effect::Members(change) = effect_of(MEMBERSHIP, change).map_err(invalid)? {
-            members.apply(&change, None);
-        }
+        members.apply_entry(change).map_err(invalid)?;
     }
     as_single_member(id, &members, cluster)
 }
@@ -234,34 +290,4 @@ fn lock(database: &Path) -> Result<File, Error> {
         Err(Errno::WOULDBLOCK) => Err(Error::InUse(database.to_owned())),
         Err(error) => Err(Error::io("lock", database)(error.into())),
     }
-}
-
-/// The ids of a database's current and removed members.
-fn member_ids(path: &Path) -> Result<BTreeSet<u64>, Error> {
-    let failed = |source| Error::Database { path: path.to_owned(), source };
-    let reader = Reader::open(File::open(path).map_err(Error::io("open", path))?).map_err(failed)?;
-    let mut ids = BTreeSet::new();
-    for name in [&b"members"[..], b"members_removed"] {
-        let Some(bucket) = reader.bucket(name).map_err(failed)? else { continue };
-        let mut cursor = reader.cursor(bucket).map_err(failed)?;
-        while let Some(Entry::Record { key, .. }) = cursor.next().map_err(failed)? {
-            ids.extend(u64::from_str_radix(&String::from_utf8_lossy(key), 16));
-        }
-    }
-    Ok(ids)
-}
-
-/// The index of the last entry applied to a database.
-fn consistent_index(path: &Path) -> Result<u64, Error> {
-    let failed = |source| Error::Database { path: path.to_owned(), source };
-    let reader = Reader::open(File::open(path).map_err(Error::io("open", path))?).map_err(failed)?;
-    let Some(meta) = reader.bucket(b"meta").map_err(failed)? else { return Ok(0) };
-    let mut cursor = reader.cursor(meta).map_err(failed)?;
-    while let Some(entry) = cursor.next().map_err(failed)? {
-        if let Entry::Record { key: b"consistent_index", value } = entry {
-            let index = value.first_chunk().map(|index| u64::from_be_bytes(*index));
-            return index.ok_or_else(|| Error::foreign(path, "its consistent index is too short"));
-        }
-    }
-    Ok(0)
 }

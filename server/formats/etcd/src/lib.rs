@@ -1,8 +1,8 @@
 //! Reads an etcd data directory for migration to Graven, and writes one on which etcd can start.
 //!
 //! ```text
-//! member/snap/db                      the keys and their history, in bbolt's format (see `bolt`)
-//! member/snap/<term>-<index>.snap     the membership at that index: `snapshot.rs`
+//! member/snap/db                      the keys and their history, in bbolt's format (see `bolt`): `database.rs`
+//! member/snap/<term>-<index>.snap     the membership at that index, for etcd 3.6 and earlier: `snapshot.rs`
 //! member/snap/<index>.snap.db         a database received from the leader, not yet installed
 //! member/wal/<sequence>-<index>.wal   the log: `record.rs`, `log.rs`
 //! ```
@@ -10,6 +10,7 @@
 //! A directory is read under etcd's own lock, and never changed. A torn last write of the log is discarded, as in etcd.
 //! Any other inconsistency is an error that names the file, the offset and the reason.
 
+mod database;
 mod directory;
 #[rustfmt::skip]
 mod deprecated;
@@ -28,7 +29,7 @@ pub use deprecated::*;
 pub use directory::{Cluster, Directory, State, single_member};
 pub use error::Error;
 pub use log::{Identity, TornTail};
-pub use members::Member;
+pub use members::{Member, Members};
 pub use raft_state::{HardState, LogEntry, RaftState};
 pub use request::portable;
 pub use snapshot::Position;

@@ -3,7 +3,7 @@
 //! etcd removes old files from the front and never overwrites: an entry that a new leader replaced precedes its
 //! replacement. So the whole log is read once, and only the locations of the needed requests are kept.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::Error;
 use crate::members::Change;
 use crate::raft_state::{HardState, LogEntry};
 use crate::record::{self, Location, Next, Records};
-use crate::request::{Effect, MEMBERSHIP, effect_of};
+use crate::request::{Effect, MEMBERSHIP, effect_of, is_v2, version_set_by};
 use crate::snapshot::Position;
 use crate::wire::{self, Entry, Metadata, SnapshotRecord};
 
@@ -45,9 +45,19 @@ pub(crate) struct Log {
     pub(crate) before: u64,
     pub(crate) last: u64,
     /// The indexes of snapshots, with their terms.
-    pub(crate) snapshots: BTreeMap<u64, u64>,
+    snapshots: BTreeMap<u64, u64>,
+    /// A snapshot from the leader that has not replaced the entries yet. etcd logs it before the hard state that
+    /// commits it, and ignores it after a crash between the two.
+    received: Option<Position>,
     /// Membership changes by index.
     pub(crate) changes: BTreeMap<u64, Change>,
+    /// The cluster versions that entries set, by index.
+    pub(crate) versions: BTreeMap<u64, String>,
+    /// The indexes of the entries that change keys of the v2 API.
+    pub(crate) v2_writes: BTreeSet<u64>,
+    /// Whether all members that published their attributes used the v3 request, as etcd does since 3.6. `None` if no
+    /// member did.
+    pub(crate) has_only_v3_attributes: Option<bool>,
     /// The locations of the entries after the applied index.
     requests: BTreeMap<u64, Request>,
     /// The first known index of each term.
@@ -57,6 +67,8 @@ pub(crate) struct Log {
     has_entries: bool,
     pub(crate) torn_tail: Option<TornTail>,
     files: Vec<PathBuf>,
+    /// The offset after the last valid record of the last file.
+    end: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,11 +107,12 @@ impl Log {
                     }
                 }
             }
-            crc = Some(records.crc());
+            (crc, log.end) = (Some(records.crc()), records.offset());
         }
         if !has_metadata {
             return Err(Error::foreign(dir, "its log has no metadata record"));
         }
+        log.install_received(applied);
         let commit = log.hard_state.commit;
         if commit > log.last {
             let reason = format!("the log ends with entry {}, but entry {commit} was committed", log.last);
@@ -116,10 +129,14 @@ impl Log {
         requests.map(|(_, request)| Ok(reader.read(request)?.data)).collect()
     }
 
-    /// All entries after index `after`.
+    /// All entries after index `after`. Changes of the v2 API's keys become empty entries.
     pub(crate) fn entries(&self, after: u64) -> Result<Vec<LogEntry>, Error> {
         let mut reader = EntryReader { files: &self.files, open: None };
-        self.requests.range(between(after, self.last)).map(|(_, request)| reader.read(request)).collect()
+        let read = |(index, request): (&u64, &Request)| {
+            let entry = reader.read(request)?;
+            Ok(if self.v2_writes.contains(index) { LogEntry { data: Bytes::new(), ..entry } } else { entry })
+        };
+        self.requests.range(between(after, self.last)).map(read).collect()
     }
 
     /// Fails if an entry after index `after` up to `last` can't be interpreted.
@@ -135,6 +152,41 @@ impl Log {
         let of_entry =
             self.terms.range(..=index).next_back().filter(|_| (self.before + 1..=self.last).contains(&index));
         of_entry.map(|(_, term)| *term).or_else(|| self.snapshots.get(&index).copied())
+    }
+
+    /// Whether the log records a snapshot at this position, and agrees with it.
+    pub(crate) fn has_snapshot(&self, at: Position) -> bool {
+        self.snapshots.get(&at.index) == Some(&at.term) && self.contains(at)
+    }
+
+    pub(crate) fn newest_snapshot(&self) -> Position {
+        let mut all = self.snapshots.iter().rev().map(|(&index, &term)| Position { index, term });
+        all.find(|at| self.contains(*at)).unwrap_or_default()
+    }
+
+    pub(crate) fn contains(&self, at: Position) -> bool {
+        at.index <= self.last && self.term_at(at.index) == Some(at.term)
+    }
+
+    /// Whether the log ends as after a crash. Otherwise a file or a part of one may have been lost.
+    pub(crate) fn has_open_end(&self) -> Result<bool, Error> {
+        Ok(self.end > 0 && record::is_open_end(self.files.last().expect("a log has a file"), self.end)?)
+    }
+
+    /// Replaces all entries by a snapshot.
+    pub(crate) fn restart_at(&mut self, at: Position) {
+        self.truncate(at.index.saturating_add(1));
+        (self.before, self.last) = (at.index, at.index);
+        self.snapshots.insert(at.index, at.term);
+    }
+
+    /// Installs the received snapshot if it is committed, unless the log has got its entries since.
+    fn install_received(&mut self, committed: u64) {
+        if let Some(at) = self.received.take_if(|at| at.index <= committed)
+            && !self.contains(at)
+        {
+            self.restart_at(at);
+        }
     }
 
     fn add_record(&mut self, kind: i64, data: Bytes, at: Request, applied: u64) -> Result<bool, String> {
@@ -157,6 +209,7 @@ impl Log {
                 let commit = self.hard_state.commit.max(commit.unwrap_or_default());
                 self.hard_state =
                     HardState { term: term.unwrap_or_default(), vote: vote.unwrap_or_default(), commit };
+                self.install_received(commit);
             }
             record::SNAPSHOT => {
                 let SnapshotRecord { index, term, .. } = decode(data)?;
@@ -164,12 +217,11 @@ impl Log {
                 if index == u64::MAX {
                     return Err(format!("a snapshot has index {index}"));
                 }
-                // A snapshot from the leader replaced entries that this member never received.
-                if index > self.last || self.term_at(index).is_some_and(|own| own != term) {
-                    self.truncate(index + 1);
-                    (self.before, self.last) = (index, index);
-                }
                 self.snapshots.insert(index, term);
+                if !self.contains(Position { index, term }) {
+                    self.received = Some(Position { index, term });
+                    self.install_received(self.hard_state.commit);
+                }
             }
             other => return Err(format!("etcd writes no record of type {other} there")),
         }
@@ -178,6 +230,10 @@ impl Log {
 
     fn add_entry(&mut self, entry: Entry, at: Request, applied: u64) -> Result<(), String> {
         let index = entry.index.unwrap_or_default();
+        // etcd writes the entries after a received snapshot before the hard state.
+        if let Some(at) = self.received.filter(|at| at.index + 1 == index) {
+            self.install_received(at.index);
+        }
         if index == 0 || index == u64::MAX || self.has_entries && index > self.last + 1 {
             return Err(format!("entry {index} follows entry {}", self.last));
         }
@@ -189,16 +245,25 @@ impl Log {
         if index <= self.last {
             self.truncate(index);
         }
-        self.last = index;
+        (self.before, self.last) = (self.before.min(index - 1), index);
         let term = entry.term.unwrap_or_default();
         if self.terms.last_key_value().is_none_or(|(_, last)| *last != term) {
             self.terms.insert(index, term);
         }
         let mut changes_state = false;
-        match effect_of(entry.kind.unwrap_or_default(), &entry.data.unwrap_or_default()) {
-            Ok(Effect::Members(change)) => _ = self.changes.insert(index, change),
+        let data = entry.data.unwrap_or_default();
+        match effect_of(entry.kind.unwrap_or_default(), &data) {
+            Ok(Effect::Members(change)) => {
+                if matches!(change, Change::Attributes { .. }) {
+                    *self.has_only_v3_attributes.get_or_insert(true) &= !is_v2(&data);
+                }
+                self.changes.insert(index, change);
+            }
             Ok(Effect::State) => changes_state = true,
-            Ok(Effect::Nothing) => {}
+            Ok(Effect::V2Keys) => _ = self.v2_writes.insert(index),
+            Ok(Effect::Nothing) => {
+                self.versions.extend(version_set_by(&data).map(|version| (index, version)))
+            }
             Err(reason) => _ = self.invalid.insert(index, reason),
         }
         if index > applied {
@@ -211,12 +276,14 @@ impl Log {
     fn truncate(&mut self, index: u64) {
         self.requests.split_off(&index);
         self.changes.split_off(&index);
+        self.versions.split_off(&index);
+        self.v2_writes.split_off(&index);
         self.invalid.split_off(&index);
         self.terms.split_off(&index);
     }
 }
 
-fn between(after: u64, last: u64) -> (Bound<u64>, Bound<u64>) {
+pub(crate) fn between(after: u64, last: u64) -> (Bound<u64>, Bound<u64>) {
     (Bound::Excluded(after), Bound::Included(last.max(after)))
 }
 
@@ -281,26 +348,62 @@ mod tests {
 
     use super::*;
 
+    #[derive(Clone, Copy)]
+    enum Write {
+        /// The first and the last index, and the term.
+        Entries(u64, u64, u64),
+        /// The index and the term.
+        Snapshot(u64, u64),
+        Commit(u64),
+    }
+    use Write::{Commit, Entries, Snapshot};
+
+    /// Returns the index before the first entry, the last index, and the index of the newest snapshot.
+    fn read(writes: &[Write]) -> (u64, u64, u64) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = Vec::new();
+        let mut crc = record::append(&mut file, record::CHECKSUM, 0, None);
+        let mut add = |kind, data: Vec<u8>| crc = record::append(&mut file, kind, crc, Some(data.into()));
+        add(record::METADATA, Metadata { node_id: Some(1), cluster_id: Some(1) }.encode_to_vec());
+        for write in writes {
+            match *write {
+                Entries(first, last, term) => (first..=last).for_each(|index| {
+                    let entry = Entry { term: Some(term), index: Some(index), ..Entry::default() };
+                    add(record::ENTRY, entry.encode_to_vec());
+                }),
+                Snapshot(index, term) => {
+                    let snapshot = SnapshotRecord { index: Some(index), term: Some(term), conf_state: None };
+                    add(record::SNAPSHOT, snapshot.encode_to_vec());
+                }
+                Commit(commit) => {
+                    let state = wire::HardState { term: Some(2), vote: None, commit: Some(commit) };
+                    add(record::STATE, state.encode_to_vec());
+                }
+            }
+        }
+        fs::write(dir.path().join(format!("{0:016x}-{0:016x}.wal", 0)), file).unwrap();
+        let log = Log::read(dir.path(), 0).unwrap();
+        assert_eq!(log.entries(log.before).unwrap().len() as u64, log.last - log.before);
+        (log.before, log.last, log.newest_snapshot().index)
+    }
+
     #[test]
     fn a_snapshot_of_another_term_replaces_the_entries() {
-        for (snapshot_term, last) in [(1, 5), (2, 3)] {
-            let dir = tempfile::tempdir().unwrap();
-            let mut file = Vec::new();
-            let mut crc = record::append(&mut file, record::CHECKSUM, 0, None);
-            let mut add = |kind, data: Vec<u8>| crc = record::append(&mut file, kind, crc, Some(data.into()));
-            add(record::METADATA, Metadata { node_id: Some(1), cluster_id: Some(1) }.encode_to_vec());
-            for index in 1..=5 {
-                add(
-                    record::ENTRY,
-                    Entry { term: Some(1), index: Some(index), ..Entry::default() }.encode_to_vec(),
-                );
-            }
-            let snapshot = SnapshotRecord { index: Some(3), term: Some(snapshot_term), conf_state: None };
-            add(record::SNAPSHOT, snapshot.encode_to_vec());
-            fs::write(dir.path().join(format!("{0:016x}-{0:016x}.wal", 0)), file).unwrap();
-            let log = Log::read(dir.path(), 0).unwrap();
-            assert_eq!((log.last, log.term_at(3)), (last, Some(snapshot_term)));
-            assert_eq!(log.entries(3).unwrap().len() as u64, last - 3);
-        }
+        assert_eq!(read(&[Entries(1, 5, 1), Snapshot(3, 1), Commit(3)]), (0, 5, 3));
+        assert_eq!(read(&[Entries(1, 5, 1), Snapshot(3, 2), Commit(3)]), (3, 3, 3));
+        assert_eq!(read(&[Entries(1, 5, 1), Snapshot(9, 2), Entries(10, 11, 2)]), (9, 11, 9));
+    }
+
+    #[test]
+    fn a_snapshot_that_was_never_committed_is_ignored() {
+        let crashed = [Entries(1, 5, 1), Commit(4), Snapshot(9, 2)];
+        assert_eq!(read(&crashed), (0, 5, 0));
+        assert_eq!(read(&[&crashed[..], &[Entries(6, 7, 2), Commit(7)]].concat()), (0, 7, 0));
+        assert_eq!(read(&[&crashed[..], &[Entries(6, 11, 2), Commit(11)]].concat()), (0, 11, 9));
+    }
+
+    #[test]
+    fn a_new_leader_replaces_entries_of_a_removed_file() {
+        assert_eq!(read(&[Entries(8, 9, 1), Entries(6, 7, 2), Snapshot(6, 2), Commit(7)]), (5, 7, 6));
     }
 }

@@ -1,10 +1,12 @@
 //! The cluster's membership.
 //!
-//! The database records it too, but in old versions of etcd that copy can be stale. The snapshot and the log are
-//! authoritative.
+//! Up to etcd 3.5 the database's copy can be stale, and the snapshot file and the log are authoritative. etcd 3.7 reads
+//! only the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use prost::Message as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::wire::ConfChange;
@@ -31,8 +33,10 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
+/// A cluster's members, and the ids of removed ones.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Members {
+pub struct Members {
     pub(crate) known: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
 }
@@ -86,6 +90,29 @@ impl Change {
 }
 
 impl Members {
+    /// Starts from a stored membership.
+    pub fn new(members: impl IntoIterator<Item = Member>, removed: &[u64]) -> Members {
+        let known = members.into_iter().map(|member| (member.id, member)).collect();
+        Members { known, removed: removed.iter().copied().collect() }
+    }
+
+    /// Applies an entry's `raftpb.ConfChange`. The error describes an invalid one.
+    pub fn apply_entry(&mut self, data: &Bytes) -> Result<(), String> {
+        let change = ConfChange::decode(data.clone()).map_err(|error| format!("is garbled: {error}"))?;
+        self.apply(&Change::of(&change)?, None);
+        Ok(())
+    }
+
+    /// The current members, sorted by id.
+    pub fn current(&self) -> impl Iterator<Item = &Member> {
+        self.known.values()
+    }
+
+    /// Whether the member was removed.
+    pub fn is_removed(&self, id: u64) -> bool {
+        self.removed.contains(&id)
+    }
+
     /// Ignores changes that etcd rejects when it applies them.
     ///
     /// The log does not contain etcd's `--max-learners`. `ever_added` has the current and removed members of a database

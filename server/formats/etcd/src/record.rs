@@ -8,14 +8,18 @@
 //! highest byte is the padding's size, which the length does not include. The checksum is CRC-32C over the data of all
 //! records so far, across files: each file begins with a record of type 4 that carries the running checksum. Files are
 //! preallocated, so zeros follow the last record.
+//!
+//! A crash can tear the last write in two ways. In preallocated space, some of its sectors are still zeros. If the
+//! write extends the file, the file ends within a record.
 
 use std::fs::File;
-use std::io::{BufReader, Read as _};
+use std::io::{BufReader, Read as _, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use prost::encoding::decode_varint;
 
 use crate::Error;
 use crate::wire::Record;
@@ -28,6 +32,8 @@ pub(crate) const CHECKSUM: i64 = 4;
 pub(crate) const SNAPSHOT: i64 = 5;
 
 const LENGTH_BYTES: u64 = 8;
+/// etcd preallocates a file with this length, and begins the next once it is full.
+const FILE_BYTES: u64 = 64_000_000;
 /// The unit that a device writes atomically.
 const SECTOR_BYTES: usize = 512;
 /// The largest record that is read into memory. By default etcd rejects requests above 1.5 MiB.
@@ -67,8 +73,17 @@ impl Records {
         let file = File::open(path).map_err(Error::io("open", path))?;
         let file_bytes = file.metadata().map_err(Error::io("stat", path))?.len();
         let file = BufReader::with_capacity(256 << 10, file);
-        let mut records = Records { path: path.to_owned(), file, file_bytes, offset: 0, crc: 0 };
-        let Some(first) = records.read()? else { return Ok(records) };
+        let crc = before.unwrap_or_default();
+        let mut records = Records { path: path.to_owned(), file, file_bytes, offset: 0, crc };
+        let first = match records.read()? {
+            Frame::Complete(first) => first,
+            // etcd syncs the beginning of a file before it gives the file its name.
+            Frame::Truncated => return Err(records.corrupt("the first record is incomplete")),
+            Frame::End => {
+                records.file.rewind().map_err(Error::io("read", path))?;
+                return Ok(records);
+            }
+        };
         let crc = first.record.crc.unwrap_or_default();
         if first.record.kind != Some(CHECKSUM) {
             return Err(records.corrupt("it does not begin with a checksum"));
@@ -86,7 +101,11 @@ impl Records {
     }
 
     pub(crate) fn next(&mut self) -> Result<Next, Error> {
-        let Some(Raw { record, length, bytes, end }) = self.read()? else { return Ok(Next::End) };
+        let Raw { record, length, bytes, end } = match self.read()? {
+            Frame::Complete(raw) => raw,
+            Frame::Truncated => return Ok(Next::Torn { offset: self.offset }),
+            Frame::End => return Ok(Next::End),
+        };
         let data = record.data.unwrap_or_default();
         let crc = crc32c::crc32c_append(self.crc, &data);
         let kind = record.kind.unwrap_or_default();
@@ -96,6 +115,9 @@ impl Records {
                 true => Ok(Next::Torn { offset }),
                 false => Err(self.corrupt("the record's checksum does not match")),
             };
+        }
+        if !end.is_multiple_of(8) {
+            return Err(self.corrupt("the record's padding is invalid"));
         }
         let location = Location { offset: self.offset, length };
         (self.crc, self.offset) = (crc, end);
@@ -111,40 +133,49 @@ impl Records {
         Error::Damaged { path: self.path.clone(), offset: self.offset, reason: reason.into() }
     }
 
-    /// `None` at the end.
-    fn read(&mut self) -> Result<Option<Raw>, Error> {
+    fn read(&mut self) -> Result<Frame, Error> {
         let left = self.file_bytes.saturating_sub(self.offset);
         if left == 0 {
-            return Ok(None);
+            return Ok(Frame::End);
         }
-        let Some(left) = left.checked_sub(LENGTH_BYTES) else {
-            return Err(self.corrupt("the file ends within the length of a record"));
-        };
+        let Some(left) = left.checked_sub(LENGTH_BYTES) else { return Ok(Frame::Truncated) };
         let mut length = [0; LENGTH_BYTES as usize];
         self.file.read_exact(&mut length).map_err(Error::io("read", &self.path))?;
         let length = u64::from_le_bytes(length);
         if length == 0 {
-            return self.check_end(left).map(|()| None);
+            return self.check_end(left).map(|()| Frame::End);
         }
         let (mark, length) = (length >> 56, length & (u64::MAX >> 8));
-        let padding = match mark {
-            0 => 0,
-            0x80..=0x87 => mark & 7,
-            _ => return Err(self.corrupt("the record length is invalid")),
-        };
-        let padded = length + padding;
-        if length == 0 || padded > left {
-            return Err(self.corrupt(format!("a record of {length} bytes does not fit into the file")));
+        let padded = length + if mark < 0x80 { 0 } else { mark & 7 };
+        if length == 0 || !matches!(mark, 0 | 0x80..=0x87) {
+            return Err(self.corrupt("the record length is invalid"));
         }
         if padded > MAX_RECORD_BYTES {
             return Err(self
                 .corrupt(format!("a record has {length} bytes, more than the limit of {MAX_RECORD_BYTES}")));
         }
+        if padded > left {
+            return self.check_truncated(padded, left).map(|()| Frame::Truncated);
+        }
         let mut bytes = BytesMut::zeroed(padded as usize);
         self.file.read_exact(&mut bytes).map_err(Error::io("read", &self.path))?;
         let bytes = bytes.freeze();
         let record = Record::decode(bytes.slice(..length as usize)).unwrap_or_default();
-        Ok(Some(Raw { record, length: length as u32, bytes, end: self.offset + LENGTH_BYTES + padded }))
+        let end = self.offset + LENGTH_BYTES + padded;
+        Ok(Frame::Complete(Raw { record, length: length as u32, bytes, end }))
+    }
+
+    /// Checks that a record which reaches beyond the end of the file is the last one, and has a correct length. etcd
+    /// assumes both, and so loses the records after a corrupt length.
+    fn check_truncated(&mut self, padded: u64, left: u64) -> Result<(), Error> {
+        let mut rest = vec![0; left as usize];
+        self.file.read_exact(&mut rest).map_err(Error::io("read", &self.path))?;
+        let has_other_length = Unframed::parse(&rest)
+            .is_some_and(|record| record.follows(self.crc) && record.padded_bytes as u64 != padded);
+        match has_other_length || has_chained_records(&rest) {
+            true => Err(self.corrupt(format!("a record of {padded} bytes does not fit into the file"))),
+            false => Ok(()),
+        }
     }
 
     /// Checks that a zero length is the end of the log: sectors are atomic, so the rest of its sector must be zeros.
@@ -160,6 +191,13 @@ impl Records {
     }
 }
 
+enum Frame {
+    Complete(Raw),
+    /// The file ends within the record or its length.
+    Truncated,
+    End,
+}
+
 /// A record whose checksum is not yet verified. One that can't be decoded has no type.
 struct Raw {
     record: Record,
@@ -167,6 +205,57 @@ struct Raw {
     /// Including the padding.
     bytes: Bytes,
     end: u64,
+}
+
+/// A record that is parsed without the length before it.
+struct Unframed<'b> {
+    crc: u64,
+    data: &'b [u8],
+    padded_bytes: usize,
+}
+
+impl Unframed<'_> {
+    /// `None` unless `bytes` begin with a complete record that has data.
+    fn parse(bytes: &[u8]) -> Option<Unframed<'_>> {
+        let mut rest = bytes;
+        let mut number_after = |key: u8| {
+            rest = rest.strip_prefix(&[key])?;
+            decode_varint(&mut rest).ok()
+        };
+        let (_kind, crc, length) = (number_after(0x08)?, number_after(0x10)?, number_after(0x1a)?);
+        let data = rest.get(..usize::try_from(length).ok()?).filter(|data| !data.is_empty())?;
+        Some(Unframed {
+            crc,
+            data,
+            padded_bytes: (bytes.len() - rest.len() + data.len()).next_multiple_of(8),
+        })
+    }
+
+    fn follows(&self, crc: u32) -> bool {
+        self.crc == u64::from(crc32c::crc32c_append(crc, self.data))
+    }
+}
+
+/// Whether the bytes contain a record that continues the checksum of the one before it.
+fn has_chained_records(bytes: &[u8]) -> bool {
+    let is_chain_at = |offset: usize| {
+        let first = Unframed::parse(&bytes[offset..])?;
+        let second = Unframed::parse(bytes.get(offset + first.padded_bytes + LENGTH_BYTES as usize..)?)?;
+        Some(second.follows(u32::try_from(first.crc).ok()?))
+    };
+    (0..bytes.len()).step_by(8).any(|offset| is_chain_at(offset) == Some(true))
+}
+
+/// Whether etcd was still appending to the file at `offset`: preallocated space follows, and no more records.
+pub(crate) fn is_open_end(path: &Path, offset: u64) -> Result<bool, Error> {
+    let file = File::open(path).map_err(Error::io("open", path))?;
+    let file_bytes = file.metadata().map_err(Error::io("stat", path))?.len();
+    if file_bytes < FILE_BYTES || offset >= file_bytes {
+        return Ok(false);
+    }
+    let mut rest = vec![0; (file_bytes - offset).min(FILE_BYTES) as usize];
+    file.read_exact_at(&mut rest, offset).map_err(Error::io("read", path))?;
+    Ok(!has_chained_records(&rest))
 }
 
 pub(crate) fn data_at(file: &File, path: &Path, location: Location) -> Result<Bytes, Error> {

@@ -21,6 +21,8 @@ pub(crate) enum Effect {
     /// A change of keys, leases, alarms, users or roles.
     State,
     Members(Change),
+    /// A change of the v2 API's keys or users, which only etcd 3.5 and earlier can apply.
+    V2Keys,
 }
 
 /// Fields of `InternalRaftRequest`: the v2 request, the header with the user name, the cluster version and the member
@@ -90,6 +92,11 @@ pub(crate) fn version_set_by(data: &Bytes) -> Option<String> {
     Some(VersionSet::decode(request).ok()?.version)
 }
 
+/// Whether the entry is a request of the v2 API.
+pub(crate) fn is_v2(data: &Bytes) -> bool {
+    fields(data).is_some_and(|fields| v2_request(data, &fields).is_some())
+}
+
 /// A bare v2 request has its method in the field that otherwise holds the whole request.
 fn v2_request(data: &Bytes, fields: &[(u32, Bytes)]) -> Option<Bytes> {
     let (_, method) = fields.iter().find(|(field, _)| *field == V2)?;
@@ -110,7 +117,7 @@ fn v2(request: Bytes) -> Result<Effect, String> {
                 decode_attributes(&value).ok_or("describes a member in an unknown format")?;
             Ok(Effect::Members(Change::Attributes { id, name, client_urls }))
         }
-        _ => Err(format!("is a {method} of {path} by the v2 API: its keys can't be taken over")),
+        _ => Ok(Effect::V2Keys),
     }
 }
 
@@ -162,7 +169,7 @@ mod tests {
         assert_eq!(v2("PUT", "/0/members/8e9e/attributes", attributes), Ok(Effect::Members(change)));
         assert_eq!(v2("PUT", "/0/version", "3.5.0"), Ok(Effect::Nothing));
         assert_eq!(v2("SYNC", "", ""), Ok(Effect::Nothing));
-        assert!(v2("PUT", "/1/k", "v").unwrap_err().contains("PUT of /1/k by the v2 API"));
+        assert_eq!(v2("PUT", "/1/k", "v"), Ok(Effect::V2Keys));
         assert!(v2("PUT", "/0/members/xyz/attributes", attributes).is_err());
     }
 }

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::Error;
-use crate::members::{Member, Members};
+use crate::members::Member;
 use crate::record::MAX_RECORD_BYTES;
-use crate::v2_store::{decode_members, encode_v2_store};
+use crate::v2_store::{self, V2Store, encode_v2_store};
 use crate::wire::{ConfState, Snapshot, SnapshotFile, SnapshotMetadata};
 
 /// A log entry's index and term.
@@ -33,8 +33,11 @@ pub(crate) struct LoadedSnapshot {
     conf_state: ConfState,
 }
 
-/// All valid snapshots, newest first. Like etcd, this skips a corrupt one.
-pub(crate) fn snapshots(dir: &Path) -> Result<Vec<LoadedSnapshot>, Error> {
+/// The newest snapshot that the log knows. Like etcd, this skips a corrupt one.
+pub(crate) fn newest(
+    dir: &Path,
+    is_known: impl Fn(Position) -> bool,
+) -> Result<Option<LoadedSnapshot>, Error> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
         let path = entry.map_err(Error::io("list", dir))?.path();
@@ -43,11 +46,12 @@ pub(crate) fn snapshots(dir: &Path) -> Result<Vec<LoadedSnapshot>, Error> {
         }
     }
     paths.sort_unstable();
-    let mut found = Vec::new();
     for path in paths.into_iter().rev() {
-        found.extend(read(path)?);
+        if let Some(found) = read(path)?.filter(|found| is_known(found.at)) {
+            return Ok(Some(found));
+        }
     }
-    Ok(found)
+    Ok(None)
 }
 
 fn read(path: PathBuf) -> Result<Option<LoadedSnapshot>, Error> {
@@ -75,14 +79,13 @@ fn read(path: PathBuf) -> Result<Option<LoadedSnapshot>, Error> {
 }
 
 impl LoadedSnapshot {
-    /// The membership at the snapshot's index.
-    pub(crate) fn members(&self) -> Result<Members, Error> {
-        let mut members = decode_members(&self.data).map_err(|reason| Error::foreign(&self.path, reason))?;
+    pub(crate) fn v2_store(&self) -> Result<V2Store, Error> {
+        let mut store = v2_store::decode(&self.data).map_err(|reason| Error::foreign(&self.path, reason))?;
         // Raft's `ConfState` decides who votes, because old versions did not record promotions in the v2 store.
-        for member in members.known.values_mut() {
+        for member in store.members.known.values_mut() {
             member.is_learner = self.conf_state.learners.contains(&member.id);
         }
-        Ok(members)
+        Ok(store)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The v2 store, which snapshots contain as JSON. Current clusters have no v2 keys, but up to version 3.6 a member
-//! reads the membership from it.
+//! The v2 store, which snapshots contain as JSON. Up to version 3.6 a member reads the membership from it. Its keys are
+//! ignored, as by etcd 3.7.
 //!
 //! ```text
 //! /0/members/<id>/raftAttributes   {"peerURLs":["http://localhost:2380"]}
@@ -12,14 +12,40 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::members::{Member, Members, decode_attributes};
 
+/// What a snapshot's v2 store records.
+#[derive(Debug, Default)]
+pub(crate) struct V2Store {
+    pub(crate) members: Members,
+    pub(crate) cluster_version: Option<String>,
+    /// Whether clients have keys in it.
+    pub(crate) has_keys: bool,
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Store {
-    root: Node,
+    root: Parent<TopLevel>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Parent<C> {
+    children: Option<C>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TopLevel {
+    #[serde(rename = "0")]
+    cluster: Node,
+    /// The keys may be nested more deeply than the parser allows, so they are skipped.
+    #[serde(rename = "1")]
+    keys: Parent<BTreeMap<String, IgnoredAny>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -34,23 +60,28 @@ impl Node {
         self.children.as_ref()?.get(name)
     }
 
-    fn children(&self, path: [&str; 2]) -> impl Iterator<Item = (&str, &Node)> {
-        let found = path.iter().try_fold(self, |node, name| node.child(name));
-        let children = found.and_then(|node| node.children.as_ref());
+    fn children_of(&self, name: &str) -> impl Iterator<Item = (&str, &Node)> {
+        let children = self.child(name).and_then(|node| node.children.as_ref());
         children.into_iter().flatten().map(|(name, node)| (name.as_str(), node))
     }
 }
 
-/// The membership in a snapshot's v2 store. The error describes an invalid store.
-pub(crate) fn decode_members(json: &[u8]) -> Result<Members, String> {
+/// The error describes an invalid store.
+pub(crate) fn decode(json: &[u8]) -> Result<V2Store, String> {
     let Store { root } = serde_json::from_slice(json)
         .map_err(|error| format!("its data is no store of the v2 API: {error}"))?;
-    if root.child("1").and_then(|keys| keys.children.as_ref()).is_some_and(|keys| !keys.is_empty()) {
-        return Err("it has keys of the v2 API, which can't be taken over".into());
-    }
+    let TopLevel { cluster, keys } = root.children.unwrap_or_default();
+    Ok(V2Store {
+        members: decode_members(&cluster)?,
+        cluster_version: cluster.child("version").map(|node| node.value.clone()),
+        has_keys: keys.children.is_some_and(|keys| !keys.is_empty()),
+    })
+}
+
+fn decode_members(cluster: &Node) -> Result<Members, String> {
     let id = |name: &str| u64::from_str_radix(name, 16).map_err(|_| format!("it names a member \"{name}\""));
     let mut members = Members::default();
-    for (name, node) in root.children(["0", "members"]) {
+    for (name, node) in cluster.children_of("members") {
         let id = id(name)?;
         let value = |name| node.child(name).map(|node| node.value.as_str());
         let raft = value("raftAttributes").unwrap_or_default();
@@ -60,7 +91,7 @@ pub(crate) fn decode_members(json: &[u8]) -> Result<Members, String> {
         let (name, client_urls) = attributes;
         members.known.insert(id, Member { id, name, client_urls, ..member });
     }
-    for (name, _) in root.children(["0", "removed_members"]) {
+    for (name, _) in cluster.children_of("removed_members") {
         members.removed.insert(id(name)?);
     }
     Ok(members)
@@ -68,7 +99,7 @@ pub(crate) fn decode_members(json: &[u8]) -> Result<Members, String> {
 
 /// The members in a v2 store, and the ids of removed ones. `None` if the store is invalid.
 pub fn decode_v2_store(json: &[u8]) -> Option<(Vec<Member>, Vec<u64>)> {
-    let Members { known, removed } = decode_members(json).ok()?;
+    let Members { known, removed } = decode(json).ok()?.members;
     Some((known.into_values().collect(), removed.into_iter().collect()))
 }
 
@@ -153,13 +184,16 @@ mod tests {
             ..learner.clone()
         };
         let store = encode_v2_store(&[learner.clone(), voter.clone()], &[0xab], "3.5.0");
-        let members = decode_members(&store).expect("it was just written");
-        assert_eq!(members.known.into_values().collect::<Vec<_>>(), [voter, learner]);
-        assert_eq!(members.removed, [0xab].into());
+        let found = decode(&store).expect("it was just written");
+        assert_eq!((found.cluster_version.as_deref(), found.has_keys), (Some("3.5.0"), false));
+        let expected = Some((vec![voter, learner], vec![0xab]));
+        assert_eq!(decode_v2_store(&store), expected);
+        assert!(decode(b"{}").is_err());
+
         let text = String::from_utf8(store).expect("JSON");
-        let with_key = text.replace(r#""1":{"Children":{}"#, r#""1":{"Children":{"k":{}}"#);
-        assert_ne!(with_key, text);
-        assert!(decode_members(with_key.as_bytes()).unwrap_err().contains("keys of the v2 API"));
-        assert!(decode_members(b"{}").is_err());
+        let key = format!("{}null{}", r#"{"k":{"Children":"#.repeat(200), "}}".repeat(200));
+        let with_key = text.replace(r#""1":{"Children":{}"#, &format!(r#""1":{{"Children":{key}"#));
+        assert!(decode(with_key.as_bytes()).expect("keys are no error").has_keys);
+        assert_eq!(decode_v2_store(with_key.as_bytes()), expected);
     }
 }

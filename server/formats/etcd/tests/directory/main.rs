@@ -2,6 +2,7 @@
 
 mod raft_state;
 mod support;
+mod versions;
 
 use std::fs::{self, File};
 
@@ -76,9 +77,38 @@ fn discards_a_torn_last_write() {
         assert_eq!(directory.torn_tail().expect("the tail is torn").offset, start as u64);
         assert_eq!(directory.state(Cluster::AsIs).expect("it is the only member").requests, entries()[..3]);
     }
-    fs::write(&test_dir.log, &whole[..end - 8]).expect("written");
-    let error = requests(&test_dir).expect_err("a truncated file is corrupt").to_string();
-    assert!(error.contains(&format!("corrupt at byte {start}")), "{error}");
+}
+
+/// The last write extended the file, and only its beginning reached the disk.
+#[test]
+fn discards_a_record_in_which_the_file_ends() {
+    let test_dir = make(single_member(), &entries());
+    let whole = fs::read(&test_dir.log).expect("the log");
+    let starts = records(&whole);
+    let (start, end) = (starts[starts.len() - 4], starts[starts.len() - 3]);
+    for length in start + 1..end {
+        fs::write(&test_dir.log, &whole[..length]).expect("written");
+        let directory = Directory::open(test_dir.dir.path(), None).expect("a torn write is accepted");
+        assert_eq!(directory.torn_tail().expect("the tail is torn").offset, start as u64);
+        assert_eq!(directory.state(Cluster::AsIs).expect("it is the only member").requests, entries()[..3]);
+    }
+}
+
+#[test]
+fn a_corrupt_length_is_no_torn_write() {
+    let test_dir = make(single_member(), &entries());
+    let whole = fs::read(&test_dir.log).expect("the log");
+    let starts = records(&whole);
+    let (last, earlier) = (starts[starts.len() - 2], starts[starts.len() - 4]);
+    // A plausible length, with an intact record or with later ones; an implausible one with neither.
+    for (start, length_bytes, record_bytes) in [(last, 3, 0), (earlier, 3, 40), (last, 8, 8)] {
+        let mut file = whole.clone();
+        file[start..][..length_bytes].fill(0x55);
+        file[start + 8..][..record_bytes].fill(0x55);
+        fs::write(&test_dir.log, &file).expect("written");
+        let error = requests(&test_dir).expect_err("acknowledged records would be lost").to_string();
+        assert!(error.contains(&format!("corrupt at byte {start}")), "{error}");
+    }
 }
 
 /// A flipped bit is detected anywhere but in the padding, and never loses data silently.
@@ -124,6 +154,10 @@ fn checks_the_chain_across_files() {
     fs::write(test_dir.log.with_file_name("0.tmp"), "space for the next one").expect("written");
     assert_eq!(requests(&test_dir).expect("one log in two files"), entries());
 
+    fs::write(&path, &second[..10]).expect("written");
+    let error = requests(&test_dir).expect_err("the file is a partial copy").to_string();
+    assert!(error.contains("the first record is incomplete"), "{error}");
+    fs::write(&path, &second).expect("written");
     fs::write(&test_dir.log, &whole[..starts[starts.len() - 5]]).expect("written");
     let error = requests(&test_dir).expect_err("a record is missing").to_string();
     assert!(error.contains("000018.wal is corrupt at byte 0: it does not continue"), "{error}");
@@ -167,7 +201,7 @@ fn reports_unsupported_entries() {
         Bytes::from(request)
     };
     for (entry, message) in [
-        (v2("/1/k"), "entry 22 of the log is a PUT of /1/k by the v2 API"),
+        (v2("/0/members/xyz/attributes"), "entry 22 of the log names a member"),
         (Bytes::from_static(b"\xa2\x7d\x00"), "entry 22 of the log contains a request of a newer etcd"),
         (Bytes::from_static(b"\xff"), "entry 22 of the log holds no request"),
     ] {

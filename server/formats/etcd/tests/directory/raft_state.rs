@@ -57,11 +57,8 @@ fn drops_replaced_entries_and_brings_the_hard_state_up_to_date() {
 }
 
 #[test]
-fn rejects_an_applied_v2_key_and_a_member_that_is_not_listed() {
+fn rejects_a_member_that_is_not_listed() {
     let state = HardState { term: 3, vote: 0, commit: 21 };
-    let v2_key = [request(21, 3, Bytes::from_static(b"\x08\x01\x12\x03PUT\x1a\x04/1/k"))];
-    let error = read(vec![member(OWN)], &v2_key, state, 21).expect_err("its key would be lost");
-    assert!(error.to_string().contains("PUT of /1/k by the v2 API"), "{error}");
     let error =
         read(vec![member(1)], &[request(21, 3, Bytes::new())], state, 21).expect_err("it has no peers");
     assert!(error.to_string().contains("has not finished joining"), "{error}");

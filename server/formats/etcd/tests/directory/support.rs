@@ -63,11 +63,38 @@ pub(crate) fn make(members: Vec<Member>, entries: &[Bytes]) -> TestDir {
 
 /// Writes a database with only a consistent index.
 pub(crate) fn database(path: &Path, applied: u64) {
-    let record = (b"consistent_index", applied.to_be_bytes());
+    write_buckets(path, &[("meta", vec![("consistent_index".into(), applied.to_be_bytes().into())])]);
+}
+
+/// Writes a database with a cluster version, members, and the position of its last entry.
+pub(crate) fn cluster_database(path: &Path, applied: Position, version: &str, members: &[Member]) {
+    let record = |member: &Member| (format!("{:x}", member.id), serde_json::to_vec(member).expect("JSON"));
+    let number = |key: &str, number: u64| (key.to_owned(), number.to_be_bytes().into());
+    let mut members: Records = members.iter().map(record).collect();
+    members.sort();
+    write_buckets(
+        path,
+        &[
+            ("cluster", vec![("clusterVersion".into(), version.into())]),
+            ("members", members),
+            ("meta", vec![number("consistent_index", applied.index), number("term", applied.term)]),
+        ],
+    );
+}
+
+type Records = Vec<(String, Vec<u8>)>;
+
+fn write_buckets(path: &Path, buckets: &[(&str, Records)]) {
     let mut sizes = bolt::Sizes::new();
-    sizes.bucket(4).and_then(|()| sizes.record(record.0.len(), 8)).expect("short ones");
+    for (name, records) in buckets {
+        sizes.bucket(name.len()).expect("a short name");
+        records.iter().try_for_each(|(key, value)| sizes.record(key.len(), value.len())).expect("short ones");
+    }
     let mut writer = bolt::Writer::begin(Vec::new(), sizes.finish().expect("a layout")).expect("memory");
-    writer.bucket(b"meta").and_then(|()| writer.record(record.0, &record.1)).expect("as before");
+    for (name, records) in buckets {
+        writer.bucket(name.as_bytes()).expect("as before");
+        records.iter().try_for_each(|(key, value)| writer.record(key.as_bytes(), value)).expect("as before");
+    }
     fs::write(path, writer.finish().expect("memory")).expect("written");
 }
 
