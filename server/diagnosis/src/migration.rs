@@ -69,6 +69,7 @@ pub(crate) fn apply(cluster: &Cluster, settings: &[EtcdSettings], findings: &mut
     if let Some(problem) = new_members(cluster, settings) {
         findings.add(&[], problem);
     }
+    findings.for_each(cluster, |facts| v2_keys(facts, of(facts)));
 }
 
 fn release(text: &str) -> Option<(u32, u32, u32)> {
@@ -105,6 +106,20 @@ fn downgrade(facts: &MemberFacts) -> Option<Problem> {
             cause,
             "Complete it, or run `gravenctl downgrade cancel`.",
         )
+    })
+}
+
+/// No request shows the v2 store of a member that does not serve the v2 API. Only etcd 3.5 starts with keys in it, or a
+/// later version whose check is turned off.
+fn v2_keys(facts: &MemberFacts, settings: Option<&EtcdSettings>) -> Option<Problem> {
+    let skips_check = settings.and_then(|it| it.flag("v2-deprecation")) == Some("write-only-skip-check");
+    let may_have_keys = facts.etcd_version.starts_with("3.5.") || skips_check;
+    let is_hidden = facts.graven_version.is_empty() && !settings.is_some_and(|it| it.serves_v2);
+    (may_have_keys && is_hidden).then(|| {
+        let cause = "etcd may have old keys of the v2 API, which a migration does not keep";
+        let remedy = "If --enable-v2 was ever set, run `etcdutl check v2store` on a stopped member, and copy the keys \
+                      that you need to the v3 API.";
+        Problem::new(Note, "migration-v2-keys", cause, remedy)
     })
 }
 
@@ -189,6 +204,18 @@ mod tests {
         let settings = [EtcdSettings { member_id: 1, command_line, serves_v2 }];
         let found = Cluster::new(members, Vec::new()).diagnose_before_migration(&settings);
         found.iter().map(|finding| format!("{} {} {}", finding.code, finding.cause, finding.remedy)).collect()
+    }
+
+    #[test]
+    fn mentions_v2_keys_where_they_can_exist() {
+        for (version, line, expected) in [
+            ("3.5.36", "etcd", true),
+            ("3.6.14", "etcd", false),
+            ("3.6.14", "etcd --v2-deprecation=write-only-skip-check", true),
+        ] {
+            let found = findings(version, line, false);
+            assert_eq!(found.iter().any(|one| one.starts_with("migration-v2-keys")), expected, "{found:?}");
+        }
     }
 
     #[test]

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
-use convert::{Directories, Takeover, reported_version_file};
+use convert::{Directories, Release, Takeover, reported_version_file};
 use files::{Contents, OsDisk};
 use front::loops::Loops;
 use tracing::{info, warn};
 
-use super::bootstrap;
+use super::bootstrap::{self, peer_queries};
 use super::hosting::Hosting;
 use super::listener_tls::ListenerTls;
 use super::sockets::{self, Sockets};
@@ -63,13 +63,32 @@ pub(super) fn prepare<'c>(
 fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &Hosting) -> Result<()> {
     let started = Instant::now();
     let takeover = Takeover::open(dirs)?;
-    let takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
-    let (identity, state, total_bytes) = (takeover.identity(), takeover.state(), takeover.database_bytes());
-    let others = state.members.iter().filter(|member| member.id != identity.member_id);
+    let mut takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
+    let (identity, total_bytes) = (takeover.identity(), takeover.database_bytes());
+    let others = takeover.state().members.iter().filter(|member| member.id != identity.member_id);
     let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
     bootstrap::reject_outdated(&config.cluster, client, &urls, 2 * config.cluster.election)?;
+    if takeover.release().is_none() {
+        if let Some(release) = release_of_peers(client, &urls, 2 * config.cluster.election) {
+            takeover = takeover.with_release_of_peers(release);
+        }
+        warn!(
+            assumed_version = %takeover.reported_release(),
+            "etcd's files have no cluster version; --reported-version replaces the assumed one"
+        );
+    }
+    if takeover.has_v2_keys() {
+        warn!("etcd has keys of the v2 API, which are not taken over; they remain only in member/replaced");
+    }
     if let Some(torn) = takeover.torn_tail() {
         warn!(path = %torn.path.display(), offset = torn.offset, "dropping a torn, unacknowledged write of etcd's");
+    }
+    let state = takeover.state();
+    if takeover.is_ahead_of_log() {
+        warn!(
+            applied_index = state.applied.index,
+            "etcd's log ends before its database; continuing from the database"
+        );
     }
     info!(
         member_id = %format_args!("{:x}", identity.member_id),
@@ -92,6 +111,15 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
     })?;
     info!(took = ?started.elapsed(), etcd_files = list(&replaced), "took over etcd's data");
     Ok(())
+}
+
+/// The cluster version, if a peer responds and knows it.
+fn release_of_peers(client: &peers::Client, urls: &[String], limit: Duration) -> Option<Release> {
+    let replies = peer_queries::all(client, urls, "/version", limit, |response| {
+        let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+        Some(Release::parse(body["etcdcluster"].as_str()?))
+    });
+    replies.into_iter().filter_map(|reply| reply.response.ok()?).max()
 }
 
 fn list(dirs: &[PathBuf]) -> String {

@@ -47,6 +47,8 @@ pub struct Takeover {
     state: RaftState,
     membership: Membership,
     release: Option<Release>,
+    /// The version that the member reports afterwards.
+    reported: Release,
     handles_signals: bool,
 }
 
@@ -61,6 +63,7 @@ impl Takeover {
         membership.members = state.members.iter().map(record_of).collect();
         membership.removed.extend(&state.removed);
         membership.removed.retain(|id| state.members.iter().all(|member| member.id != *id));
+        directory.cluster_version().into_iter().for_each(|version| membership.set_version(version));
         let later = state.entries.iter().filter_map(etcd::LogEntry::cluster_version);
         let release = later.chain(membership.version()).filter_map(|version| Release::parse(&version)).max();
         if let Some(release) = release.filter(|found| !(Release::OLDEST..=Release::NEWEST).contains(found)) {
@@ -69,6 +72,7 @@ impl Takeover {
                 format!("the cluster version is {release}, and a takeover needs {oldest} to {newest}");
             return Err(Error::unusable(directory.database(), reason));
         }
+        let lowest = directory.min_etcd_version().and_then(Release::parse).unwrap_or(Release::OLDEST);
         Ok(Takeover {
             dirs: dirs.clone(),
             directory,
@@ -76,6 +80,7 @@ impl Takeover {
             state,
             membership,
             release,
+            reported: release.unwrap_or(lowest.clamp(Release::OLDEST, Release::NEWEST)),
             handles_signals: true,
         })
     }
@@ -101,6 +106,32 @@ impl Takeover {
         self.release
     }
 
+    /// The version that the member will report: the cluster version, or else the lowest version that its etcd can have.
+    /// A higher one could raise the cluster version, and that etcd would not start again.
+    #[doc(hidden)]
+    pub fn reported_release(&self) -> Release {
+        self.reported
+    }
+
+    /// Reports the cluster version that the peers know, if the directory has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_release_of_peers(self, release: Release) -> Takeover {
+        Takeover { reported: self.release.unwrap_or(release.clamp(Release::OLDEST, Release::NEWEST)), ..self }
+    }
+
+    /// Whether the database has applied entries that a crash has kept from reaching the log.
+    #[doc(hidden)]
+    pub fn is_ahead_of_log(&self) -> bool {
+        self.directory.is_ahead_of_log()
+    }
+
+    /// Whether etcd has keys of the v2 API, which are not converted.
+    #[doc(hidden)]
+    pub fn has_v2_keys(&self) -> bool {
+        self.directory.has_v2_keys()
+    }
+
     /// The length of etcd's database, with its free pages.
     pub fn database_bytes(&self) -> u64 {
         self.database.file_bytes()
@@ -119,9 +150,7 @@ impl Takeover {
         self.write_files(&swap.new_member_dir().join("db"), &swap.new_wal_dir(), segment_bytes, progress)?;
         swap.write(files::MARKER, &files::new_marker())?;
         swap.write(GUARD, GUARD_TEXT)?;
-        if let Some(release) = self.release {
-            swap.write(REPORTED_VERSION, &format!("{release}\n"))?;
-        }
+        swap.write(REPORTED_VERSION, &format!("{}\n", self.reported))?;
         swap.commit("etcd")
     }
 

@@ -56,6 +56,13 @@ impl Membership {
         Some(String::from_utf8_lossy(version).into_owned())
     }
 
+    /// Replaces the cluster version.
+    #[doc(hidden)]
+    pub fn set_version(&mut self, version: &str) {
+        self.versions.retain(|(key, _)| key != VERSION_KEY);
+        self.versions.push((VERSION_KEY.to_vec(), version.into()));
+    }
+
     /// Writes them to a store that has no membership.
     pub fn put_into(&self, store: &mut Store) -> Result<(), engine::Error> {
         for member in &self.members {

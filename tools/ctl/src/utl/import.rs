@@ -51,6 +51,12 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
             cut.offset
         ));
     }
+    if directory.is_ahead_of_log() {
+        write_err("warning: etcd's log ends before its database, so only the database is imported\n");
+    }
+    if directory.has_v2_keys() {
+        write_err(&format!("warning: {} has keys of the v2 API, which are not imported\n", from.display()));
+    }
     let requests: Vec<_> =
         requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(Exit::error)?;
     let later = requests.len();
