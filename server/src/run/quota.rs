@@ -49,13 +49,15 @@ pub(super) struct QuotaDecision {
     path: PathBuf,
     default: DefaultQuota,
     is_stored: bool,
+    /// `--quota-backend-bytes`, if it is set. An export checks that the data fits it under etcd.
+    flag: Option<i64>,
 }
 
 impl QuotaDecision {
     fn decide(path: PathBuf, is_larger: bool) -> QuotaDecision {
         let stored_text = fs::read_to_string(&path).ok();
         let default = DefaultQuota::of(stored_text.as_deref(), is_larger);
-        QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default }
+        QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default, flag: None }
     }
 
     /// Writes to the data directory, so call it only after the directory has been validated.
@@ -65,6 +67,11 @@ impl QuotaDecision {
         {
             // A full disk must not prevent the start.
             warn!(%error, path = %self.path.display(), "can't remember whether the default quota holds");
+        }
+        if let Some(dir) = self.path.parent()
+            && let Err(error) = convert::record_quota(dir, self.flag)
+        {
+            warn!(%error, path = %dir.display(), "cannot record the quota");
         }
     }
 }
@@ -77,7 +84,8 @@ pub(super) fn initial_quota(
 ) -> (Quota, QuotaDecision) {
     let decision = QuotaDecision::decide(path, sizes.file_bytes() >= DEFAULT_QUOTA_BYTES.unsigned_abs());
     let is_lifted = storage.quota_is_default && decision.default == DefaultQuota::Lifted;
-    (quota(storage, is_lifted, sizes), decision)
+    let flag = (!storage.quota_is_default).then_some(storage.quota_bytes);
+    (quota(storage, is_lifted, sizes), QuotaDecision { flag, ..decision })
 }
 
 fn quota(storage: &Storage, is_lifted: bool, sizes: Arc<StoreSizes>) -> Quota {

@@ -8,7 +8,7 @@ use prost::Message as _;
 /// Which TTL the leases in a snapshot have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseTimes {
-    /// The TTL of their last checkpoint, for a member of the same cluster.
+    /// The TTL of their last checkpoint, for a peer whose leader clears them when needed.
     Remaining,
     /// The full granted TTL.
     Whole,

@@ -6,6 +6,7 @@
 //!   member/db            the engine's file
 //!   member/wal-method    the fastest WAL write method on this disk; safe to delete
 //!   member/quota         whether the default quota applies to this store
+//!   member/quota-bytes   `--quota-backend-bytes` at the last start, for an export; safe to delete
 //!   member/first-peers   the initial peers, until the database has the membership
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)

@@ -21,7 +21,8 @@ pub(super) static EXPORT: Command = Command {
     short: "Converts the data directory of a stopped member for etcd",
     long: "Exports everything that a member has stored: keys with their revisions and history, leases, alarms, users and roles.
 With --to, the member's directory is only read and stays usable, and etcd starts a single-member cluster on the new one.
-With --in-place, etcd starts on the same directory, as the same member of the same cluster.",
+With --in-place, etcd starts on the same directory, as the same member of the same cluster.
+The export fails if the data exceeds etcd's quota, or the cluster has more learners than etcd allows.",
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "data directory of the member"),
         Flag::new("wal-dir", Kind::Text(""), "directory of its log, if it was started with --wal-dir"),
@@ -37,6 +38,12 @@ With --in-place, etcd starts on the same directory, as the same member of the sa
             Kind::Bool(false),
             "export one member of a larger cluster as a single-member cluster, with all entries of its log",
         ),
+        Flag::new(
+            "quota-backend-bytes",
+            Kind::Int(0),
+            "quota that etcd will have, negative for none; if it is not set, that of the member's last start",
+        ),
+        Flag::new("max-learners", Kind::Uint(1), "maximum number of learners that etcd will have"),
     ],
     arguments: Arguments::Rejected,
     action: Action::Run(run),
@@ -57,18 +64,30 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         ))
     })?;
     let cluster = if flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
+    let max_learners = usize::try_from(flags.uint("max-learners")).unwrap_or(usize::MAX);
+    let mut export =
+        Export::of(&Directories::new(&data_dir, wal_dir.as_deref())).with_max_learners(max_learners);
+    if flags.is_changed("quota-backend-bytes") {
+        export = export.with_quota(flags.int("quota-backend-bytes"));
+    }
     let message = match to {
-        Some(to) => to_new_directory(&data_dir, wal_dir.as_deref(), &to, release, cluster),
+        Some(to) => to_new_directory(&export, &data_dir, wal_dir.as_deref(), &to, release, cluster),
         None if path("to").is_some() || cluster == Cluster::Forced => {
             return Err(Exit::bad_args("--in-place can't be combined with --to or --force-new-cluster"));
         }
-        None => in_place(&data_dir, wal_dir.as_deref(), flags.is_changed("etcd-version").then_some(release)),
+        None => in_place(
+            &export,
+            &data_dir,
+            wal_dir.as_deref(),
+            flags.is_changed("etcd-version").then_some(release),
+        ),
     };
     write_err(&message.map_err(Exit::error)?);
     Ok(())
 }
 
 fn to_new_directory(
+    export: &Export,
     data_dir: &Path,
     wal_dir: Option<&Path>,
     to: &Path,
@@ -76,17 +95,24 @@ fn to_new_directory(
     cluster: Cluster,
 ) -> Result<String, String> {
     let _member = lock(data_dir, wal_dir)?;
-    let exported = Export::of(&Directories::new(data_dir, wal_dir)).to_new_directory(to, release, cluster);
-    let revision = exported.map_err(|error| match error {
+    let exported = export.create_directory(to, release, cluster).map_err(|error| match error {
         convert::Error::Etcd(error) => with_advice(error),
         error => error.to_string(),
     })?;
-    let (from, to) = (data_dir.display(), to.display());
-    Ok(format!("exported {from} up to revision {revision}, and what its log has after that, into {to}\n"))
+    let (from, to, revision, advice) =
+        (data_dir.display(), to.display(), exported.revision, advice(&exported));
+    Ok(format!(
+        "{advice}exported {from} up to revision {revision}, and what its log has after that, into {to}\n"
+    ))
 }
 
 /// Succeeds on etcd's directory too, so that it can be repeated after any failure.
-fn in_place(data_dir: &Path, wal_dir: Option<&Path>, release: Option<Release>) -> Result<String, String> {
+fn in_place(
+    export: &Export,
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    release: Option<Release>,
+) -> Result<String, String> {
     let (dirs, shown) = (Directories::new(data_dir, wal_dir), data_dir.display());
     if dirs.recover(&OsDisk).map_err(|error| error.to_string())? {
         write_err("cleaned up after an interrupted conversion\n");
@@ -96,14 +122,24 @@ fn in_place(data_dir: &Path, wal_dir: Option<&Path>, release: Option<Release>) -
         return Ok(format!("{shown} holds etcd's data already\n"));
     }
     let _member = lock(data_dir, wal_dir)?;
-    let Exported { revision, release, replaced, .. } =
-        Export::of(&dirs).in_place(release).map_err(|error| error.to_string())?;
+    let exported = export.in_place(release).map_err(|error| error.to_string())?;
+    let (advice, Exported { revision, release, replaced, .. }) = (advice(&exported), exported);
     let etcd = release.map_or_else(|| "etcd".to_owned(), |release| format!("etcd {release}"));
     let replaced: Vec<_> = replaced.iter().map(|dir| dir.display().to_string()).collect();
     Ok(format!(
-        "converted {shown} for {etcd}, up to revision {revision} and what its log has after that; Graven's files are kept in {}\n",
+        "{advice}converted {shown} for {etcd}, up to revision {revision} and what its log has after that; Graven's files are kept in {}\n",
         replaced.join(" and ")
     ))
+}
+
+/// What etcd needs in order to accept writes.
+fn advice(exported: &Exported) -> String {
+    let quota =
+        format!("etcd needs --quota-backend-bytes={} or more for this data\n", exported.min_quota_bytes);
+    let alarm = |name| {
+        format!("warning: the alarm {name} is active, and etcd rejects writes until `etcdctl alarm disarm`\n")
+    };
+    std::iter::once(quota).chain(exported.alarms.iter().map(alarm)).collect()
 }
 
 /// Fails if a member is running, or could not start.

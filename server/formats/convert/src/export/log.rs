@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use api::etcdserverpb::InternalRaftRequest;
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::Applied;
 use etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
+use prost::Message as _;
 use replication::{EntryKind, Identity, Marker};
 use wal::{Entry, SegmentContent, Summary, WalkResult};
 
@@ -15,12 +17,12 @@ use crate::{Error, Release};
 
 /// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     summary: Summary,
     pub(super) identity: Identity,
     pub(super) hard_state: HardState,
     /// The membership changes that the database has not applied.
-    changes: Vec<LogEntry>,
+    pub(super) changes: Vec<LogEntry>,
     /// The highest cluster version that an entry after the database sets.
     pub(super) release: Option<Release>,
     /// The size of the entries after the database.
@@ -101,6 +103,14 @@ impl Log {
         })
     }
 
+    /// Copies the entries after index `after` for the same cluster.
+    pub(super) fn copy_entries(&self, after: u64, new: &mut LogWriter) -> Result<(), Error> {
+        self.each_entry(after, |entry| {
+            let cleared = if entry.is_membership { None } else { clear_lease_checkpoints(&entry.data) };
+            Ok(new.add_log_entry(LogEntry { data: cleared.unwrap_or(entry.data), ..entry })?)
+        })
+    }
+
     /// Passes the entries after index `after` to `each`, in order. The segments also hold entries that a later leader
     /// has replaced, which have another term.
     pub(super) fn each_entry(
@@ -121,6 +131,16 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// Turns a request with lease checkpoints into one that clears them, or returns `None` for any other. By default etcd
+/// honors a checkpoint and never clears it, so each renewal would grant only the remaining TTL. If etcd sends the
+/// changed entry to a peer, that peer's leases only last longer; with an empty entry the peer would keep an outdated
+/// checkpoint.
+fn clear_lease_checkpoints(data: &Bytes) -> Option<Bytes> {
+    let mut request = InternalRaftRequest::decode(data.clone()).ok()?;
+    request.lease_checkpoint.as_mut()?.checkpoints.iter_mut().for_each(|lease| lease.remaining_ttl = 0);
+    Some(request.encode_to_vec().into())
 }
 
 fn for_etcd(Entry { index, term, kind, data }: Entry) -> LogEntry {

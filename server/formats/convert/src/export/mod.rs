@@ -3,7 +3,11 @@
 //! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts.
 
 mod log;
+mod members;
+mod quota;
 mod target;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{File, OpenOptions};
 use std::io::BufWriter;
@@ -17,6 +21,9 @@ use files::OsDisk;
 use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 
 use self::log::Log;
+use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
+use self::quota::Forecast;
+pub use self::quota::record_quota;
 use self::target::Target;
 use crate::members::member_of;
 use crate::space::RequiredSpace;
@@ -29,9 +36,11 @@ const ETCD_LOG_BYTES: u64 = 128_000_000;
 pub struct Export {
     dirs: Directories,
     database: PathBuf,
+    quota: Option<i64>,
+    max_learners: usize,
 }
 
-/// The result of an export in place.
+/// The result of an export.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Exported {
@@ -41,16 +50,33 @@ pub struct Exported {
     pub release: Option<Release>,
     /// The directories in which Graven's files are kept.
     pub replaced: Vec<PathBuf>,
+    /// The smallest `--quota-backend-bytes` with which etcd accepts writes.
+    pub min_quota_bytes: u64,
+    /// The names of the active alarms, which etcd keeps.
+    pub alarms: Vec<&'static str>,
 }
 
 impl Export {
     /// Reads nothing yet.
     pub fn of(dirs: &Directories) -> Export {
-        Export { dirs: dirs.clone(), database: files::database(dirs.data_dir()) }
+        let database = files::database(dirs.data_dir());
+        Export { dirs: dirs.clone(), database, quota: None, max_learners: DEFAULT_MAX_LEARNERS }
     }
 
-    /// Creates the directory of a single-member cluster of version `release`. Returns the revision of the database.
-    pub fn to_new_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<i64, Error> {
+    /// Sets the `--quota-backend-bytes` that etcd will have. By default it is that of the member's last start.
+    #[must_use]
+    pub fn with_quota(self, bytes: i64) -> Export {
+        Export { quota: Some(bytes), ..self }
+    }
+
+    /// Sets the `--max-learners` that etcd will have. By default it is 1.
+    #[must_use]
+    pub fn with_max_learners(self, max_learners: usize) -> Export {
+        Export { max_learners, ..self }
+    }
+
+    /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
+    pub fn create_directory(&self, to: &Path, release: Release, cluster: Cluster) -> Result<Exported, Error> {
         let target = Target::begin(to)?;
         let view = match self.checkpoint()? {
             Some(view) => view,
@@ -69,30 +95,33 @@ impl Export {
             meta.applied = log.first_entry()?;
         }
         let start = log_start(&log, &meta);
-        let writer = SnapshotWriter::with_meta(view, meta).map_err(Error::at(&self.database))?;
+        let (writer, exported) = self.measure(&view, meta, &log)?;
         write_database(&writer, &target.snap())?;
         let mut new = LogWriter::begin(&target.snap(), &target.wal(), &start)?;
         log.copy_requests(start.at.index, &mut new)?;
         new.finish()?;
         target.complete()?;
-        Ok(writer.revision())
+        Ok(Exported { release: Some(release), ..exported })
     }
 
     /// Replaces the member's files by etcd's, for the same member of the same cluster. Fails if an etcd of `release`
-    /// could not start on them.
+    /// could not start on them, or if they exceed etcd's limits.
     pub fn in_place(&self, release: Option<Release>) -> Result<Exported, Error> {
         let not_listed = || {
             let reason = "it does not list this member yet: run the member until it is ready, and stop it with SIGTERM";
             Error::unusable(&self.database, reason)
         };
-        let view = self.checkpoint()?.ok_or_else(not_listed)?;
-        let meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
+        let file = OsFile::open_read_only(&self.database).map_err(Error::io("open", &self.database))?;
+        let view = self.view(file)?;
+        let mut meta = SnapshotMeta::of(&view).map_err(Error::at(&self.database))?;
+        meta.leases = LeaseTimes::Whole;
         let (log, removed) = (Log::read(&self.dirs.wal(), meta.applied)?, self.removed(&view)?);
-        let member_id = log.identity.member_id;
-        if removed.contains(&member_id) {
-            return Err(etcd::Error::Removed(member_id).into());
+        if meta.applied.index == 0 {
+            self.check_restored(&view)?;
+            (meta.applied, meta.members) = members::founders(&log)?.ok_or_else(not_listed)?;
         }
-        if meta.members.iter().all(|member| member.id != member_id) {
+        let membership = ExportedMembership::of(&log, meta.applied.index, &meta.members, &removed)?;
+        if !membership.is_listed {
             return Err(not_listed());
         }
         let stored = Release::parse(&meta.version);
@@ -103,8 +132,9 @@ impl Export {
                 .flatten()
                 .try_for_each(|found| self.check_release(release, found))?;
         }
+        membership.check_learners(self.max_learners, cluster).map_err(Error::at(self.dirs.data_dir()))?;
         let start = log_start(&log, &meta);
-        let writer = SnapshotWriter::with_meta(view, meta).map_err(Error::at(&self.database))?;
+        let (writer, exported) = self.measure(&view, meta, &log)?;
         RequiredSpace { database_bytes: writer.file_bytes(), log_bytes: log.bytes + ETCD_LOG_BYTES }
             .check(&self.dirs)?;
 
@@ -112,9 +142,44 @@ impl Export {
         let snap_dir = swap.create_dir("snap")?;
         write_database(&writer, &snap_dir)?;
         let mut new = LogWriter::begin_with_removed(&snap_dir, &swap.new_wal_dir(), &start, &removed)?;
-        log.each_entry(start.at.index, |entry| Ok(new.add_log_entry(entry)?))?;
-        new.finish_with(log.hard_state)?;
-        Ok(Exported { revision: writer.revision(), release: cluster, replaced: swap.commit("graven")? })
+        log.copy_entries(start.at.index, &mut new)?;
+        new.finish_with(log.hard_state.covering(start.at.index, start.at.term))?;
+        Ok(Exported { release: cluster, replaced: swap.commit("graven")?, ..exported })
+    }
+
+    /// Prepares etcd's database, and checks that it stays within the quota when etcd applies the log.
+    fn measure(
+        &self,
+        view: &View,
+        meta: SnapshotMeta,
+        log: &Log,
+    ) -> Result<(SnapshotWriter, Exported), Error> {
+        let mut forecast = Forecast::of(view).map_err(Error::at(&self.database))?;
+        if log.bytes > 0 {
+            log.each_entry(meta.applied.index, |entry| match entry.is_membership {
+                true => Ok(()),
+                false => forecast.add(&entry.data).map_err(Error::at(&self.database)),
+            })?;
+        }
+        let writer = SnapshotWriter::with_meta(view.clone(), meta).map_err(Error::at(&self.database))?;
+        let (min_quota_bytes, alarms) = (forecast.quota_bytes(writer.file_bytes()), forecast.alarms());
+        quota::check(min_quota_bytes, self.quota, self.dirs.data_dir())?;
+        let revision = writer.revision();
+        Ok((writer, Exported { revision, release: None, replaced: Vec::new(), min_quota_bytes, alarms }))
+    }
+
+    /// Restored revisions are not in the log, so a database that has applied no entry must have exactly those.
+    fn check_restored(&self, view: &View) -> Result<(), Error> {
+        let (wal, revision) = (self.dirs.wal(), view.revision());
+        let restored = files::restored(&wal).map_err(Error::io("read", &wal.join(files::RESTORED)))?;
+        if files::is_of_another_restore(0, revision, restored) || restored > Some(revision) {
+            let reason = format!(
+                "it has revision {revision}, and the log begins at revision {}: they do not belong together",
+                restored.unwrap_or(1)
+            );
+            return Err(Error::unusable(&self.database, reason));
+        }
+        Ok(())
     }
 
     fn check_release(&self, release: Release, cluster: Release) -> Result<(), Error> {
