@@ -186,6 +186,7 @@ impl Server {
             }
         }
         info!("closing etcd server");
+        crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.
         self.assembled.member.defragments.close();

@@ -33,6 +33,7 @@ pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes};
 use lease_checkpoint::checkpoint_leases;
+pub(crate) use lease_checkpoint::clear_checkpoints_before_stop;
 use lease_expiry::LeaseExpiry;
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
