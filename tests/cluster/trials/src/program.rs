@@ -38,6 +38,11 @@ impl Program {
         self.etcd_version.is_none()
     }
 
+    /// `None` for Graven.
+    pub(crate) fn version(&self) -> Option<&str> {
+        self.etcd_version.as_deref()
+    }
+
     /// Whether this is etcd of the given minor release, such as `3.5`.
     pub(crate) fn is_etcd(&self, release: &str) -> bool {
         self.etcd_version

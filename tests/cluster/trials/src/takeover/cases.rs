@@ -11,7 +11,7 @@ use etcd::{Directory, RaftState};
 use test_support::{Port, http};
 use tests::SeededRng;
 
-use super::{Programs, QUICK_ELECTION, TOOK_OVER, rejections, serving, set_variable};
+use super::{Programs, QUICK_ELECTION, TOOK_OVER, rejections, round_trips, serving, set_variable};
 use crate::program::close_checked;
 
 #[derive(clap::Args)]
@@ -36,6 +36,9 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         owner(programs).await.context("the files of another user")?;
     }
     versions(programs).await.context("versions")?;
+    round_trips::after_events(programs, rng).await.context("directories on which etcd starts")?;
+    round_trips::near_the_quota(programs).await.context("the quota")?;
+    round_trips::with_a_lease(programs).await.context("a lease with a checkpoint")?;
     uncommitted_tail(programs).await.context("an uncommitted tail")?;
     learner_with_received_snapshot(programs).await.context("a learner with a received snapshot")
 }

@@ -4,6 +4,7 @@ pub(crate) mod cases;
 pub(crate) mod kills;
 mod rejections;
 pub(crate) mod rolling;
+mod round_trips;
 pub(crate) mod speed;
 
 use std::path::PathBuf;

@@ -1,0 +1,185 @@
+//! Directories on which etcd starts are taken over and exported. Afterwards etcd accepts a put and keeps a renewed
+//! lease, or the export has failed with the reason.
+
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
+use cluster_tests::{Member, eventually};
+use tests::{SeededRng, dir_contents};
+
+use super::kills::state_of;
+use super::{Programs, QUICK_ELECTION, fill, serving};
+use crate::program::close_checked;
+
+const LEASE: i64 = 7;
+const TTL: i64 = 200;
+/// The highest remaining TTL that a checkpoint of that lease can have.
+const MAX_CHECKPOINT: i64 = TTL - 5;
+
+/// What happens to etcd's directory before a takeover.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    /// A write that extends the log's file is interrupted.
+    TornWrite,
+    /// The snapshot files are emptied or removed.
+    LostSnapshotFiles,
+    /// A client writes a key by the v2 API.
+    V2Key,
+}
+
+/// One member is taken over and exported after each event that its etcd survives.
+pub(super) async fn after_events(programs: &Programs, rng: &mut SeededRng) -> anyhow::Result<()> {
+    let mut cluster =
+        programs.prepare(1, |plan| plan.flags(&QUICK_ELECTION).flags(&["--snapshot-count=5"]))?;
+    let member = &mut cluster[0];
+    let is_old = programs.etcd.is_etcd("3.5");
+    // After the first way back the log begins with a snapshot, as it does once etcd has purged old files.
+    for event in [Event::TornWrite, if is_old { Event::V2Key } else { Event::LostSnapshotFiles }] {
+        if matches!(event, Event::V2Key) {
+            member.set_flag("--enable-v2=true");
+        }
+        programs.start_etcd(member)?;
+        serving(member).await?;
+        if matches!(event, Event::V2Key) {
+            put_v2_key(member)?;
+            member.unset_flag("--enable-v2");
+        }
+        fill(member, 1 + rng.below(2 << 20), rng).await?;
+        let state = state_of(member).await?;
+        member.kill()?;
+        match event {
+            Event::TornWrite => tear_log(&member.data_dir(), rng)?,
+            Event::LostSnapshotFiles => {
+                for file in files(&member.data_dir().join("member/snap"), "snap")? {
+                    if rng.one_in(2) { fs::remove_file(file) } else { fs::write(file, "") }?;
+                }
+            }
+            Event::V2Key => {}
+        }
+        programs.start_graven(member)?;
+        serving(member).await.with_context(|| format!("{event:?}"))?;
+        ensure!(state_of(member).await? == state, "VIOLATION: the data differs from etcd's after {event:?}");
+        member.kill()?;
+        programs.export(member, &[]).await?;
+    }
+    ensure!(member.log().contains("dropping a torn"), "the torn write was not reported");
+    ensure!(member.log().contains("keys of the v2 API") == is_old, "only a v2 key must be reported");
+    programs.start_etcd(member)?;
+    serving(member).await?;
+    cluster.put("after", "1").await?;
+    println!("a torn write, lost snapshot files or a v2 key do not prevent a takeover");
+    close_checked(cluster)
+}
+
+fn files(dir: &Path, extension: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+    Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
+}
+
+/// Replaces the preallocated space of the last file by the beginning of a large record.
+fn tear_log(data_dir: &Path, rng: &mut SeededRng) -> anyhow::Result<()> {
+    let last = files(&data_dir.join("member/wal"), "wal")?.into_iter().max().context("no log")?;
+    let (file, mut end, mut word) = (File::options().read(true).write(true).open(last)?, 0, [0; 8]);
+    while file.read_exact_at(&mut word, end).is_ok() && word != [0; 8] {
+        let length = u64::from_le_bytes(word);
+        end += 8 + (length & (u64::MAX >> 8)).next_multiple_of(8);
+    }
+    file.set_len(end)?;
+    let record = [&1_000_000_u64.to_le_bytes()[..], &rng.bytes(100_000)].concat();
+    Ok(file.write_all_at(&record[..1 + rng.below(record.len())], end)?)
+}
+
+fn put_v2_key(member: &Member) -> anyhow::Result<()> {
+    let (mut stream, mut response) = (TcpStream::connect(member.endpoint())?, String::new());
+    stream.write_all(b"PUT /v2/keys/old?value=1 HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    stream.read_to_string(&mut response)?;
+    ensure!(response.starts_with("HTTP/1.1 201"), "{response}");
+    Ok(())
+}
+
+/// Values of this size take twice as much space in etcd's file.
+pub(super) async fn near_the_quota(programs: &Programs) -> anyhow::Result<()> {
+    const FLAG: &str = "--quota-backend-bytes=";
+    let mut cluster = programs.prepare(1, |plan| plan.flags(&QUICK_ELECTION))?;
+    let member = &mut cluster[0];
+    member.set_flag(&format!("{FLAG}800000"));
+    member.set_flag(&format!("--reported-version={}", programs.etcd.version().context("it is etcd")?));
+    programs.start_graven(member)?;
+    serving(member).await?;
+    for number in 0..250 {
+        cluster.put(&format!("key{number}"), &"v".repeat(2100)).await?;
+    }
+    let member = &mut cluster[0];
+    member.terminate().await?;
+    let before = dir_contents(&member.data_dir());
+    let error = programs.export(member, &[]).await.err().context("VIOLATION: the quota was not checked")?;
+    ensure!(dir_contents(&member.data_dir()) == before, "the rejected export has changed files");
+    let error = error.to_string();
+    let advised = error.split(' ').find(|word| word.starts_with(FLAG)).context(error.clone())?;
+    programs.export(member, &[advised]).await?;
+    member.set_flag(advised);
+    member.unset_flag("--reported-version");
+    programs.start_etcd(member)?;
+    serving(member).await?;
+    cluster.put("after", "1").await?;
+    println!("the way back names the quota that etcd needs");
+    close_checked(cluster)
+}
+
+/// Three new members go back while the leader writes checkpoints of a lease. One is killed first, and the leader is
+/// last.
+pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
+    // After an unplanned election, etcd could lead before Graven has cleared the checkpoints.
+    let mut cluster = programs.prepare(3, |plan| plan.flags(&["--election-timeout=5000"]))?;
+    for member in cluster.iter_mut() {
+        member.program.clone_from(&programs.graven.path);
+        member.set_flag(&format!("--reported-version={}", programs.etcd.version().context("it is etcd")?));
+    }
+    cluster.start().await?;
+    let client = cluster[0].client();
+    eventually("a lease", async || {
+        let granted = client.lease().lease_grant(LeaseGrantRequest { id: LEASE, ttl: TTL }).await;
+        ensure!(remaining_ttl(&cluster[0]).await? > 0, "{granted:?}");
+        Ok(())
+    })
+    .await?;
+    // The puts keep the members busy, because an idle member saves its database.
+    eventually("the lease has a checkpoint", async || {
+        client.put("busy", "1").await?;
+        ensure!(remaining_ttl(&cluster[0]).await? < MAX_CHECKPOINT - 2, "not yet");
+        Ok(())
+    })
+    .await?;
+    let leader = cluster.leader().await?;
+    for turn in 1..=3 {
+        let member = &mut cluster[(leader + turn) % 3];
+        if turn == 1 { member.kill() } else { member.terminate().await.map(drop) }?;
+        programs.export(member, &[]).await?;
+        member.unset_flag("--reported-version");
+        programs.start_etcd(member)?;
+        serving(member).await?;
+    }
+    cluster.put("after", "1").await?;
+    for n in 0..3 {
+        cluster.move_leader(n).await?;
+        eventually("a renewal grants the whole TTL", async || {
+            cluster[n].client().keep_alive(LEASE).await?;
+            let left = remaining_ttl(&cluster[n]).await?;
+            ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
+            Ok(())
+        })
+        .await?;
+    }
+    println!("a killed new member goes back, and each etcd renews a lease that had a checkpoint");
+    close_checked(cluster)
+}
+
+async fn remaining_ttl(member: &Member) -> anyhow::Result<i64> {
+    let request = LeaseTimeToLiveRequest { id: LEASE, keys: false };
+    Ok(member.client().lease().lease_time_to_live(request).await?.into_inner().ttl)
+}
