@@ -63,6 +63,7 @@ pub(super) fn open(
     }
     first.adopt(opener.identity());
     if is_forced {
+        repair::keep_quarantines(config)?;
         first.confirm(&data_dir.first_peers_file())?;
         replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
         warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
@@ -109,6 +110,7 @@ fn lock_directory(
     let taken = taken.map_or_else(take, Ok)?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;
+        repair::keep_quarantines(config)?;
     }
     first.keep(&taken.first_peers_file())?;
     Ok((taken, first))

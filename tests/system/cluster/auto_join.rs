@@ -9,6 +9,8 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{Port, http, server_binary, until};
 
+use super::copies::copy_directory;
+
 const FOUNDING: &str = "founding a cluster";
 
 fn record(cluster: &Cluster) -> PathBuf {
@@ -128,7 +130,7 @@ async fn a_minority_without_data_rejoins_under_new_ids_and_a_majority_waits() ->
 }
 
 #[tokio::test]
-async fn a_removed_member_keeps_its_data_until_the_same_cluster_admits_it() -> Result<()> {
+async fn a_removed_member_sets_its_data_aside_when_the_same_cluster_admits_it() -> Result<()> {
     let mut cluster = prepare(Plan::of(2))?;
     let id = form(&mut cluster).await?;
     let (removed, witness) = (cluster[1].id().await?, cluster[1].data_dir().join("member/witness"));
@@ -139,7 +141,7 @@ async fn a_removed_member_keeps_its_data_until_the_same_cluster_admits_it() -> R
     assert_eq!(form(&mut cluster).await?, id);
     assert_ne!(cluster[1].id().await?, removed);
     assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
-    assert!(!witness.exists() && !cluster[1].data_dir().join("removed").exists());
+    assert!(!witness.exists() && cluster[1].data_dir().join("set-aside/1/member/witness").exists());
 
     // Removed again, and no longer listed.
     fs::write(&witness, "")?;
@@ -162,6 +164,45 @@ async fn a_removed_member_keeps_its_data_until_the_same_cluster_admits_it() -> R
     cluster[1].logs("delete the directory to join").await?;
     assert!(witness.exists());
     Ok(())
+}
+
+#[tokio::test]
+async fn a_write_that_a_forced_cluster_lacks_stays_in_the_data_that_is_set_aside() -> Result<()> {
+    let mut cluster = prepare(Plan::of(2))?;
+    let id = form(&mut cluster).await?;
+    let (old_copy, data_dir) = (cluster.dir().join("old-copy"), cluster[0].data_dir());
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    copy_directory(&data_dir, &old_copy)?;
+    cluster.start().await?;
+    cluster.put("key", "only on m1").await?;
+    cluster.converged().await?;
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    copy_directory(&old_copy, &data_dir)?;
+    let earlier = cluster[1].data_dir().join("set-aside/1/member");
+    fs::create_dir_all(&earlier)?;
+
+    force_new_cluster(&mut cluster[0]).await?;
+    cluster[0].kill()?;
+    cluster[0].unset_flag("--force-new-cluster");
+    cluster[0].set_flag("--auto-join");
+    assert_eq!(form(&mut cluster).await?, id);
+    assert_eq!(cluster[1].client().get_local("key").await?, None);
+    let set_aside = cluster[1].data_dir().join("set-aside/2");
+    assert!(cluster[1].log().contains(set_aside.to_str().unwrap()) && earlier.exists());
+
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    cluster[1].set_flag(&format!("--data-dir={}", set_aside.display()));
+    force_new_cluster(&mut cluster[1]).await?;
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("only on m1"));
+    Ok(())
+}
+
+async fn force_new_cluster(member: &mut Member) -> Result<()> {
+    member.unset_flag("--auto-join");
+    member.unset_flag("--founding-record");
+    member.set_flag("--force-new-cluster");
+    member.start()?;
+    member.ready().await
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ mod abandoned_calls;
 mod auto_join;
 mod backups;
 mod bootstrap;
+mod copies;
 mod corruption;
 mod forwarding;
 mod leader_transfer;

@@ -179,6 +179,24 @@ async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() ->
 }
 
 #[tokio::test]
+async fn a_new_member_and_a_forced_cluster_keep_the_files_of_earlier_repairs() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(FLAGS).prepare()?;
+    let (dir, log_dir) = (cluster[0].data_dir().join("member"), cluster[0].dir().join("log-disk"));
+    cluster[0].set_flag(&format!("--wal-dir={}", log_dir.display()));
+    fs::create_dir_all(log_dir.join("damaged/5"))?;
+    cluster.start().await?;
+    assert!(log_dir.join("damaged.1/5").exists());
+
+    cluster[0].kill()?;
+    [&dir, &log_dir].iter().try_for_each(|parent| fs::create_dir_all(parent.join("damaged/6")))?;
+    fs::write(dir.join("repairs"), "6 a page\n7 a page\n")?;
+    cluster[0].set_flag("--force-new-cluster");
+    cluster.start().await?;
+    assert!(dir.join("damaged.1/6").exists() && log_dir.join("damaged.2/6").exists());
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
     let mut cluster = Plan::of(3).on_disk().flags(FLAGS).prepare()?;
     let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));

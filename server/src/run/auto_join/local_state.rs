@@ -1,9 +1,9 @@
 //! The files of `--auto-join` in the data directory.
 //!
 //! ```text
-//!   member/founding   the id of the cluster that this member is about to found
-//!   member/removed    the id of the cluster that has removed this member
-//!   removed/          the former `member/`, while it is being deleted
+//!   member/founding       the id of the cluster that this member is about to found
+//!   member/removed        the id of the cluster that has removed this member
+//!   set-aside/N/member/   the former `member/`, which only an operator deletes
 //! ```
 
 use std::io::ErrorKind::NotFound;
@@ -11,18 +11,19 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use tracing::warn;
 
 pub(super) struct LocalState {
     member: PathBuf,
     founding: PathBuf,
     removed: PathBuf,
-    trash: PathBuf,
+    set_aside: PathBuf,
 }
 
 impl LocalState {
     pub(super) fn new(data_dir: &Path) -> LocalState {
-        let (member, trash) = (files::member(data_dir), data_dir.join("removed"));
-        LocalState { founding: member.join("founding"), removed: member.join("removed"), member, trash }
+        let (member, set_aside) = (files::member(data_dir), data_dir.join("set-aside"));
+        LocalState { founding: member.join("founding"), removed: member.join("removed"), member, set_aside }
     }
 
     pub(super) fn founding(&self) -> Result<Option<u64>> {
@@ -48,33 +49,35 @@ impl LocalState {
         write_id(&self.removed, cluster_id)
     }
 
-    /// Deletes the data if it is marked. The rename comes first, so that no start finds a part of it without the mark.
-    pub(super) fn delete_removed_data(&self) -> Result<()> {
-        let delete = || {
-            self.empty_trash()?;
-            if self.removed.exists() {
-                files::rename_synced(&self.member, &self.trash)?;
-            }
-            self.empty_trash()
-        };
-        delete()
-            .with_context(|| format!("cannot delete the removed member's data in {}", self.member.display()))
+    /// Creates a data directory below `set-aside`, unless an empty one is there.
+    pub(super) fn prepare_to_set_aside(&self) -> Result<PathBuf> {
+        let mut numbered = (1..=u32::MAX).map(|number| self.set_aside.join(number.to_string()));
+        let dir = numbered.find(|dir| files::member(dir).symlink_metadata().is_err());
+        let dir = dir.with_context(|| format!("{} has no unused number", self.set_aside.display()))?;
+        files::create_dirs_on(&files::OsDisk, &dir)
+            .with_context(|| format!("cannot create {} for the removed member's data", dir.display()))?;
+        Ok(dir)
     }
 
-    /// The mark is deleted last, so a directory of that name without it is not ours.
-    fn empty_trash(&self) -> io::Result<()> {
-        let mark = self.trash.join("removed");
-        if !mark.exists() {
-            return Ok(());
-        }
-        for entry in fs::read_dir(&self.trash)? {
-            match entry? {
-                entry if entry.path() == mark => {}
-                entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path())?,
-                entry => fs::remove_file(entry.path())?,
-            }
-        }
-        fs::remove_dir_all(&self.trash)
+    /// Moves the data, with its mark, into `dir`.
+    pub(super) fn set_removed_data_aside(&self, dir: &Path) -> Result<()> {
+        let moved = || {
+            files::rename_synced(&self.member, &files::member(dir))?;
+            files::sync_parent(&self.member)
+        };
+        moved().with_context(|| {
+            format!(
+                "cannot move the removed member's data from {} to {}",
+                self.member.display(),
+                dir.display()
+            )
+        })?;
+        warn!(
+            path = %dir.display(),
+            "set the removed member's data aside; delete it unless the cluster was forced or restored since, and lacks \
+             writes that you need"
+        );
+        Ok(())
     }
 }
 

@@ -23,8 +23,9 @@
 //! 4. **A request to join is only a hint.** The admitting member dials the URL from its own list or membership, and
 //!    takes the id from that response. A caller can neither add an address nor displace a member that has its data,
 //!    so the request needs no user, and gives nothing to a caller that the peer listener accepts.
-//! 5. **Data is deleted only after the same cluster has admitted its successor.** That cluster has then committed an
-//!    entry without the removed member, so it has everything that the member acknowledged.
+//! 5. **Data is never deleted.** A removed member's data is set aside once a cluster with the same id has admitted its
+//!    successor. The id does not prove that the cluster has what the member acknowledged: it may have been forced from
+//!    a member that lagged, or restored.
 //! 6. **Only the wanted size removes a member**, never a signal or an absence. A member that is told to stop reads the
 //!    replicas of its StatefulSet. It keeps voting until the members beyond them are removed, one at a time and
 //!    subject to `--strict-reconfig-check`. If that fails, they stay members, and their data stays valid.
@@ -38,7 +39,7 @@
 //! | it has created the log | starts as usual. The note is deleted before the member serves, so it works only once |
 //! | the earlier member was removed, or the learner added | draws another id, which replaces that learner |
 //! | the learner has created its log | starts as usual, and promotes itself |
-//! | the data was marked, or renamed for deletion | waits, and finishes the deletion |
+//! | the data was marked, or set aside | waits |
 //! | some of the surplus members were removed | the leader removes those that are down, if it has a quorum |
 
 mod admission;

@@ -85,6 +85,8 @@ impl AutoJoin {
             let (engine, wal) = (data_dir.engine_file(), data_dir.wal_dir().to_owned());
             ensure!(!engine.exists(), DataDirError::NoLog { engine, wal });
         }
+        // A full disk fails here, before the cluster adds a learner.
+        let set_aside = removed_from.map(|_| self.local.prepare_to_set_aside()).transpose()?;
         let candidate = Candidate {
             id: random_id(),
             peer_urls: config.cluster.peer_urls.clone(),
@@ -101,7 +103,9 @@ impl AutoJoin {
         let runtime = runtime::Builder::new_current_thread().build()?;
         let mut waiting = Waiting { join: self, config, client, runtime, published, removed_from, data_dir };
         let first = waiting.run(hosting)?;
-        self.local.delete_removed_data()?;
+        if let Some(dir) = set_aside {
+            self.local.set_removed_data_aside(&dir)?;
+        }
         Ok(Some(first))
     }
 }

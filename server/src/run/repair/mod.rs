@@ -6,6 +6,7 @@
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
 //!                     deleted if the disk needs their space                          reclaim.rs
+//!   member/damaged.N/ the same from before a forced cluster or a new member; never deleted
 //! ```
 //!
 //! The thread that finds the corruption, at startup or later, writes `repair` and re-executes the process: its memory
@@ -171,6 +172,12 @@ fn quarantine_on(disk: Arc<dyn Disk>, path: &Path, wal_dir: Option<&Path>, time:
 /// The initial peers of a member that has quarantined its files and has no new log yet.
 pub(super) fn in_progress(data_dir: &DataDir) -> Option<InitialPeers> {
     InitialPeers::read(&data_dir.first_peers_file()).ok()?.filter(|first| first.origin == Origin::Recovering)
+}
+
+/// Call this before the member forces a new cluster, or starts as a new member. Its quorum then no longer proves that
+/// the cluster has the data of quarantined files.
+pub(super) fn keep_quarantines(config: &Config) -> Result<()> {
+    Quarantine::keep_all(&config.storage)
 }
 
 /// After the member has caught up, only the files of the last repair are kept.

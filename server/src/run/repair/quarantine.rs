@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use anyhow::{Context as _, Result};
 use files::Disk;
 use state::data_dir::DataDir;
 
@@ -40,13 +41,37 @@ impl Quarantine {
         move_into(disk, &self.log.join("wal"), wal_files.map(fs::DirEntry::path))
     }
 
+    /// Renames the directories of all repairs to `damaged.N`, where nothing deletes them.
+    pub(super) fn keep_all(storage: &Storage) -> Result<()> {
+        for root in Quarantine::roots(storage).into_iter().filter(|root| root.is_dir()) {
+            let mut names = (1..=u32::MAX).map(|number| root.with_extension(number.to_string()));
+            let kept = names
+                .find(|name| name.symlink_metadata().is_err())
+                .with_context(|| format!("{} has no unused suffix", root.display()))?;
+            files::rename_synced(&root, &kept)
+                .with_context(|| format!("cannot rename {} to {}", root.display(), kept.display()))?;
+            tracing::warn!(
+                path = %kept.display(),
+                "set the files of earlier repairs aside, because this cluster may lack their data"
+            );
+        }
+        Ok(())
+    }
+
     pub(super) fn remove_older(&self) {
         let dirs = [&self.database, &self.log].into_iter().filter_map(|own| fs::read_dir(own.parent()?).ok());
         for entry in dirs.flatten().flatten() {
             let is_older =
                 entry.file_name().to_string_lossy().parse().is_ok_and(|time: u64| time < self.time);
-            if is_older && let Err(error) = fs::remove_dir_all(entry.path()) {
-                tracing::warn!(path = %entry.path().display(), %error, "cannot remove the files of an earlier repair");
+            if !is_older {
+                continue;
+            }
+            let path = entry.path();
+            match fs::remove_dir_all(&path) {
+                Ok(()) => tracing::info!(path = %path.display(), "removed the files of an earlier repair"),
+                Err(error) => {
+                    tracing::warn!(path = %path.display(), %error, "cannot remove the files of an earlier repair");
+                }
             }
         }
     }

@@ -271,7 +271,8 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
 fn warn_of_other_entries(path: &Path, wal: &Path) {
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
         let name = entry.file_name();
-        let is_expected = ["member", MARKER, "fixtures", "lost+found"].iter().any(|known| name == *known);
+        let is_expected =
+            ["member", MARKER, "fixtures", "lost+found", "set-aside"].iter().any(|known| name == *known);
         if !is_expected && path != wal && !wal.starts_with(entry.path()) {
             warn!(filename = %name.display(), data_dir = %path.display(), "found invalid file under data directory");
         }
