@@ -56,6 +56,7 @@ pub(crate) struct Cells {
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,
     pub(crate) last_index: AtomicU64,
+    pub(crate) last_index_at_start: AtomicU64,
     pub(crate) is_recovering: AtomicBool,
     pub(crate) successor: AtomicU64,
     pub(crate) is_out_of_space: AtomicBool,
@@ -140,6 +141,12 @@ impl Status {
     /// Whether this member lacks data that it may have acknowledged. Its state may be older than one it has served.
     pub fn is_recovering(&self) -> bool {
         self.cells.is_recovering.load(Ordering::Acquire)
+    }
+
+    /// Whether the applied index has reached the end of the log that this member started with.
+    #[doc(hidden)]
+    pub fn has_applied_initial_log(&self) -> bool {
+        self.applied() >= self.cells.last_index_at_start.load(Ordering::Relaxed)
     }
 
     /// The progress of the other members. Empty unless this member leads.

@@ -1,7 +1,7 @@
 //! The leader's tracking of followers beyond raft's own: liveness, retained entries, snapshot backoff, flow control,
 //! and the choice of a transferee.
 
-use super::{MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, SnapshotStatus};
+use super::{EntryType, MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, SnapshotStatus};
 use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
@@ -200,6 +200,21 @@ impl Node {
     pub(crate) fn successor(&self) -> Option<u64> {
         let eligible = self.peers().filter(|peer| peer.is_active && !peer.is_learner && !peer.gets_snapshot);
         eligible.max_by_key(|peer| (peer.matched, self.followers[&peer.id].last_response)).map(|peer| peer.id)
+    }
+
+    /// For the only member, while it cannot write the first entry of its term, which would commit the earlier ones. It
+    /// may have acknowledged them, and no other leader can replace them unless a membership change precedes them.
+    pub(crate) fn commit_earlier_terms(&mut self) {
+        if !self.is_leader() || !self.is_only_member() || self.has_unapplied_change() {
+            return;
+        }
+        let (commit, term) = (self.commit(), self.term());
+        let durable =
+            self.raw.store().range(commit + 1, self.durable_index().saturating_sub(commit) as usize);
+        let count = durable
+            .take_while(|entry| entry.term < term && entry.entry_type == EntryType::EntryNormal)
+            .count();
+        self.raw.raft.raft_log.commit_to(commit + count as u64);
     }
 
     pub(crate) fn quorum(&self) -> usize {

@@ -240,6 +240,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.cluster_id.store(identity.cluster_id, Ordering::Relaxed);
         let is_learner = core.node.membership().learners.contains(&identity.member_id);
         cells.is_learner.store(is_learner, Ordering::Release);
+        cells.last_index_at_start.store(core.node.last_index(), Ordering::Relaxed);
         cells.proposals_applied.store(replayed, Ordering::Relaxed);
         core.publish_position();
         core.update_status();
@@ -265,6 +266,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.receive(&mut inputs.inbox)?;
         self.accept_requests(inputs);
         self.node.campaign_if_sole_voter();
+        if self.storage.is_blocked() {
+            self.node.commit_earlier_terms();
+        }
         self.propose(inputs);
         self.handle_ready();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {

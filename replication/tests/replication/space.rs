@@ -221,7 +221,13 @@ fn a_member_killed_while_an_append_finds_no_space_restarts_on_the_full_disk() {
     block_append(&mut writer, &Callers::new(), 6000);
     let Writer { mut member, disk, acknowledged, .. } = writer;
     drop(member);
-    // Without space, the last acknowledged entry may not be committed again.
+    member = Member::open(&fake_disk_config(2), Arc::new(disk.clone()), Recorder::default());
+    member.run_ticks(2).unwrap();
+    assert!(!member.can_read_now(), "the first entry of its term is not written");
+    assert!(member.stepper.status.has_applied_initial_log());
+    assert!(member.proposals().starts_with(&acknowledged));
+    drop(member);
+    // A driver may stop before it has tried to write.
     assert!(start_and_stop(&disk, 2) >= acknowledged.len() - 1);
     disk.configure(|disk| disk.full = false);
     member = Member::open(&fake_disk_config(3), Arc::new(disk), Recorder::default());

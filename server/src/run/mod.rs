@@ -44,6 +44,8 @@ use continuous_backup::BackupSetup;
 pub use embedded::{EmbeddedError, EmbeddedServer};
 use hosting::Hosting;
 use listener_tls::ListenerTls;
+#[cfg(test)]
+pub(crate) use readiness::not_ready_reason;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};

@@ -47,7 +47,7 @@ pub(super) fn wait(
         // A member that has moved may never get ready, so this does not wait until then.
         has_compared_urls = has_compared_urls || compare_peer_urls(config, member);
         let not_ready_reason = match links.confirm(first_peers)? {
-            true => not_ready_reason(config, member),
+            true => not_ready_reason(member, &config.name, &config.clients.advertise_urls, timeout),
             false => Some("no answer from a majority of the initial cluster"),
         };
         let Some(not_ready_reason) = not_ready_reason else { break };
@@ -103,13 +103,22 @@ fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<boo
     Ok(has_keys && !is_single_member(member) && check_initial_hashes(member, 2 * config.cluster.election)?)
 }
 
-fn not_ready_reason(config: &Config, member: &Member) -> Option<&'static str> {
+/// Blocks for up to `timeout`, unless the member is alone.
+pub(crate) fn not_ready_reason(
+    member: &Member,
+    name: &str,
+    client_urls: &[String],
+    timeout: Duration,
+) -> Option<&'static str> {
+    // Read first, because these entries may change the membership. With a full disk, no read index is available.
+    let has_applied_log =
+        member.status.has_applied_initial_log() || matches!(member.reads.read_index(), ReadGate::Now);
     let membership = member.members.get();
     let is_published = membership.member(member.member_id).is_some_and(|known| {
         // A single member with a full disk cannot publish new URLs, and needs a client to delete data.
-        let has_urls = known.client_urls == config.clients.advertise_urls
-            || is_single_member(member) && !known.client_urls.is_empty();
-        known.name == config.name && has_urls
+        let has_urls =
+            known.client_urls == client_urls || is_single_member(member) && !known.client_urls.is_empty();
+        known.name == name && has_urls
     });
     if member.status.leader() == 0 {
         Some("no leader")
@@ -117,10 +126,10 @@ fn not_ready_reason(config: &Config, member: &Member) -> Option<&'static str> {
         Some("no entry with this member's name and client URLs")
     } else if membership.cluster_version.is_none() {
         Some("no cluster version")
-    } else if !is_single_member(member) && !has_caught_up(member, config.cluster.request_timeout()) {
-        Some("not caught up with the leader")
+    } else if is_single_member(member) {
+        (!has_applied_log).then_some("the end of the log is not applied (is its disk full?)")
     } else {
-        None
+        (!has_caught_up(member, timeout)).then_some("not caught up with the leader")
     }
 }
 

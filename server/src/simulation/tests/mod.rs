@@ -9,6 +9,7 @@ mod monitoring;
 mod outages;
 mod peer_http;
 mod proposals;
+mod readiness;
 mod snapshots;
 mod versions;
 
