@@ -85,6 +85,11 @@ impl Request {
             .header(headers::URLS, &options.peer_urls.join(","))
     }
 
+    /// Adds the header that identifies this process, and asks for the receiver's.
+    pub(crate) fn with_process(self, process: &str) -> Request {
+        self.header(headers::PROCESS, process)
+    }
+
     pub(crate) fn to(self, url: &Url) -> Result<http::Request<Outgoing>> {
         let head =
             http::Request::builder().method(self.method).uri(self.path).header("host", url.authority());

@@ -18,6 +18,9 @@ pub(crate) const ENCODING: &str = "Content-Encoding";
 pub(crate) const ZSTD: &str = "zstd";
 /// On a snapshot: `SnapshotHeader::history` as `start-end`. etcd ignores it.
 pub(crate) const HISTORY: &str = "X-Graven-History";
+/// On requests between members, and on the responses to those that have it: `MEMBER-RANDOM`, which differs for every
+/// start of a member. etcd ignores it.
+pub(crate) const PROCESS: &str = "X-Graven-Process";
 
 /// The oldest version that etcd 3 accepts.
 pub(crate) const OLDEST_VERSION: &str = "3.0.0";

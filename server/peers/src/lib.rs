@@ -13,6 +13,7 @@
 //!
 //! - Cluster, versions and sender are checked before a body is read, and lengths before memory is allocated (`codec/`).
 //! - Every queue is bounded. Excess messages are dropped, counted, and reported to raft, which retries.
+//! - Only one process at a time may send messages with a member's ID (`duplicate.rs`).
 //! - No message is sent twice, because a forwarded proposal would be applied twice.
 //! - Bad input costs a peer at most its connection (`rejection.rs`). The only exception is a "removed member" response
 //!   from the same cluster.
@@ -29,6 +30,7 @@ mod codec;
 #[rustfmt::skip]
 mod deprecated;
 mod dial;
+mod duplicate;
 mod error;
 mod handlers;
 mod headers;

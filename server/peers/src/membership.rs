@@ -16,6 +16,8 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Membership {
     members: BTreeMap<u64, Arc<Peer>>,
+    /// Where the peers dial this member.
+    local_urls: Vec<Url>,
     unknown_peers: VecDeque<Arc<Peer>>,
     removed: BTreeSet<u64>,
     /// When a heartbeat was last sent to or received from a known member.
@@ -39,7 +41,9 @@ impl Membership {
                     log::peer_updated(peer, &shown);
                 }
                 peer.set_urls(urls);
-            } else if id != local_id && !self.removed.contains(&id) {
+            } else if id == local_id {
+                self.local_urls = urls;
+            } else if !self.removed.contains(&id) {
                 let peer = start_peer(id, urls);
                 log::peer_added(&peer, &shown);
                 self.members.insert(id, peer);
@@ -60,6 +64,10 @@ impl Membership {
 
     pub(crate) fn stop(self) {
         self.members.values().chain(&self.unknown_peers).for_each(|peer| peer.stop());
+    }
+
+    pub(crate) fn local_urls(&self) -> Vec<Url> {
+        self.local_urls.clone()
     }
 
     pub(crate) fn member(&self, id: u64) -> Option<Arc<Peer>> {

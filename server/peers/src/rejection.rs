@@ -15,6 +15,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Callers can invent IDs. After this many log entries in a period, all further unknown IDs count as one.
 const MAX_UNKNOWN_IDS: usize = 32;
 
+/// Only a Graven process gets this status, and only for [`Rejection::Duplicate`].
+pub(crate) const DUPLICATE_STATUS: u16 = 409;
+
 /// The texts are etcd's, because its members compare them.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejection {
@@ -36,6 +39,8 @@ pub(crate) enum Rejection {
     Removed,
     #[error("certificate is not valid for a peer URL of this member")]
     Certificate,
+    #[error("another process with this member ID runs at the member's peer URL")]
+    Duplicate,
     #[error("too much data is in flight")]
     Busy,
     #[error("too many connections")]
@@ -55,6 +60,7 @@ impl Rejection {
             Rejection::Malformed(_) | Rejection::ReadFailed(_) => 400,
             Rejection::Removed => 403,
             Rejection::Sender | Rejection::Unknown | Rejection::Path => 404,
+            Rejection::Duplicate => DUPLICATE_STATUS,
             Rejection::Gone => 410,
             Rejection::Version | Rejection::Cluster | Rejection::Receiver | Rejection::Certificate => 412,
             Rejection::Snapshot(_) => 500,

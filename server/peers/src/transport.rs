@@ -8,7 +8,7 @@ use std::{fmt, io, mem};
 use front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Message, MessageKind};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Request, Response};
@@ -23,7 +23,7 @@ use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::Shared;
 use crate::stream_writer::MAX_UNSENT_BYTES;
-use crate::{lock, snapshot, tasks};
+use crate::{duplicate, lock, snapshot, tasks};
 
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
 #[derive(Clone)]
@@ -35,6 +35,7 @@ impl Peers {
         Peers(Arc::new(Shared {
             client,
             label: hex(options.member_id),
+            process: duplicate::new_process_id(options.member_id),
             options,
             max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
@@ -43,6 +44,7 @@ impl Peers {
             log_limiter: LogLimiter::default(),
             raft: watch::Sender::new(None),
             removed: watch::Sender::new(false),
+            rejected_as_duplicate: Notify::new(),
             tasks: Mutex::new(Some(JoinSet::new())),
         }))
     }
@@ -83,6 +85,25 @@ impl Peers {
                 then();
             }
         });
+    }
+
+    /// Calls `then` with a peer URL of this member, once another process with its ID is found there. It must not block.
+    #[doc(hidden)]
+    pub fn on_duplicate(&self, then: impl FnOnce(String) + Send + 'static) {
+        let found = duplicate::find(Arc::clone(&self.0));
+        self.0.spawn(async move { then(found.await.to_string()) });
+    }
+
+    /// Makes `request` ask its receiver for what [`Peers::is_from_duplicate`] needs.
+    #[doc(hidden)]
+    pub fn with_process(&self, request: Request) -> Request {
+        request.with_process(&self.0.process)
+    }
+
+    /// Whether another process with this member's ID has sent `response`. `None` if it lacks the header, like etcd's.
+    #[doc(hidden)]
+    pub fn is_from_duplicate(&self, response: &Response) -> Option<bool> {
+        duplicate::is_from_duplicate(&self.0, response)
     }
 
     /// Since when the stream from this peer has been open.

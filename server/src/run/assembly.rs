@@ -115,6 +115,9 @@ pub(super) fn assemble(
         let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         links.follow(&handles.members);
         links.check()?;
+        links
+            .reject_duplicate(&handles.members, &config.name)
+            .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))?;
         // The driver writes to the log.
         data_dir.raise_format()?;
         decision.keep();

@@ -15,6 +15,7 @@ use engine::OsFile;
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
+use super::duplicate::DuplicateError;
 use super::embedded::EmbeddedError;
 use super::repair;
 use crate::Member;
@@ -94,7 +95,9 @@ impl Hosting {
 
 fn exit(error: &(dyn Error + 'static)) -> ! {
     repair::attempt(error);
-    error!(error = error_chain(error), "storage failed; the member stops");
+    let cause =
+        if error.is::<DuplicateError>() { "another process has this member's id" } else { "storage failed" };
+    error!(error = error_chain(error), "{cause}; the member stops");
     std::process::exit(1);
 }
 

@@ -11,6 +11,7 @@ use replication::{Message, Snapshot, Transport};
 use state::cluster::{Members, Membership};
 
 use super::bootstrap::{self, InitialPeers, Origin};
+use super::duplicate::{self, DuplicateError};
 use super::hosting::Hosting;
 use super::removal::Removal;
 use crate::config::Cluster;
@@ -87,6 +88,8 @@ impl PeerLinks {
         let removal = Removal::new(hosting);
         let reported = removal.clone();
         peers.on_removed(move || reported.announce());
+        let (id, fail_stop) = (first.identity.member_id, hosting.fail_stop());
+        peers.on_duplicate(move |url| fail_stop(&DuplicateError::Running { id, url }));
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
         PeerLinks { peers, removal, first, cluster: cluster.clone(), hosting: hosting.clone(), may_send }
@@ -98,6 +101,18 @@ impl PeerLinks {
         let interrupted = self.hosting.check();
         self.removal.check()?;
         Ok(interrupted?)
+    }
+
+    /// Fails if the data directory is another member's, or a copy of it.
+    pub(super) fn reject_duplicate(&self, members: &Members, name: &str) -> Result<(), DuplicateError> {
+        // A forced cluster has no peers.
+        if self.cluster.force_new {
+            return Ok(());
+        }
+        let (membership, identity) = (members.get(), self.first.identity);
+        let is_listed = membership.member(identity.member_id).is_some();
+        let current = if is_listed { &membership.members } else { &self.first.members };
+        duplicate::check(&self.peers, identity, current, name, &self.cluster.peer_urls)
     }
 
     /// Keeps the transport's list of members up to date.

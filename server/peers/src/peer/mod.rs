@@ -58,6 +58,8 @@ struct State {
     /// Counts failures: a URL is used until it fails, then the next.
     url_index: usize,
     writers: [Option<Arc<StreamWriter>>; 2],
+    /// The process that writes each open stream from the peer, if it has identified itself.
+    processes: [Option<String>; 2],
     active_since: Option<Instant>,
     version: Option<String>,
     tasks: Vec<AbortHandle>,
@@ -204,6 +206,17 @@ impl Peer {
 
     pub(crate) fn set_version(&self, version: Option<&str>) {
         lock(&self.state).version = version.map(str::to_owned);
+    }
+
+    pub(crate) fn set_process(&self, stream: StreamKind, process: Option<&str>) {
+        lock(&self.state).processes[stream as usize] = process.map(str::to_owned);
+    }
+
+    /// Whether the open streams from the peer's URL come from other processes than this one.
+    pub(crate) fn is_duplicate(&self, process: &str) -> bool {
+        let state = lock(&self.state);
+        let mut known = state.processes.iter().flatten().peekable();
+        known.peek().is_some() && known.all(|known| known != process)
     }
 
     pub(crate) fn activate(&self) {

@@ -43,6 +43,9 @@ pub(crate) fn check_caller(
     if options.bind_ids && !certificate_matches(&peer, certificate) {
         return Err(Rejection::Certificate);
     }
+    if headers::text(head, headers::PROCESS).is_some_and(|process| peer.is_duplicate(process)) {
+        return Err(Rejection::Duplicate);
+    }
     peer.set_version(headers::text(head, headers::VERSION));
     Ok(peer)
 }

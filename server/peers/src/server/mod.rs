@@ -15,6 +15,7 @@ use front::tls::PeerCertificate;
 use front::{IncomingConnection, NetStream};
 use http::Response;
 use http_body_util::Full;
+use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 use self::routes::{Caller, Outcome, Stream};
 use crate::codec::StreamKind;
 use crate::handlers::{HttpHandler, Raft};
+use crate::headers;
 use crate::rejection::Rejection;
 use crate::shared::Shared;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamWriter};
@@ -94,10 +96,19 @@ impl Server {
                 // Raft does not resend forwarded proposals.
                 StreamKind::Messages => MAX_UNSENT_BYTES,
             };
-            let writer = StreamWriter::new(wire, kind, compression, max_unsent_bytes, options);
+            let writer =
+                StreamWriter::new(wire, kind, compression, max_unsent_bytes, options, &self.shared.process);
             peer.serve(kind, writer, options.write_timeout).await;
             self.shared.unreachable(peer.id);
         }
+    }
+
+    /// Adds the headers that identify this process and its cluster.
+    fn with_process(&self, mut response: HttpResponse) -> HttpResponse {
+        response.headers.retain(|(name, _)| *name != headers::CLUSTER);
+        response.headers.push((headers::CLUSTER, headers::hex(self.shared.options.cluster_id)));
+        response.headers.push((headers::PROCESS, self.shared.process.clone()));
+        response
     }
 
     /// Serves requests until the connection closes or an accepted stream takes it over.
@@ -107,10 +118,12 @@ impl Server {
             certificate: PeerCertificate::from_stream(&wire),
         });
         let (grant, mut granted) = mpsc::channel(1);
-        let service = service_fn(move |request| {
+        let service = service_fn(move |request: http::Request<Incoming>| {
             let (server, caller, grant) = (Arc::clone(&self), Arc::clone(&caller), grant.clone());
             Box::pin(async move {
+                let names_process = request.headers().contains_key(headers::PROCESS);
                 match server.route(&caller, request).await {
+                    Outcome::Response(response) if names_process => to_http(server.with_process(response)),
                     Outcome::Response(response) => to_http(response),
                     Outcome::Stream(stream) => {
                         let _ = grant.try_send(stream);

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use prometheus::GaugeVec;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::client::{Client, Response};
@@ -17,7 +17,7 @@ use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::UNKNOWN_LABEL;
-use crate::rejection::{LogLimiter, Rejection, Topic};
+use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
 
 pub(crate) struct Shared {
     pub(crate) client: Client,
@@ -26,6 +26,8 @@ pub(crate) struct Shared {
     pub(crate) max_unsent_entry_bytes: AtomicUsize,
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
+    /// This process's [`PROCESS`](crate::headers::PROCESS) header.
+    pub(crate) process: String,
     pub(crate) metrics: Metrics,
     pub(crate) clock_drift: OnceLock<GaugeVec>,
     pub(crate) membership: Mutex<Membership>,
@@ -33,6 +35,7 @@ pub(crate) struct Shared {
     /// Present from `serve` until `stop`.
     pub(crate) raft: watch::Sender<Option<Arc<dyn Raft>>>,
     pub(crate) removed: watch::Sender<bool>,
+    pub(crate) rejected_as_duplicate: Notify,
     /// `None` after `stop`.
     pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
 }
@@ -66,6 +69,9 @@ impl Shared {
         let is_ours = response.cluster_id() == Some(self.options.cluster_id);
         if is_ours && matches!(status, 403 | 410) && text.contains("removed member") {
             self.removed.send_replace(true);
+        }
+        if is_ours && status == DUPLICATE_STATUS {
+            self.rejected_as_duplicate.notify_one();
         }
         Error::Refused { status, text }
     }

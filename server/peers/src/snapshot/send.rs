@@ -111,8 +111,11 @@ async fn post(
     produced: mpsc::Receiver<Chunk>,
 ) -> Result<(), Error> {
     let (body, consumed) = mpsc::channel(1);
-    let request =
-        request.with_identity(&shared.options).to(&url)?.map(|_| Either::Right(ChunkStream(consumed)));
+    let request = request
+        .with_identity(&shared.options)
+        .with_process(&shared.process)
+        .to(&url)?
+        .map(|_| Either::Right(ChunkStream(consumed)));
     let mut connection = shared.client.dial(&url).await?;
     let response = tokio::select! {
         response = connection.requests.send_request(request) => response?,

@@ -24,7 +24,7 @@ use tokio::time;
 use self::unsent::{MIN_SHARED_BYTES, Unsent};
 use crate::codec::{Encoder, Output, StreamKind};
 use crate::error::Error;
-use crate::headers::{CLUSTER, VERSION};
+use crate::headers::{CLUSTER, PROCESS, VERSION};
 use crate::lock;
 use crate::options::Options;
 
@@ -70,9 +70,11 @@ impl StreamWriter {
         compression: Compression,
         max_unsent_bytes: usize,
         options: &Options,
+        process: &str,
     ) -> StreamWriter {
         let head = format!(
-            "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
+             Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
         let (encoder, mut unsent, task) = (Encoder::new(kind), Unsent::default(), Waker::noop().clone());

@@ -33,7 +33,7 @@ async fn post(shared: &Shared, url: Url, message: Message) -> Result<u64, Error>
     message::encode(&message, &mut body);
     let bytes = body.len() as u64;
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
-    let request = request.with_identity(&shared.options);
+    let request = request.with_identity(&shared.options).with_process(&shared.process);
     let response = shared.client.send_unlimited(&url, request, shared.options.write_timeout).await?;
     if response.status == 204 { Ok(bytes) } else { Err(shared.error_from(&response)) }
 }

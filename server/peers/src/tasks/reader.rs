@@ -50,7 +50,8 @@ impl Reader<'_> {
         let options = &shared.options;
         let request = Request::get(format!("/raft/stream/{}/{}", self.kind.name(), shared.label))
             .header(headers::TO, &peer.label)
-            .header(headers::ACCEPT_COMPRESSION, headers::ZSTD);
+            .header(headers::ACCEPT_COMPRESSION, headers::ZSTD)
+            .with_process(&shared.process);
         let wire = shared.client.connect(&url).await?;
         let mut stream =
             StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
@@ -73,6 +74,7 @@ impl Reader<'_> {
         let mut decoder = Decoder::new(self.kind, options.max_message_bytes());
         let mut active = false;
         log::stream_established(self.peer, StreamEnd::Reader(self.kind));
+        self.peer.set_process(self.kind, headers::text(&stream.headers, headers::PROCESS));
         let error = loop {
             if self.kind == StreamKind::Messages && !active && !self.was_malformed {
                 active = true;
@@ -88,6 +90,7 @@ impl Reader<'_> {
                 Err(error) => break error,
             }
         };
+        self.peer.set_process(self.kind, None);
         log::stream_ended(self.peer, StreamEnd::Reader(self.kind), &error);
         if active {
             self.peer.deactivate(&error);

@@ -1,5 +1,6 @@
 //! Transports on loopback, connected to each other or to a raw HTTP client.
 
+mod duplicates;
 mod frames;
 mod mutual_tls;
 mod rejections;

@@ -20,6 +20,12 @@ pub(in crate::run) struct RemoteCluster {
 }
 
 impl RemoteCluster {
+    /// Decodes the response to `GET /members`.
+    pub(in crate::run) fn from_response(response: &Response) -> Option<RemoteCluster> {
+        let members = members_from_json(&response.body)?;
+        Some(RemoteCluster { cluster_id: response.cluster_id()?, members })
+    }
+
     pub(in crate::run) fn member(&self, id: u64) -> Option<&MemberRecord> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -34,10 +40,7 @@ pub(in crate::run) fn remotes(
     urls: &[String],
     limit: Duration,
 ) -> Vec<Reply<RemoteCluster>> {
-    all(client, urls, "/members", limit, |response| {
-        let members = members_from_json(&response.body)?;
-        Some(RemoteCluster { cluster_id: response.cluster_id()?, members })
-    })
+    all(client, urls, "/members", limit, RemoteCluster::from_response)
 }
 
 /// Decodes a member list in etcd's JSON. `None` if it is empty or has an id of 0.
@@ -54,11 +57,24 @@ pub(in crate::run) fn all<T>(
     limit: Duration,
     read: impl Fn(&Response) -> Option<T>,
 ) -> Vec<Reply<T>> {
+    all_with(client, urls, &Request::get(path), limit, read)
+}
+
+/// Like [`all`], for a `GET` with headers.
+pub(in crate::run) fn all_with<T>(
+    client: &Client,
+    urls: &[String],
+    request: &Request,
+    limit: Duration,
+    read: impl Fn(&Response) -> Option<T>,
+) -> Vec<Reply<T>> {
+    let (_, path, _) = request.clone().into_parts();
     let (sender, responses) = mpsc::channel();
     for url in urls {
         let (client_handle, sender, url) = (client.clone(), sender.clone(), url.clone());
+        let request = request.clone();
         client.spawn(async move {
-            let response = client_handle.request(&url, Request::get(path), limit).await;
+            let response = client_handle.request(&url, request, limit).await;
             // The receiver may have stopped waiting.
             let _ = sender.send((url, response));
         });
