@@ -81,6 +81,28 @@ pub enum Error {
         /// This member.
         member: u64,
     },
+    /// This member and a leader have different histories, which raft cannot reconcile.
+    #[error(
+        "this member's data is from another history than that of the leader {leader:x}, which does not have the same \
+         entries up to index {index}: were the members restored from different moments? Keep this data directory, \
+         which may have the only copy of some writes, and replace the member"
+    )]
+    Diverged {
+        /// The leader.
+        leader: u64,
+        /// The histories differ at this index or before.
+        index: u64,
+    },
+    /// An earlier run has ended with [`Error::Diverged`].
+    #[error(
+        "this member's data is from another history than that of its cluster, as {} records. Keep this data \
+         directory, which may have the only copy of some writes, and replace the member",
+        marker.display()
+    )]
+    MarkedDiverged {
+        /// The marker file.
+        marker: std::path::PathBuf,
+    },
     /// `--force-new-cluster` was used on a member that was removed or never received a state.
     #[error(
         "member {member:x} is not a member according to its own data (removed, never caught up, or under repair): force a new cluster on another member"

@@ -5,6 +5,9 @@
 //! | `HeartbeatResponse`, `AppendResponse` or `VoteResponse` without `reject` | `reject_hint` | the sender's disk is full; its room, plus 1 |
 //! | `Heartbeat` | `reject_hint` | the leader's commit index, if it exceeds `commit` |
 //! | `Heartbeat` | `reject` | the leader rejects proposals that need space |
+//! | `Heartbeat` | `index` | the index of the first entry of the leader's term |
+//! | `Heartbeat` | `log_term` | the fingerprint of the entry at the leader's commit index (`raft_core/divergence.rs`) |
+//! | `Append` | `reject_hint` | the fingerprint of the entry at `index` |
 //! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
 //! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
 
@@ -57,6 +60,26 @@ impl Message {
     /// Whether the leader rejects proposals that need space, if this kind of message carries that.
     pub(crate) fn leader_is_out_of_space(&self) -> Option<bool> {
         (self.kind == Heartbeat).then_some(self.reject)
+    }
+
+    /// Adds to a heartbeat what shows the receiver whether it has the leader's history.
+    pub(crate) fn set_history(&mut self, first_of_term: u64, commit_fingerprint: Option<u64>) {
+        self.index = first_of_term;
+        self.log_term = commit_fingerprint.unwrap_or(0);
+    }
+
+    /// What `set_history` has added to a heartbeat.
+    pub(crate) fn history(&self) -> Option<(u64, Option<u64>)> {
+        (self.index != 0).then_some((self.index, (self.log_term != 0).then_some(self.log_term)))
+    }
+
+    pub(crate) fn set_previous_fingerprint(&mut self, fingerprint: Option<u64>) {
+        self.reject_hint = fingerprint.unwrap_or(0);
+    }
+
+    /// The fingerprint of the entry before those of an append, if the message has it.
+    pub(crate) fn previous_fingerprint(&self) -> Option<u64> {
+        (self.reject_hint != 0).then_some(self.reject_hint)
     }
 
     pub(crate) fn set_reader_term(&mut self, term: u64) {

@@ -38,6 +38,7 @@
 //! - A snapshot replaces the state and the log atomically (`raft_core/snapshots.rs`).
 //! - A member that lost acknowledged data does not vote until it has that data again (`node/recovery.rs`). A member
 //!   whose log was wiped does not start.
+//! - A member whose committed entries are not its leader's stops, and does not start again (`raft_core/divergence.rs`).
 //! - The first storage error stops the member. No response is sent after it.
 //!
 //! # Log contents
@@ -104,5 +105,7 @@ pub use state_machine::{
 pub use status::{Lag, PeerProgress, Status};
 pub use stepper::Stepper;
 pub use storage::job::LogWrite;
+#[doc(hidden)]
+pub use storage::markers::DIVERGED_MARKER;
 pub use storage::markers::Marker;
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -7,6 +7,7 @@
 //! every input with one drawn from its seed.
 
 mod etcd_lines;
+mod history;
 mod inbound;
 mod jitter;
 mod leader;
@@ -113,6 +114,10 @@ pub struct Node {
     leadership_reported: bool,
     /// The term in which this member led at the last output, if it led.
     last_led_term: Option<u64>,
+    /// The index of the first entry of the term in which this member last led.
+    first_of_term: u64,
+    /// The commit index that this member started with.
+    initial_commit: u64,
     /// A leader sends nothing before this output is durable.
     barrier: u64,
     /// The last output that is durable.
@@ -171,6 +176,7 @@ impl Node {
             .map_err(|error| Error::Config(error.to_string()))?;
         let jitter = Jitter::new(config.seed, config.election_ticks);
         let reads = ReadIndexTracker::new(config.id, config.seed);
+        let initial_commit = raw.raft.raft_log.committed;
         let mut node = Node {
             raw,
             id: config.id,
@@ -179,6 +185,8 @@ impl Node {
             leadership: Leadership::default(),
             leadership_reported: false,
             last_led_term: None,
+            first_of_term: 0,
+            initial_commit,
             barrier: 0,
             durable_output: 0,
             reads,
@@ -413,6 +421,9 @@ impl Node {
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             logger::leader_changed(self.id, self.leadership.leader, leadership);
+            if is_leader {
+                self.first_of_term = raft.raft_log.last_index();
+            }
             self.leadership = leadership;
             self.leadership_since = self.ticks;
             self.leadership_reported = false;

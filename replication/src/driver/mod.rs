@@ -162,7 +162,10 @@ impl<S: ReplicatedState> Timer<S> {
         let pool = Arc::clone(&self.pool);
         let result = self.run_until_stopped(tick);
         if let Err(error) = &result {
-            tracing::error!(%error, "storage failed; this member stops");
+            match error {
+                Error::Diverged { .. } => tracing::error!(%error, "the histories differ; this member stops"),
+                _ => tracing::error!(%error, "storage failed; this member stops"),
+            }
             // A write may hang forever, so wait only for the state machine.
             while !matches!(error, Error::DriverEnded) && !report_failure(&pool, error) {
                 sync::park_timeout(tick);

@@ -99,6 +99,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn step_message(&mut self, message: Message) -> Result<(), Error> {
+        self.compare_history(&message)?;
         let from = message.from;
         let stepped = match message.kind {
             // No acknowledgment or vote could be sent.

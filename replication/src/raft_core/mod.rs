@@ -4,12 +4,13 @@
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
 //! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
 //! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
-//! Every step ends with the assertions in `invariants`.
+//! `divergence` stops a member whose history is not the leader's. Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
 mod cancel;
 mod deferred;
+mod divergence;
 mod forward;
 mod invariants;
 mod lag;
@@ -170,6 +171,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let applied = state.last_applied();
         let replayed = log.replayed();
         let (restored, storage, markers) = log.restore(config, &state)?;
+        markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
         if markers.has(Marker::Recovering) {
             node.recover();

@@ -117,17 +117,19 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// Adds the hints about space and lag, and passes the messages of this step to the transport.
+    /// Adds the hints about space, lag and history, and passes the messages of this step to the transport.
     pub(super) fn flush_messages(&mut self) {
         self.deferred.flush(self.now, &mut self.outgoing);
         if self.outgoing.is_empty() {
             return;
         }
         let (room, commit) = (self.own_room(), self.node.commit());
-        for message in &mut self.outgoing {
+        let mut messages = mem::take(&mut self.outgoing);
+        for message in &mut messages {
             message.set_room(room);
             message.set_leader_state(commit, self.quorum_space.is_exhausted);
+            self.describe_history(message);
         }
-        self.transport.send(mem::take(&mut self.outgoing));
+        self.transport.send(messages);
     }
 }

@@ -77,6 +77,10 @@ impl ReadIndexTracker {
         ours.then(|| context.get_u64_le())
     }
 
+    pub(crate) fn is_own_context(&self, context: &[u8]) -> bool {
+        self.counter_of(context).is_some()
+    }
+
     pub(crate) fn begin(&mut self, round: u64) {
         if self.leadership.is_leader {
             self.queued.push(Requester::Local(round));

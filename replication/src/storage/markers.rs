@@ -40,11 +40,16 @@ impl Marker {
     }
 }
 
+/// The marker of a member whose history is not its cluster's; see `raft_core/divergence.rs`. It is not a [`Marker`],
+/// because that released enum cannot get a variant.
+pub const DIVERGED_MARKER: &str = "diverged";
+
 /// The markers of one log. Changes are durable on return.
 pub(crate) struct Markers {
     dir: PathBuf,
     io: Arc<dyn wal::Io>,
     set: Vec<Marker>,
+    is_diverged: bool,
 }
 
 impl Markers {
@@ -52,7 +57,8 @@ impl Markers {
         let dir = config.wal_dir.clone();
         let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
         let set = names.iter().filter_map(|name| Marker::from_name(name)).collect();
-        Ok(Markers { set, dir, io: Arc::clone(io) })
+        let is_diverged = names.iter().any(|name| name == DIVERGED_MARKER);
+        Ok(Markers { set, is_diverged, dir, io: Arc::clone(io) })
     }
 
     pub(crate) fn has(&self, marker: Marker) -> bool {
@@ -60,10 +66,7 @@ impl Markers {
     }
 
     pub(crate) fn set(&mut self, marker: Marker) -> Result<(), Error> {
-        let path = self.dir.join(marker.name());
-        let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
-        let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
-        synced.map_err(|source| failed("create", path, source))?;
+        self.create(&marker.name())?;
         if !self.has(marker) {
             self.set.push(marker);
         }
@@ -83,12 +86,34 @@ impl Markers {
     }
 
     pub(crate) fn clear(&mut self, which: impl Fn(Marker) -> bool) -> Result<(), Error> {
-        for marker in self.set.extract_if(.., |marker| which(*marker)) {
-            let path = self.dir.join(marker.name());
-            let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
-            removed.map_err(|source| failed("remove", path, source))?;
+        let cleared: Vec<_> = self.set.extract_if(.., |marker| which(*marker)).collect();
+        cleared.into_iter().try_for_each(|marker| self.remove(&marker.name()))
+    }
+
+    pub(crate) fn set_diverged(&self) -> Result<(), Error> {
+        self.create(DIVERGED_MARKER)
+    }
+
+    /// Fails if an earlier run has called `set_diverged`. A forced cluster takes this member's history instead.
+    pub(crate) fn check_diverged(&self, config: &Config) -> Result<(), Error> {
+        match (self.is_diverged, &config.force_new_cluster) {
+            (false, _) => Ok(()),
+            (true, Some(_)) => self.remove(DIVERGED_MARKER),
+            (true, None) => Err(Error::MarkedDiverged { marker: self.dir.join(DIVERGED_MARKER) }),
         }
-        Ok(())
+    }
+
+    fn create(&self, name: &str) -> Result<(), Error> {
+        let path = self.dir.join(name);
+        let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
+        let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
+        synced.map_err(|source| failed("create", path, source))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), Error> {
+        let path = self.dir.join(name);
+        let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
+        removed.map_err(|source| failed("remove", path, source))
     }
 
     /// Records that the state and the log are consistent again.

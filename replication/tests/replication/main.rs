@@ -4,6 +4,7 @@
 
 mod availability;
 mod corruption;
+mod divergence;
 mod driver;
 mod early_apply;
 mod member;

@@ -95,8 +95,11 @@ impl Hosting {
 
 fn exit(error: &(dyn Error + 'static)) -> ! {
     repair::attempt(error);
-    let cause =
-        if error.is::<DuplicateError>() { "another process has this member's id" } else { "storage failed" };
+    let cause = match error.downcast_ref() {
+        Some(replication::Error::Diverged { .. }) => "the data is from another history than the leader's",
+        _ if error.is::<DuplicateError>() => "another process has this member's id",
+        _ => "storage failed",
+    };
     error!(error = error_chain(error), "{cause}; the member stops");
     std::process::exit(1);
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
+use replication::Error::{Diverged, MarkedDiverged, Wiped};
 use replication::{Bootstrap, Status};
 use state::lease::Clock;
 
@@ -44,6 +45,8 @@ pub(super) struct Host {
     pub(super) durable: DurableState,
     /// Set if its disk was wiped: how often it has been rejected for that.
     pub(super) wiped_rejections: Option<u32>,
+    /// Set if its disk is from another history, which the oracle does not know: how often it has stopped for that.
+    pub(super) divergence_stops: Option<u32>,
     /// The member that had its address before.
     pub(super) predecessor: u64,
     /// The revision at which its watcher resumes after a restart.
@@ -110,6 +113,7 @@ impl World {
             missing_index: None,
             durable: DurableState::default(),
             wiped_rejections: None,
+            divergence_stops: None,
             predecessor: 0,
             watched: 0,
             schedules: Default::default(),
@@ -172,7 +176,9 @@ impl World {
             host.missing_index.take_if(|index| !is_recovering && status.applied() >= *index);
             host.corrupted.take_if(|_| !is_recovering);
         }
-        self.collect_outputs(id);
+        if host.divergence_stops.is_none() {
+            self.collect_outputs(id);
+        }
         outbox.renewals.into_iter().for_each(|(lease, ttl, at)| self.oracle.promised(lease, ttl, at));
         self.send_peer_calls(id, outbox.requests, outbox.responses);
         for message in outbox.messages {
@@ -202,8 +208,9 @@ impl World {
         let has_lied = host.disk.faults().has_lied || host.has_flipped_bit();
         let is_expected =
             has_lied || host.disk.faults().has_failed || (host.process.is_none() && host.has_disk_fault());
-        match (&mut host.wiped_rejections, error.downcast_ref()) {
-            (Some(count), Some(replication::Error::Wiped { .. })) => *count += 1,
+        match (&mut host.wiped_rejections, &mut host.divergence_stops, error.downcast_ref()) {
+            (Some(count), _, Some(Wiped { .. }))
+            | (_, Some(count), Some(Diverged { .. } | MarkedDiverged { .. })) => *count += 1,
             _ => assert!(is_expected, "member {id} stops: {error:#}"),
         }
         self.count("stops");

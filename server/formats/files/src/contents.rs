@@ -147,7 +147,7 @@ fn is_log_file(name: &str) -> bool {
         |stem: &str| stem.len() >= 16 && stem.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
     matches!(name.split_once('.'), Some((stem, "wal" | "new" | "spare")) if is_number(stem))
         || name.starts_with("installing-")
-        || [RESTORED, "recovering", "wiped"].contains(&name)
+        || [RESTORED, "diverged", "recovering", "wiped"].contains(&name)
 }
 
 /// etcd names a segment `SEQUENCE-INDEX.wal`.

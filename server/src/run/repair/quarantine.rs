@@ -79,7 +79,9 @@ impl Quarantine {
 
 /// Segments and the files that refer to them. Other files are left alone.
 fn is_wal_file(name: &str) -> bool {
-    name.ends_with(".wal") || name.starts_with("installing-") || name == files::RESTORED
+    name.ends_with(".wal")
+        || name.starts_with("installing-")
+        || [files::RESTORED, replication::DIVERGED_MARKER].contains(&name)
 }
 
 /// The directory is durable before the first rename, because a power cut would otherwise lose the files with it.

@@ -10,6 +10,7 @@ mod outages;
 mod peer_http;
 mod proposals;
 mod readiness;
+mod restored_disks;
 mod snapshots;
 mod versions;
 

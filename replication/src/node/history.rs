@@ -1,0 +1,44 @@
+//! What `raft_core/divergence.rs` needs to know about this member's log.
+
+use super::{EntryType, Node, ProgressState};
+use crate::entry::Position;
+use crate::transport::Message;
+
+impl Node {
+    /// Whether a log with an entry at this position cannot contain this member's committed entries. Terms never
+    /// decrease, so this also works beyond the commit index, and for released entries.
+    pub(crate) fn contradicts_committed(&self, at: Position) -> bool {
+        let log = &self.raw.raft.raft_log;
+        let nearest = at.index.max(log.first_index() - 1).min(log.committed);
+        log.term(nearest)
+            .is_ok_and(|own| (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own))
+    }
+
+    /// The proposal at exactly this position, if it is in memory.
+    pub(crate) fn proposal_at(&self, at: Position) -> Option<&[u8]> {
+        let log = self.raw.store();
+        let is_kept = (log.first_kept()..=log.last()).contains(&at.index);
+        let entry = is_kept.then(|| log.range(at.index, 1))?.next()?;
+        (entry.term == at.term && entry.entry_type == EntryType::EntryNormal && !entry.sync_log)
+            .then_some(&entry.data[..])
+    }
+
+    /// The commit index that this member started with, if a `ReadResponse` to this run has a lower read index.
+    pub(crate) fn commit_beyond_read_index(&self, response: &Message) -> Option<u64> {
+        // An etcd that is the only voter responds before it has committed an entry of its term.
+        let is_beyond = response.index < self.initial_commit
+            && self.membership.voters.len() > 1
+            && response.entries.first().is_some_and(|entry| self.reads.is_own_context(&entry.data));
+        is_beyond.then_some(self.initial_commit)
+    }
+
+    /// The index of the first entry of `term`, if this member leads in it.
+    pub(crate) fn first_of_term(&self, term: u64) -> Option<u64> {
+        (self.is_leader() && self.term() == term).then_some(self.first_of_term)
+    }
+
+    /// Whether this leader is searching for the last entry that it shares with a member.
+    pub(crate) fn is_probing(&self, member: u64) -> bool {
+        self.raw.raft.prs().get(member).is_some_and(|progress| progress.state == ProgressState::Probe)
+    }
+}

@@ -1,0 +1,117 @@
+//! Stops a member whose history is not its leader's.
+//!
+//! Raft assumes that a majority never loses a committed entry. If the disks of a majority are restored from an earlier
+//! moment, it commits other entries at the same indexes, possibly in the same terms. Raft would not notice: a follower
+//! acknowledges everything up to its commit index without comparing it. So a follower compares first:
+//!
+//! | the leader's message has | a difference is |
+//! |---|---|
+//! | the position of an entry or a snapshot | another term than this member's committed entries allow |
+//! | an entry, or its fingerprint (`hints.rs`) | another request at the same index and term |
+//! | a read index | an index below the commit index that this member started with |
+//!
+//! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
+//! replace what may be the only copy of acknowledged writes.
+
+use super::RaftCore;
+use crate::entry::{EntryKind, Position};
+use crate::error::Error;
+use crate::node::validate::DropReason;
+use crate::state_machine::ReplicatedState;
+use crate::transport::{Message, MessageKind};
+
+/// Peers drop a message that has a number above 2^62.
+const FINGERPRINT_MASK: u64 = (1 << 62) - 1;
+
+impl<S: ReplicatedState> RaftCore<S> {
+    /// Adds the hints about this leader's log, except to the messages of ordinary writes and reads.
+    pub(super) fn describe_history(&self, message: &mut Message) {
+        let Some(first_of_term) = self.node.first_of_term(message.term) else { return };
+        match message.kind {
+            MessageKind::Heartbeat if message.context.is_empty() || message.commit == 0 => {
+                let commit = Position { index: self.node.commit(), term: message.term };
+                message.set_history(first_of_term, self.fingerprint_at(commit));
+            }
+            MessageKind::Append if self.node.is_probing(message.to) => {
+                let previous = Position { index: message.index, term: message.log_term };
+                message.set_previous_fingerprint(self.fingerprint_at(previous));
+            }
+            _ => {}
+        }
+    }
+
+    /// Call this before raft sees the message.
+    pub(super) fn compare_history(&self, message: &Message) -> Result<(), Error> {
+        let is_valid = || matches!(self.node.validate(message), Ok(()) | Err(DropReason::CommitBeyondLog));
+        match self.find_difference(message) {
+            Some(index) if is_valid() => self.on_divergence(message.from, index),
+            _ => Ok(()),
+        }
+    }
+
+    /// Call this before raft sees the snapshot.
+    pub(super) fn compare_snapshot(&self, leader: u64, term: u64, at: Position) -> Result<(), Error> {
+        let is_valid = at.index > 0 && (1..=term).contains(&at.term);
+        if is_valid && self.node.contradicts_committed(at) {
+            self.on_divergence(leader, at.index)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn find_difference(&self, message: &Message) -> Option<u64> {
+        let commit = message.leader_commit().unwrap_or(message.commit);
+        // The uncommitted entries of a deposed leader may differ. A recovering member has lost its term.
+        let is_current = message.term >= self.node.term() && !self.node.is_recovering();
+        let differs = |at: Position, fingerprint: Option<u64>| {
+            let has_other_request =
+                fingerprint.is_some_and(|theirs| self.fingerprint_at(at).is_some_and(|own| own != theirs));
+            let has_other_term = (is_current || at.index <= commit) && self.node.contradicts_committed(at);
+            (has_other_term || has_other_request).then_some(at.index)
+        };
+        match message.kind {
+            MessageKind::Append => {
+                let previous = Position { index: message.index, term: message.log_term };
+                let mut overlap =
+                    message.entries.iter().take_while(|entry| entry.index <= self.node.last_index());
+                differs(previous, message.previous_fingerprint()).or_else(|| {
+                    overlap.find_map(|entry| {
+                        let proposal = (entry.kind == EntryKind::Proposal).then_some(&entry.data[..]);
+                        let fingerprint = proposal.and_then(|proposal| self.fingerprint(proposal));
+                        differs(Position { index: entry.index, term: entry.term }, fingerprint)
+                    })
+                })
+            }
+            MessageKind::Heartbeat => {
+                let (first_of_term, fingerprint) = message.history()?;
+                let at = |index| Position { index, term: message.term };
+                differs(at(first_of_term), None)
+                    .or_else(|| differs(at(commit.max(first_of_term)), fingerprint))
+            }
+            MessageKind::ReadResponse => self.node.commit_beyond_read_index(message),
+            _ => None,
+        }
+    }
+
+    /// Each member writes the entries of term 1 itself, so they are not compared.
+    fn fingerprint_at(&self, at: Position) -> Option<u64> {
+        self.fingerprint(self.node.proposal_at(at).filter(|_| at.term > 1)?)
+    }
+
+    /// The request ID, which unlike the bytes survives a conversion of the log. Never 0.
+    fn fingerprint(&self, proposal: &[u8]) -> Option<u64> {
+        let id = (!proposal.is_empty()).then(|| self.state.inspect().request_id(proposal))??;
+        Some(id & FINGERPRINT_MASK).filter(|fingerprint| *fingerprint != 0)
+    }
+
+    fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {
+        // The only voter has no other leader.
+        if self.node.is_sole_voter() {
+            return Ok(());
+        }
+        if let Err(error) = self.markers.set_diverged() {
+            tracing::error!(%error, "cannot record that this member must not start again");
+        }
+        Err(Error::Diverged { leader, index })
+    }
+}

@@ -1,0 +1,93 @@
+//! A follower whose committed entries are not its leader's. The messages without hints are those of an etcd leader.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use replication::MessageKind::{Append, Heartbeat, ReadResponse};
+use replication::{Config, Error, Message, Position, ReadGate, Snapshot};
+
+use crate::member::Member;
+use crate::peers::{append, config, entry, message};
+use crate::support::{self, Recorder};
+
+/// It has restarted with the committed entries 4 to 8 of term 2.
+fn follower(dir: &Path) -> Member {
+    let mut member = Member::start(&config(dir));
+    member.step_with((4..9).map(append));
+    member.step_with([Message { commit: 8, ..append(9) }]);
+    drop(member);
+    Member::start(&config(dir))
+}
+
+/// The index of the difference, if the member stops. It must not have responded then.
+fn difference(member: &mut Member, messages: Vec<Message>) -> Option<u64> {
+    member.stepper.peers.deliver(messages);
+    let error = member.run_until_idle().err()?;
+    assert_eq!(member.sent.try_iter().count(), 0);
+    let Error::Diverged { leader: 2, index } = error else { panic!("{error}") };
+    Some(index)
+}
+
+fn append_after_5(term: u64, entry_term: u64, data: &'static str) -> Message {
+    Message { term, index: 5, log_term: 2, entries: entry(6, entry_term, data), ..message(Append) }
+}
+
+#[test]
+fn a_follower_stops_at_an_entry_that_contradicts_its_own() {
+    for (message, expected) in [
+        (append_after_5(3, 2, "put"), None),
+        (append_after_5(3, 3, ""), Some(6)),
+        (append_after_5(2, 2, "another put"), Some(6)),
+        (Message { term: 3, index: 8, log_term: 3, ..message(Append) }, Some(8)),
+        (Message { term: 3, index: 20, log_term: 1, ..message(Append) }, Some(20)),
+        // Entry 9 is not committed.
+        (Message { term: 3, index: 9, log_term: 3, ..message(Append) }, None),
+        (Message { index: 9, log_term: 2, reject_hint: 77, ..message(Append) }, Some(9)),
+        // A deposed leader, before and after it has committed that entry.
+        (Message { term: 1, index: 5, log_term: 1, commit: 3, ..message(Append) }, None),
+        (Message { term: 1, index: 5, log_term: 1, commit: 5, ..message(Append) }, Some(5)),
+        (Message { term: 3, index: 9, ..message(Heartbeat) }, None),
+        (Message { term: 3, index: 8, ..message(Heartbeat) }, Some(8)),
+        (Message { index: 4, reject_hint: 7, log_term: 77, ..message(Heartbeat) }, Some(7)),
+        // It is malformed.
+        (append_after_5(3, 4, ""), None),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(difference(&mut follower(dir.path()), vec![message.clone()]), expected, "{message:?}");
+    }
+}
+
+#[test]
+fn a_follower_stops_at_a_read_index_below_its_commit_index() {
+    for (index, expected) in [(8, None), (7, Some(8))] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = follower(dir.path());
+        // A response to an earlier run.
+        member.step_with([
+            message(Heartbeat),
+            Message { entries: entry(0, 0, "old"), ..message(ReadResponse) },
+        ]);
+        let ReadGate::Wait(read) = member.stepper.reads.read_index() else { panic!("it is a follower") };
+        read.then(|_| {});
+        let entries = member.step_with([]).remove(0).entries;
+        assert_eq!(
+            difference(&mut member, vec![Message { index, entries, ..message(ReadResponse) }]),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_follower_that_stopped_at_a_snapshot_starts_only_as_a_forced_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = follower(dir.path());
+    let (at, conf_state) = (Position { index: 7, term: 3 }, member.stepper.state().conf_state.clone());
+    member.stepper.peers.snapshot_received(2, 3, Snapshot { at, conf_state, state: Vec::new() });
+    assert_eq!(difference(&mut member, Vec::new()), Some(7));
+    drop(member);
+
+    let refused = Member::try_open(&config(dir.path()), support::io(), Recorder::default()).err();
+    assert!(matches!(refused, Some(Error::MarkedDiverged { marker }) if marker.exists()));
+    drop(Member::start(&Config { force_new_cluster: Some(Bytes::new()), ..config(dir.path()) }));
+    assert_eq!(Member::start(&config(dir.path())).proposals().len(), 6);
+}
