@@ -4,12 +4,13 @@
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
 //! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
 //! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
-//! Every step ends with the assertions in `invariants`.
+//! `divergence` stops a member whose history is not the leader's. Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
 mod cancel;
 mod deferred;
+mod divergence;
 mod forward;
 mod invariants;
 mod lag;
@@ -170,6 +171,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let applied = state.last_applied();
         let replayed = log.replayed();
         let (restored, storage, markers) = log.restore(config, &state)?;
+        markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
         if markers.has(Marker::Recovering) {
             node.recover();
@@ -240,6 +242,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.cluster_id.store(identity.cluster_id, Ordering::Relaxed);
         let is_learner = core.node.membership().learners.contains(&identity.member_id);
         cells.is_learner.store(is_learner, Ordering::Release);
+        cells.last_index_at_start.store(core.node.last_index(), Ordering::Relaxed);
         cells.proposals_applied.store(replayed, Ordering::Relaxed);
         core.publish_position();
         core.update_status();
@@ -265,6 +268,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.receive(&mut inputs.inbox)?;
         self.accept_requests(inputs);
         self.node.campaign_if_sole_voter();
+        if self.storage.is_blocked() {
+            self.node.commit_earlier_terms();
+        }
         self.propose(inputs);
         self.handle_ready();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {

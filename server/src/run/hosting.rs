@@ -15,6 +15,7 @@ use engine::OsFile;
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
+use super::duplicate::DuplicateError;
 use super::embedded::EmbeddedError;
 use super::repair;
 use crate::Member;
@@ -94,7 +95,12 @@ impl Hosting {
 
 fn exit(error: &(dyn Error + 'static)) -> ! {
     repair::attempt(error);
-    error!(error = error_chain(error), "storage failed; the member stops");
+    let cause = match error.downcast_ref() {
+        Some(replication::Error::Diverged { .. }) => "the data is from another history than the leader's",
+        _ if error.is::<DuplicateError>() => "another process has this member's id",
+        _ => "storage failed",
+    };
+    error!(error = error_chain(error), "{cause}; the member stops");
     std::process::exit(1);
 }
 

@@ -9,6 +9,8 @@ mod monitoring;
 mod outages;
 mod peer_http;
 mod proposals;
+mod readiness;
+mod restored_disks;
 mod snapshots;
 mod versions;
 
