@@ -145,7 +145,7 @@ async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
     let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
     let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
     for (marker, expected) in
-        [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1)]
+        [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1), ("diverged", 1)]
     {
         fs::write(log.join(marker), "")?;
         let (code, report) = run_gravenutl("check", &data)?;

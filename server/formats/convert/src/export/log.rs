@@ -147,11 +147,16 @@ fn for_etcd(Entry { index, term, kind, data }: Entry) -> LogEntry {
     LogEntry { at: Position { index, term }, is_membership: kind == MEMBERSHIP, data }
 }
 
-/// A marked member may lack entries that it has acknowledged, and etcd would not know that.
+/// A marked member may lack entries that it has acknowledged, or have another history than its cluster. etcd would not
+/// know that.
 fn reject_marked(dir: &Path) -> Result<(), Error> {
-    let markers = [Marker::Recovering, Marker::Wiped].map(|marker| dir.join(marker.name()));
-    match markers.iter().find(|file| file.exists()) {
-        Some(file) => Err(Error::unusable(file, "this member has lost data; export another one")),
+    let markers = [
+        (dir.join(Marker::Recovering.name()), "has lost data"),
+        (dir.join(Marker::Wiped.name()), "has lost data"),
+        (dir.join(replication::DIVERGED_MARKER), "has another history than its cluster"),
+    ];
+    match markers.iter().find(|(file, _)| file.exists()) {
+        Some((file, what)) => Err(Error::unusable(file, format!("this member {what}; export another one"))),
         None => Ok(()),
     }
 }

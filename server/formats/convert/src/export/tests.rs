@@ -197,3 +197,12 @@ fn a_takeover_reports_no_newer_version_than_etcd_can_have() {
         assert_eq!(fs::read_to_string(reported_version_file(member.0.path())).unwrap(), reported);
     }
 }
+
+#[test]
+fn rejects_a_member_that_has_lost_data_or_has_another_history() {
+    for (marker, reason) in [("recovering", "has lost data"), ("diverged", "has another history")] {
+        let member = Stopped::new(5, &[OWN], |_| (), &[]);
+        File::create(member.dirs().wal().join(marker)).unwrap();
+        assert!(member.rejection(&member.export()).contains(reason), "{marker}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use replication::Marker;
+use replication::{DIVERGED_MARKER, Marker};
 use wal::Io as _;
 
 use crate::utl::finding::{Finding, Severity, remedy};
@@ -14,6 +14,11 @@ pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Marker> {
     names.sort();
     let marks: Vec<_> = names.iter().filter_map(|name| Marker::from_name(name)).collect();
     findings.extend(marks.iter().map(|mark| finding(dir, *mark)));
+    if names.iter().any(|name| name == DIVERGED_MARKER) {
+        let reason =
+            "the member has another history than its cluster, and may have the only copy of some writes";
+        findings.push(Finding::new(Severity::Rejection, &dir.join(DIVERGED_MARKER), reason, remedy::REPLACE));
+    }
     marks
 }
 
