@@ -26,6 +26,8 @@ pub(super) struct Head {
     pub(super) encoding: Encoding,
     /// The text after `application/grpc+`, which the response repeats.
     pub(super) subtype: Box<[u8]>,
+    /// Whether the messages of a stream may share DATA frames.
+    pub(super) shares_frames: bool,
     /// The W3C trace context, if tracing is enabled.
     trace: Option<Box<HeaderMap>>,
     client: ClientCounter,
@@ -91,6 +93,7 @@ impl Head {
             runs_as_stream: parsed.method.runs_as_stream(),
             encoding: parsed.encoding,
             subtype: parsed.subtype.into(),
+            shares_frames: limits_small_frames(parsed.user_agent),
             client: ClientCounter::new(&metadata, &event_loop.counters, event_loop.id)?,
             bytes: values.into_iter().flatten().chain(traced).map(<[u8]>::len).sum(),
             metadata,
@@ -104,11 +107,19 @@ impl Head {
         (self.method, self.encoding, &*self.subtype) == (parsed.method, parsed.encoding, parsed.subtype)
             && (metadata.require_leader, metadata.from_gateway)
                 == (parsed.require_leader, parsed.from_gateway)
+            && (!self.runs_as_stream || self.shares_frames == limits_small_frames(parsed.user_agent))
             && metadata.extension == parsed.extension
             && same(&metadata.token, parsed.token)
             && same(&metadata.authorization, parsed.authorization)
             && same(&metadata.client_api_version, parsed.client_api_version)
     }
+}
+
+/// Whether the client is known to use the h2 crate. That closes a whole connection on which too many small DATA frames
+/// are unread, about ten thousand with tonic, which one paused watch would cause. These clients accept any frames.
+fn limits_small_frames(user_agent: &[u8]) -> bool {
+    let uses_h2 = |product: &[u8]| product.starts_with(b"tonic/") || product.starts_with(b"graven-proxy/");
+    user_agent.split(|byte| *byte == b' ').any(uses_h2)
 }
 
 impl Request {

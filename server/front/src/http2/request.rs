@@ -16,6 +16,7 @@ pub(crate) struct ParsedHead<'a> {
     pub(super) encoding: Encoding,
     /// The text after `application/grpc+`.
     pub(super) subtype: &'a [u8],
+    pub(super) user_agent: &'a [u8],
     pub(super) token: Option<&'a [u8]>,
     pub(super) authorization: Option<&'a [u8]>,
     pub(super) client_api_version: Option<&'a [u8]>,
@@ -48,7 +49,7 @@ pub(crate) fn parse<'a>(
     services: &dyn Services,
     listener: u16,
 ) -> Result<ParsedHead<'a>, Rejection> {
-    let [mut http_method, mut path, mut other_type, mut encoding] = [&b""[..]; 4];
+    let [mut http_method, mut path, mut other_type, mut encoding, mut user_agent] = [&b""[..]; 5];
     let (mut token, mut authorization, mut client_api_version) = (None, None, None);
     let (mut require_leader, mut from_gateway) = (false, false);
     let (mut grpc, mut timeout, mut malformed) = (None, None, None);
@@ -67,6 +68,7 @@ pub(crate) fn parse<'a>(
                 Err(why) => malformed = Some(format!("malformed grpc-timeout: {why}")),
             },
             b"grpc-encoding" => encoding = value,
+            b"user-agent" => user_agent = value,
             b"token" => token = token.or(Some(value)),
             b"authorization" => authorization = authorization.or(Some(value)),
             b"client-api-version" => client_api_version = client_api_version.or(Some(value)),
@@ -123,6 +125,7 @@ pub(crate) fn parse<'a>(
     Ok(ParsedHead {
         method,
         extension,
+        user_agent,
         timeout,
         encoding,
         subtype,

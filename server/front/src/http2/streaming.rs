@@ -14,7 +14,7 @@ use super::response;
 use super::slots::{Reading, State};
 use super::unary::NO_MESSAGE;
 use crate::call::{
-    ActiveCall, Code, Dispatch, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
+    ActiveCall, Code, Dispatch, Frame, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
 };
 
 const NO_REQUEST: Status = Status::fixed(
@@ -186,9 +186,21 @@ impl Connection {
                 response::begin(&mut self.protocol, stream, &call.head.subtype);
             }
             call.active.count_response(&self.event_loop, &frame);
-            self.send_message(stream, frame);
+            if call.head.shares_frames {
+                self.send_in_shared_frames(stream, frame);
+            } else {
+                self.send_message(stream, frame);
+            }
         }
         self.turn.read_clock();
+    }
+
+    /// Like `send_message`, but the message may continue the DATA frame of the previous one.
+    fn send_in_shared_frames(&mut self, stream: StreamKey, mut frame: Frame) {
+        let (head, tail) = frame.take_parts();
+        self.protocol.send_data(stream, head);
+        self.protocol.send_data(stream, tail);
+        self.count_unsent();
     }
 
     fn keep_or_finish(&mut self, key: CallKey, mut call: Box<StreamCall>) {

@@ -99,10 +99,7 @@ impl Connection {
     #[inline]
     pub(super) fn send_message(&mut self, stream: StreamKey, mut frame: Frame) {
         let (head, tail) = frame.take_parts();
-        self.protocol.send_data(stream, head);
-        if !tail.is_empty() {
-            self.protocol.send_data(stream, tail);
-        }
+        self.protocol.send_message(stream, [head, tail]);
         self.count_unsent();
     }
 

@@ -12,6 +12,7 @@ mod frames;
 mod headers;
 mod http1;
 mod isolation;
+mod message_frames;
 mod plain_http2;
 mod raw;
 mod shutdown;

@@ -88,6 +88,8 @@ fn head(
 ) -> Result<http::Request<()>, Status> {
     let mut head = http::Request::post(format!("{origin}/{}/{}", method.service(), method.name()))
         .header("content-type", "application/grpc")
+        // By this name a Graven member packs small messages into fewer frames.
+        .header("user-agent", concat!("graven-proxy/", env!("CARGO_PKG_VERSION")))
         .header("te", "trailers");
     if let Some(token) = &credentials.token {
         head = head.header("token", token);

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Input is parsed in place, one frame per call. A small response that flow control allows is copied straight into the
-//! output. Everything else waits in its stream's queue, and the streams take turns, one frame each. The output is short,
+//! output. Everything else waits in its stream's queue, and the streams take turns of about 16 KiB. The output is short,
 //! so a small response never waits for much of a large one.
 //!
 //! The memory that a client can hold here is bounded by the stream limit and the header limit, if the caller does two

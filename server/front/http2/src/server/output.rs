@@ -100,10 +100,9 @@ impl Output {
         &mut self.buffer
     }
 
-    /// Copies `payload` into a DATA frame. Extends the previous frame if possible, because clients built on the h2 crate
-    /// close a connection on which about ten thousand small frames are unread.
+    /// Copies `payload` into a DATA frame. Extends the previous frame if possible.
     #[inline]
-    pub(super) fn copy_data(&mut self, stream: u32, payload: &[u8]) {
+    fn copy_data(&mut self, stream: u32, payload: &[u8]) {
         let length = self.buffer.len();
         let start = match self.last_data {
             Some(last)
@@ -125,13 +124,31 @@ impl Output {
     }
 
     /// Appends a DATA frame, and keeps a large payload instead of copying it.
-    pub(super) fn push_data(&mut self, stream: u32, payload: Bytes) {
-        if payload.len() < MIN_SHARED_BYTES {
+    #[inline]
+    pub(super) fn push_data(&mut self, stream: u32, mut payload: Bytes) {
+        let length = payload.len();
+        if length < MIN_SHARED_BYTES {
             return self.copy_data(stream, &payload);
         }
-        frame::write_header(payload.len(), kind::DATA, 0, stream, &mut self.buffer);
-        self.shared_bytes += payload.len();
-        self.shared.push_back((self.buffer.len(), payload));
+        self.begin_data(stream, length);
+        self.take_payload(&mut payload, length);
+    }
+
+    /// Appends the header of a DATA frame. Its `length` bytes must follow.
+    #[inline]
+    pub(super) fn begin_data(&mut self, stream: u32, length: usize) {
+        frame::write_header(length, kind::DATA, 0, stream, &mut self.buffer);
+    }
+
+    /// Moves the first `length` bytes of `source` into the current frame. A large part is not copied.
+    #[inline]
+    pub(super) fn take_payload(&mut self, source: &mut Bytes, length: usize) {
+        if length < MIN_SHARED_BYTES {
+            self.buffer.extend_from_slice(&source[..length]);
+            return source.advance(length);
+        }
+        self.shared_bytes += length;
+        self.shared.push_back((self.buffer.len(), source.split_to(length)));
     }
 }
 

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::encoder::Block;
-use super::output::MIN_SHARED_BYTES;
+use super::output::{MIN_SHARED_BYTES, Output};
 use crate::frame::DEFAULT_FRAME_BYTES;
 
 #[derive(Default)]
@@ -15,6 +15,8 @@ pub(super) struct SendQueue {
     /// Follows `chunks`. Small payloads are copied here, because each could keep a far larger allocation alive.
     copied: BytesMut,
     bytes: usize,
+    /// The unsent bytes of each message. No frame spans two of them.
+    messages: VecDeque<usize>,
     /// When the stream was last seen to make progress, and the bytes that it has sent since.
     progress: Option<(Instant, usize)>,
     /// Sent after the last byte, if the stream is finished.
@@ -32,7 +34,18 @@ impl SendQueue {
         self.bytes + self.trailers.as_ref().map_or(0, Block::bytes)
     }
 
+    /// Adds bytes that begin a frame.
+    pub(super) fn push_message(&mut self, parts: [Bytes; 2]) {
+        self.messages.push_back(0);
+        parts.into_iter().for_each(|part| self.push(part));
+    }
+
+    /// Adds bytes that may share a frame with the previous ones.
     pub(super) fn push(&mut self, data: Bytes) {
+        match self.messages.back_mut() {
+            Some(last) => *last += data.len(),
+            None => self.messages.push_back(data.len()),
+        }
         self.bytes += data.len();
         let is_small = data.len() < MIN_SHARED_BYTES;
         if !self.copied.is_empty() && (!is_small || self.copied.len() + data.len() > DEFAULT_FRAME_BYTES) {
@@ -45,18 +58,29 @@ impl SendQueue {
         }
     }
 
-    /// Removes up to `max` bytes.
-    pub(super) fn pop(&mut self, max: usize) -> Bytes {
-        let data = match self.chunks.front_mut() {
-            Some(chunk) if chunk.len() > max => chunk.split_to(max),
-            Some(_) => self.chunks.pop_front().unwrap_or_default(),
-            None => self.copied.split_to(max.min(self.copied.len())).freeze(),
-        };
-        self.bytes -= data.len();
-        if let Some((_, sent)) = &mut self.progress {
-            *sent += data.len();
+    /// Moves up to `max` bytes of the first message into a DATA frame. Returns their number.
+    pub(super) fn write_frame(&mut self, stream: u32, max: usize, output: &mut Output) -> usize {
+        let message = self.messages.front_mut().expect("every queued byte belongs to a message");
+        let length = max.min(*message);
+        *message -= length;
+        self.messages.pop_front_if(|rest| *rest == 0);
+        output.begin_data(stream, length);
+        let mut rest = length;
+        while rest > 0
+            && let Some(chunk) = self.chunks.front_mut()
+        {
+            let part = rest.min(chunk.len());
+            output.take_payload(chunk, part);
+            self.chunks.pop_front_if(|chunk| chunk.is_empty());
+            rest -= part;
         }
-        data
+        output.frames().extend_from_slice(&self.copied[..rest]);
+        self.copied.advance(rest);
+        self.bytes -= length;
+        if let Some((_, sent)) = &mut self.progress {
+            *sent += length;
+        }
+        length
     }
 
     /// The time of the last call at which another `min_bytes` had been sent, or of the first call.

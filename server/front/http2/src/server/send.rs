@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::connection::Connection;
 use super::encoder::{Block, Headers};
 use super::output::{MIN_SHARED_BYTES, Output};
+use super::queue::SendQueue;
 use super::streams::{Response, StreamKey};
 use crate::frame::{self, DEFAULT_FRAME_BYTES, flag, kind};
 
@@ -30,26 +31,63 @@ impl Connection {
     /// Sends a part of the response body. From 4 KiB on, `data` is not copied but kept until it is written.
     #[inline]
     pub fn send_data(&mut self, key: StreamKey, data: Bytes) {
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        if data.is_empty() || stream.response != Response::Open {
-            return;
+        if self.skip_queue(key, data.len()) {
+            self.output.push_data(key.id(), data);
+        } else {
+            self.enqueue(key, data.len(), |queue| queue.push(data));
         }
-        let length = data.len() as i64;
+    }
+
+    /// Like [`Connection::send_data`], for a gRPC message in two parts. The message begins a DATA frame, and is split
+    /// only by the frame size and by flow control. Some clients decode one message per frame, as etcd sends them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn send_message(&mut self, key: StreamKey, mut parts: [Bytes; 2]) {
+        let length = parts[0].len() + parts[1].len();
+        if !self.skip_queue(key, length) {
+            return self.enqueue(key, length, |queue| queue.push_message(parts));
+        }
+        self.output.begin_data(key.id(), length);
+        for part in &mut parts {
+            let length = part.len();
+            self.output.take_payload(part, length);
+        }
+    }
+
+    /// Whether `length` bytes may enter the output at once, in one frame. If so, they count as sent.
+    #[inline]
+    fn skip_queue(&mut self, key: StreamKey, length: usize) -> bool {
+        let Some(stream) = self.streams.get_mut(key) else { return false };
         // Streams that wait for the connection's window must get a part of it.
         let reserved = if self.scheduled.is_empty() { 0 } else { DEFAULT_FRAME_BYTES as i64 };
-        if data.len() < MIN_SHARED_BYTES
+        let has_room = match length {
+            0 => false,
+            1..MIN_SHARED_BYTES => self.output.len() < MAX_DIRECT_BYTES,
+            MIN_SHARED_BYTES..=DEFAULT_FRAME_BYTES => {
+                reserved == 0 && self.output.len() < MAX_SCHEDULED_BYTES
+            }
+            _ => false,
+        };
+        let skips = has_room
+            && stream.response == Response::Open
             && stream.queue.is_none()
-            && length <= stream.send_window.min(self.send_window - reserved)
-            && self.output.len() < MAX_DIRECT_BYTES
-        {
-            stream.send_window -= length;
-            self.send_window -= length;
-            self.output.copy_data(key.id(), &data);
-            return self.count_response_frame(data.len());
+            && length as i64 <= stream.send_window.min(self.send_window - reserved);
+        if skips {
+            stream.send_window -= length as i64;
+            self.send_window -= length as i64;
+            self.count_response_frame(length);
         }
-        self.queued_bytes += data.len();
-        stream.queue.get_or_insert_default().push(data);
-        self.schedule_stream(key.slot());
+        skips
+    }
+
+    /// `push` adds `length` bytes to the stream's queue.
+    fn enqueue(&mut self, key: StreamKey, length: usize, push: impl FnOnce(&mut SendQueue)) {
+        let Some(stream) = self.streams.get_mut(key) else { return };
+        if length > 0 && stream.response == Response::Open {
+            self.queued_bytes += length;
+            push(stream.queue.get_or_insert_default());
+            self.schedule_stream(key.slot());
+        }
     }
 
     /// Ends the response after its data. `last` is the trailers, or the headers of a response that has nothing else.
@@ -73,7 +111,7 @@ impl Connection {
         self.release(key, held);
     }
 
-    /// Moves queued bytes to the output, as far as flow control allows. The streams take turns, one frame each.
+    /// Moves queued bytes to the output, as far as flow control allows. The streams take turns of about 16 KiB.
     #[inline]
     pub fn schedule(&mut self) {
         while self.send_window > 0
@@ -171,12 +209,18 @@ impl Connection {
         stream.is_scheduled = false;
         let window = stream.send_window.min(self.send_window);
         let Some(queue) = stream.queue.as_mut().filter(|_| window > 0) else { return };
-        let data = queue.pop(DEFAULT_FRAME_BYTES.min(window as usize));
-        let (sent, rest) = (data.len(), queue.len());
+        let mut sent = 0;
+        while sent < DEFAULT_FRAME_BYTES.min(window as usize) && queue.len() > 0 {
+            let max = DEFAULT_FRAME_BYTES.min(window as usize - sent);
+            let length = queue.write_frame(key.id(), max, &mut self.output);
+            self.floods.response_frame(length);
+            sent += length;
+        }
+        self.pings.response_sent();
+        let rest = queue.len();
         stream.send_window -= sent as i64;
         self.send_window -= sent as i64;
         self.queued_bytes -= sent;
-        self.output.push_data(key.id(), data);
         if stream.low_watermark.take_if(|low_watermark| rest <= *low_watermark).is_some() {
             self.drained.push_back(key);
         }
@@ -187,7 +231,6 @@ impl Connection {
             }
             _ => self.schedule_stream(slot),
         }
-        self.count_response_frame(sent);
     }
 
     #[inline]
