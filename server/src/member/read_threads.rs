@@ -2,7 +2,9 @@
 //!
 //! A read is a future that stays on one thread and yields after each slice, so the reads of a thread take turns. Only a
 //! few reads of one connection run at a time. The others wait without memory or a view, and delay no other connection.
+//! A read that has begun to send its response does not count, because its client sets the pace.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
@@ -119,10 +121,15 @@ impl Member {
         let job: Job = Box::new(move || {
             Box::pin(async move {
                 let _load = load;
+                let permit = Cell::new(None);
                 let run = async {
-                    let _permit = if start == Start::InOrder { Some(permits.acquire().await) } else { None };
+                    if start == Start::InOrder {
+                        permit.set(permits.acquire().await.ok());
+                    }
                     Box::pin(read(member)).await;
                 };
+                // `finish_long_read` drops the sender.
+                let canceled = async { canceled.await.inspect_err(|_| permit.set(None)) };
                 tokio::select! {
                     biased;
                     Ok(()) = canceled => {}

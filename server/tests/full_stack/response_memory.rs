@@ -373,6 +373,41 @@ fn the_long_reads_of_one_connection_do_not_fill_the_queue() {
 }
 
 #[test]
+fn unread_responses_do_not_count_as_long_reads_of_their_connection() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        budget(&member, 256 * MIB);
+        fill(&mut client(&member).await, 50, 100_000).await;
+        let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
+        let mut builder = h2::client::Builder::new();
+        builder.initial_connection_window_size(1 << 30);
+        let (sender, connection) = builder.handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        let request = front::grpc::Frame::encode(&get("k", "l"), &mut bytes::BytesMut::new()).message();
+        let request = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
+        let mut unread = Vec::new();
+        for _ in 0..20 {
+            let head = http::Request::post("http://member/etcdserverpb.KV/Range")
+                .header("content-type", "application/grpc");
+            let (response, mut body) =
+                sender.clone().ready().await.unwrap().send_request(head.body(()).unwrap(), false).unwrap();
+            body.send_data(bytes::Bytes::from(request.clone()), true).unwrap();
+            unread.push(response.await.unwrap().into_body());
+        }
+        // The member ends an unread response after a minute. If the last had waited for that, the first would be cut.
+        let mut bytes = 0;
+        while let Some(data) = unread[0].data().await {
+            let length = data.unwrap().len();
+            unread[0].flow_control().release_capacity(length).unwrap();
+            bytes += length;
+        }
+        assert!(bytes > 50 * 100_000, "{bytes}");
+        drop(unread);
+        member.stop();
+    });
+}
+
+#[test]
 fn long_lists_of_leases_and_of_their_keys_wait_for_memory() {
     const LEASES: i64 = 8000;
     run(|dir| async move {

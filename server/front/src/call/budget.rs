@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A service reserves memory before it builds a large response. Small responses are not reserved, and count only once
-//! they add up on a connection. While a claim waits, clients that have stopped reading are disconnected (`unsent.rs`).
+//! they add up on a connection. While a claim waits, responses that clients have stopped reading end (`unsent.rs`).
 //! Code that holds a reservation must not wait for another one, because the first claim may need the whole limit.
 //!
 //! Claims wait at the *limit*, which is a quarter of `--response-memory-bytes`. The rest is for *overdrafts*: work that

@@ -18,7 +18,8 @@ pub struct Options {
     pub max_header_bytes: u32,
     /// `StreamOut::ready` returns false at this many unsent bytes of a stream.
     pub stream_buffer: usize,
-    /// Above this many unsent bytes, a connection's new calls wait until the client has read.
+    /// Above this many unsent bytes, a connection's new calls wait until the client has read. Bytes that wait only for
+    /// their own stream's window do not count.
     pub connection_buffer: usize,
     /// At this many unsent bytes over all connections, large responses without a reservation are rejected.
     pub unsent_bytes: usize,

@@ -1,9 +1,9 @@
 //! Counts the responses that clients have not read against the memory budget.
 //!
 //! Each connection counts its own bytes and updates the shared total in steps, so a small response costs only a
-//! comparison. While memory is short, clients that have stopped reading are disconnected. If the unsent bytes alone
-//! exceed the limit, streams send one message at a time, connections with a backlog accept no new calls, and large
-//! responses without a reservation are rejected.
+//! comparison. While memory is short, the streams and connections that clients have stopped reading are ended. If the
+//! unsent bytes alone exceed the limit, streams send one message at a time, connections with a backlog accept no new
+//! calls, and large responses without a reservation are rejected.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl UnsentBytes {
         self.budget.update_unsent(self.reported.replace(bytes), bytes);
     }
 
-    /// Whether memory is short, so that a client that has stopped reading must be disconnected.
+    /// Whether memory is short, so that a client that has stopped reading must lose its stream or connection.
     pub(crate) fn is_over_limit(&self) -> bool {
         self.is_full() || self.budget.waiting() > 0
     }

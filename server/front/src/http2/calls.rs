@@ -98,6 +98,7 @@ impl Connection {
             State::Stream(call) => self.on_stream_data(key, call, data, end_stream),
             State::Plain(mut call) => {
                 call.push_input(data, end_stream);
+                self.protocol.release_for_other_streams(stream);
                 self.put(key, State::Plain(call));
             }
             // As in grpc-go, a unary call ignores what follows its first message.

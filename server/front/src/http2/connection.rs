@@ -141,7 +141,7 @@ impl Connection {
         if written.is_ready() && self.protocol.is_finished() {
             return Err(End::Orderly);
         }
-        let has_work = written == Poll::Ready(false)
+        let has_work = written.is_ready() && !self.protocol.output().is_empty()
             || input == Remaining::Work && (written.is_ready() || self.protocol.wants_input())
             || self.has_events();
         Ok(if has_work { Remaining::Work } else { Remaining::Nothing })
@@ -237,10 +237,11 @@ impl Connection {
         self.unsent.set(self.protocol.unsent());
     }
 
-    /// Whether the client must read responses before more calls are started.
+    /// Whether the client must read its connection before more calls are started. Streams that it leaves unread do not
+    /// count: the memory budget limits those.
     pub(super) fn is_backpressured(&self) -> bool {
-        let unsent = self.unsent.get();
-        unsent > self.event_loop.options.connection_buffer || self.unsent.should_reject(unsent)
+        let backlog = self.protocol.backlog();
+        backlog > self.event_loop.options.connection_buffer || self.unsent.should_reject(backlog)
     }
 }
 

@@ -134,11 +134,12 @@ impl Connection {
     }
 
     /// Passes request messages to the handler while the client reads its responses. Under backpressure they stay
-    /// buffered and keep their window, which limits them.
+    /// buffered and keep their stream's window, which limits them. `RequestBytes` limits the sum of all streams.
     fn receive(&mut self, stream: StreamKey, call: &mut StreamCall) -> Result<(), Status> {
         while call.state.finish.is_none() && (call.deframer.is_partial() || call.half_closed) {
             if self.protocol.queued(stream) >= call.state.buffer_limit.max(1) {
                 self.protocol.notify_when_drained(stream, call.state.buffer_limit / 2);
+                self.protocol.release_for_other_streams(stream);
                 return Ok(());
             }
             let Some(message) = call.deframer.next(self.event_loop.options.max_receive_bytes)? else {

@@ -29,7 +29,7 @@ pub(super) struct Timeouts {
 
 /// Tracks a client that has much left to read.
 struct Backlog {
-    /// When the client last read a significant amount, and the bytes written to the socket by then.
+    /// When the client last read much, or all that it could, and the bytes written to the socket by then.
     since: Instant,
     written: u64,
     next_check: Instant,
@@ -161,8 +161,8 @@ impl Connection {
         }
     }
 
-    /// Disconnects a client that does not read while memory is short, because other clients may be waiting for what it
-    /// holds. It counts as not reading if its connection or some of its calls make no progress.
+    /// Frees what a client does not read while memory is short, because other clients may be waiting for it. The client
+    /// loses its connection if that makes no progress, and otherwise only the streams that make none.
     pub(super) fn check_slow_reader(&mut self) -> Result<(), End> {
         let (unsent, now, written) = (self.unsent.get(), self.turn.now, self.socket.written());
         if unsent < REPORT_STEP {
@@ -172,22 +172,54 @@ impl Connection {
         let next_check = now + STALL_CHECK_INTERVAL;
         let backlog = self.timeouts.backlog.get_or_insert(Backlog { since: now, written, next_check });
         // Pongs and small responses do not count as progress.
-        if written - backlog.written >= REPORT_STEP as u64 {
+        if written - backlog.written >= REPORT_STEP as u64 || self.protocol.backlog() == 0 {
             (backlog.since, backlog.written) = (now, written);
         }
-        if backlog.next_check <= now {
+        let (is_due, waited) = (backlog.next_check <= now, now.saturating_duration_since(backlog.since));
+        if is_due {
             backlog.next_check = next_check;
-            let timeout = self.event_loop.options.head_timeout;
-            let is_stalled = self.protocol.stalled_bytes(REPORT_STEP, timeout, now) >= REPORT_STEP
-                || now.saturating_duration_since(backlog.since) >= timeout;
-            if is_stalled && self.unsent.is_over_limit() {
-                tracing::warn!(unsent, "closing the connection of a client that does not read its responses");
-                return Err(End::Abrupt);
-            }
         }
         // The total may change without waking this connection, and its waiting calls depend on it.
         let next_check = backlog.next_check;
         self.timeouts.schedule(next_check);
+        if !is_due {
+            return Ok(());
+        }
+        let timeout = self.event_loop.options.head_timeout;
+        if waited >= timeout && self.unsent.is_over_limit() {
+            tracing::warn!(unsent, "closing the connection of a client that does not read its responses");
+            return Err(End::Abrupt);
+        }
+        if self.protocol.stalled_bytes(REPORT_STEP, timeout, now) >= REPORT_STEP
+            && self.unsent.is_over_limit()
+        {
+            self.reset_stalled_responses(timeout);
+        }
         Ok(())
+    }
+
+    /// Streams that hold little are spared if others hold much.
+    #[cold]
+    fn reset_stalled_responses(&mut self, timeout: Duration) {
+        let mut stalled: Vec<_> =
+            self.protocol.stalled_streams(REPORT_STEP, timeout, self.turn.now).collect();
+        if stalled.iter().any(|(_, bytes)| *bytes >= REPORT_STEP) {
+            stalled.retain(|(_, bytes)| *bytes >= REPORT_STEP);
+        }
+        let unsent: usize = stalled.iter().map(|(_, bytes)| bytes).sum();
+        tracing::warn!(
+            streams = stalled.len(),
+            unsent,
+            "ending calls whose client does not read their responses"
+        );
+        for (stream, _) in stalled {
+            // etcd's client resumes a watch after `Internal`, and gives it up after `ResourceExhausted`.
+            let state = self.slots.at(stream.slot()).map(|call| &call.state);
+            let can_resume = matches!(state, Some(State::Stream(call)) if call.method().is_long_lived());
+            self.protocol
+                .reset(stream, if can_resume { code::INTERNAL_ERROR } else { code::ENHANCE_YOUR_CALM });
+            self.cancel(stream);
+        }
+        self.count_unsent();
     }
 }

@@ -226,6 +226,7 @@ async fn assert_posts_arrive_in_order(broadcast: impl Fn(&Server, usize)) {
     assert_eq!(next, [100, 100]);
 }
 
+/// With less than the default window, not even small responses could be sent.
 #[tokio::test]
 async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     use std::sync::atomic::Ordering;
@@ -233,7 +234,7 @@ async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     let buffer = 256 << 10;
     let server = Server::with(|options| options.connection_buffer = buffer, Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
-    builder.initial_window_size(65_535).initial_connection_window_size(8 << 20);
+    builder.initial_window_size(65_534).initial_connection_window_size(8 << 20);
     let mut client = Client::with(server.address, &builder).await;
     let size = 128u32 << 10;
     let mut responses = Vec::new();
@@ -247,7 +248,7 @@ async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     for response in responses.by_ref().take(2) {
         let mut inbound = crate::client::Inbound::new(within(response).await.expect("headers"));
         inbound.release = false;
-        while inbound.buffer.len() < 65_535 {
+        while inbound.buffer.len() < 65_534 {
             let chunk = within(inbound.body.data()).await.expect("open").expect("data");
             inbound.buffer.extend_from_slice(&chunk);
         }
@@ -261,7 +262,7 @@ async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     );
     // Reading ends the backpressure.
     for mut inbound in inbounds {
-        inbound.body.flow_control().release_capacity(65_535).expect("open");
+        inbound.body.flow_control().release_capacity(65_534).expect("open");
         inbound.release = true;
         assert_eq!(inbound.next().await.expect("open").expect("a message").len(), size as usize);
     }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use front::loops::Protocols;
+use front::loops::{Options, Protocols};
 use test_support::until;
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
-use crate::echo::{FLOOD_MESSAGE, Server};
+use crate::echo::{Event, FLOOD_MESSAGE, Server};
 
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -75,19 +76,110 @@ async fn keeps_a_client_that_sends_without_reading() {
     assert_eq!(inbound.status().await.expect("trailers").0, 0);
 }
 
+/// A client whose streams have the default window, and whose connection has more than enough.
+async fn shared_connection(server: &Server) -> Client {
+    Client::with(server.address, h2::client::Builder::new().initial_connection_window_size(1 << 30)).await
+}
+
+#[tokio::test]
+async fn unread_responses_delay_no_other_call_of_their_connection() {
+    const LARGE: u32 = 1 << 20;
+    for memory_is_short in [false, true] {
+        let adjust = |options: &mut Options| {
+            options.connection_buffer = 256 << 10;
+            options.unsent_bytes = if memory_is_short { 3 << 20 } else { usize::MAX };
+        };
+        let server = Server::with(adjust, Protocols::EVERYTHING);
+        let mut client = shared_connection(&server).await;
+        let (large, _body) = client.call(COMPACT, &LARGE.to_be_bytes(), true).await;
+        let mut streams = Vec::new();
+        for _ in 0..8 {
+            streams.push(client.stream(WATCH, b"#200").await);
+        }
+        assert_eq!(client.unary(RANGE, b"small").await.messages, ["small"]);
+        assert!(server.metric("graven_unsent_bytes") >= 3 << 20);
+        assert_eq!(reply(large).await.expect("a response").messages[0].len(), LARGE as usize);
+        for (mut inbound, _body) in streams {
+            for _ in 0..200 {
+                assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn unread_pages_are_limited_by_the_memory_budget() {
+    let server = Server::with(|options| options.unsent_bytes = 1 << 20, Protocols::EVERYTHING);
+    let mut client = shared_connection(&server).await;
+    let mut unread = Vec::new();
+    for (bytes, status) in [(2 << 20, 200), (100 << 10, 429), (100, 200)] {
+        let (response, mut body) = client.begin(http::Request::post("http://h/body").body(()).unwrap()).await;
+        body.send_data(vec![0; bytes].into(), true).expect("open");
+        let response = within(response).await.expect("headers");
+        assert_eq!(response.status(), status);
+        unread.push(response);
+    }
+}
+
+/// The server handles no requests of a stream whose responses are unread.
+#[tokio::test]
+async fn requests_on_unread_streams_leave_the_window_of_the_connection_to_others() {
+    const WINDOW: usize = 128 << 10;
+    let adjust = |options: &mut Options| {
+        options.stream_window = WINDOW as u32;
+        options.connection_window = WINDOW as u32;
+    };
+    let server = Server::with(adjust, Protocols::EVERYTHING);
+    let mut client = shared_connection(&server).await;
+    let mut streams = Vec::new();
+    for _ in 0..4 {
+        let (inbound, mut body) = client.stream(WATCH, b"#1000").await;
+        body.send_data(frame(&[b'r'; 1019]).repeat(4 * WINDOW / 1024).into(), false).expect("open");
+        streams.push((inbound, body));
+    }
+    let held = async || Ok(server.counters.budget().request_bytes() >= 2 * WINDOW);
+    until("the requests have arrived", held).await.unwrap();
+    assert_eq!(client.unary(RANGE, b"small").await.messages, ["small"]);
+}
+
 mod timed {
     use super::*;
 
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn while_memory_is_short_only_the_unread_streams_of_a_connection_end() {
+        let adjust = |options: &mut Options| {
+            options.unsent_bytes = 1;
+            options.head_timeout = Duration::from_secs(2);
+        };
+        let mut server = Server::with(adjust, Protocols::EVERYTHING);
+        let mut client = shared_connection(&server).await;
+        let (mut quiet, mut requests) = client.stream(WATCH, b"first").await;
+        let (mut unread, _body) = client.stream(WATCH, b"#1000").await;
+        unread.release = false;
+        while !matches!(server.event().await, Event::Dropped) {}
+        let error = loop {
+            if let Err(error) = unread.next().await {
+                break error;
+            }
+        };
+        assert_eq!(error.reason(), Some(h2::Reason::INTERNAL_ERROR));
+        server.wait_for_metric("graven_unsent_bytes", 0).await;
+        requests.send_data(frame(b"second"), false).expect("open");
+        for expected in ["first", "second"] {
+            assert_eq!(quiet.next().await.expect("open").expect("a message"), expected);
+        }
+    }
+
     /// One client does not read a large response. Others still get small responses and streams, and get large responses
-    /// again after that client is disconnected.
+    /// again after that call is ended.
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
     async fn limits_unsent_bytes_across_connections() {
         const BOUND: u64 = 1 << 20;
-        const COMPACT: &str = "/etcdserverpb.KV/Compact";
-        let adjust = |options: &mut front::loops::Options| {
+        let adjust = |options: &mut Options| {
             options.unsent_bytes = BOUND as usize;
-            // The slow reader must stay connected until the other client is rejected.
+            // The slow reader must keep its call until the other client is rejected.
             options.head_timeout = Duration::from_secs(4);
         };
         let server = Server::with(adjust, Protocols::EVERYTHING);
@@ -107,10 +199,10 @@ mod timed {
             assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
         }
 
-        assert!(within(slow_reader.connection).await.is_ok(), "the connection ends");
         server.wait_for_metric("graven_unsent_bytes", 0).await;
         let large = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
         assert_eq!(large.messages[0].len(), 100 << 10);
-        drop(unread);
+        let error = reply(unread).await.expect_err("a reset");
+        assert_eq!(error.reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));
     }
 }

@@ -50,6 +50,8 @@ pub struct Connection {
     /// The slots of streams that have queued bytes and stream window, in the order of their turns.
     pub(super) scheduled: VecDeque<u32>,
     pub(super) queued_bytes: usize,
+    /// The part of `queued_bytes` that delays no other stream. See `blocked.rs`.
+    pub(super) blocked_bytes: usize,
     pub(super) drained: VecDeque<StreamKey>,
 
     pub(super) floods: FloodLimits,
@@ -120,6 +122,7 @@ impl Connection {
             initial_send_window: DEFAULT_WINDOW,
             scheduled: VecDeque::new(),
             queued_bytes: 0,
+            blocked_bytes: 0,
             drained: VecDeque::new(),
             floods: FloodLimits::new(now),
             pings: PingPolicy::new(config.keepalive_min_time),
@@ -220,8 +223,11 @@ impl Connection {
     #[inline]
     pub(super) fn close(&mut self, key: StreamKey) -> bool {
         let Some(stream) = self.streams.remove(key) else { return false };
-        self.queued_bytes -= stream.queue.as_ref().map_or(0, |queue| queue.memory());
-        self.release_connection_window(stream.held);
+        if let Some(queue) = &stream.queue {
+            self.queued_bytes -= queue.memory();
+            self.blocked_bytes -= queue.blocked;
+        }
+        self.release_connection_window(stream.held - stream.held_by_stream);
         self.draining.pop_back_if(|(_, last)| *last == key);
         stream.response == Response::Open
     }
@@ -278,6 +284,7 @@ impl Connection {
         self.streams = Streams::default();
         (self.scheduled, self.drained, self.draining) = Default::default();
         self.queued_bytes = 0;
+        self.blocked_bytes = 0;
     }
 
     pub(super) fn write_ping(&mut self, flags: u8, payload: [u8; 8]) {

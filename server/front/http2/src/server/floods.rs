@@ -1,6 +1,7 @@
 //! Limits on frames that cost the server work and bring the client nothing.
 //!
-//! All limits are per minute, because a connection may last for months.
+//! All limits are per minute, because a connection may last for months. A limit ends the whole connection, so none
+//! counts canceled calls: the clients of a proxy cause those, and they cost no more than other calls.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +16,6 @@ const BYTES_PER_EARNED_FRAME: usize = 128;
 const MAX_EARNED_CONTROL_FRAMES: u32 = 1 << 20;
 /// Streams that the server resets because of the client's errors.
 const MAX_STREAM_ERRORS: u32 = 1 << 16;
-/// Open streams that the client resets.
-const MAX_CANCELS: u32 = 1 << 19;
 
 const TOO_MANY_RESETS: ConnectionError = ConnectionError::flood("too_many_resets");
 
@@ -25,17 +24,11 @@ pub(super) struct FloodLimits {
     since: Instant,
     control_frames: u32,
     stream_errors: u32,
-    cancels: u32,
 }
 
 impl FloodLimits {
     pub(super) fn new(now: Instant) -> FloodLimits {
-        FloodLimits {
-            since: now,
-            control_frames: MAX_CONTROL_FRAMES,
-            stream_errors: MAX_STREAM_ERRORS,
-            cancels: MAX_CANCELS,
-        }
+        FloodLimits { since: now, control_frames: MAX_CONTROL_FRAMES, stream_errors: MAX_STREAM_ERRORS }
     }
 
     /// A request or request data has arrived.
@@ -60,11 +53,6 @@ impl FloodLimits {
         spend(&mut self.stream_errors, 1, TOO_MANY_RESETS)
     }
 
-    pub(super) fn cancel(&mut self, now: Instant) -> Result<(), ConnectionError> {
-        self.renew(now);
-        spend(&mut self.cancels, 1, TOO_MANY_RESETS)
-    }
-
     fn renew(&mut self, now: Instant) {
         if now >= self.since + PERIOD {
             let control_frames = self.control_frames.max(MAX_CONTROL_FRAMES);
@@ -83,17 +71,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resets_are_limited_per_minute() {
-        type Count = fn(&mut FloodLimits, Instant) -> Result<(), ConnectionError>;
-        let kinds: [(Count, u32); 2] =
-            [(FloodLimits::stream_error, MAX_STREAM_ERRORS), (FloodLimits::cancel, MAX_CANCELS)];
-        for (count, max) in kinds {
-            let start = Instant::now();
-            let mut limits = FloodLimits::new(start);
-            for now in [start, start + PERIOD] {
-                assert!((0..max).all(|_| count(&mut limits, now).is_ok()));
-                assert_eq!(count(&mut limits, now + PERIOD / 2), Err(TOO_MANY_RESETS));
-            }
+    fn stream_errors_are_limited_per_minute() {
+        let start = Instant::now();
+        let mut limits = FloodLimits::new(start);
+        for now in [start, start + PERIOD] {
+            assert!((0..MAX_STREAM_ERRORS).all(|_| limits.stream_error(now).is_ok()));
+            assert_eq!(limits.stream_error(now + PERIOD / 2), Err(TOO_MANY_RESETS));
         }
     }
 

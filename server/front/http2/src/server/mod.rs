@@ -15,6 +15,7 @@
 //!
 //! As in grpc-go, `:authority` may have any value.
 
+mod blocked;
 mod config;
 mod connection;
 mod encoder;

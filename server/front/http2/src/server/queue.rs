@@ -19,6 +19,8 @@ pub(super) struct SendQueue {
     messages: VecDeque<usize>,
     /// When the stream was last seen to make progress, and the bytes that it has sent since.
     progress: Option<(Instant, usize)>,
+    /// This queue's part of `Connection::blocked_bytes`.
+    pub(super) blocked: usize,
     /// Sent after the last byte, if the stream is finished.
     pub(super) trailers: Option<Block>,
 }

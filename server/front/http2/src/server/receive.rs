@@ -104,11 +104,7 @@ impl Connection {
         fixed_payload::<4>(frame)?;
         self.check_not_idle(frame.stream)?;
         let Some((stream, _)) = self.streams.find(frame.stream) else { return self.ignore_frame() };
-        if !self.close(stream) {
-            return Ok(Event::Handled);
-        }
-        self.floods.cancel(self.now)?;
-        Ok(Event::Reset { stream })
+        Ok(if self.close(stream) { Event::Reset { stream } } else { Event::Handled })
     }
 
     fn on_ping(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {

@@ -29,12 +29,23 @@ impl Connection {
     pub fn release(&mut self, key: StreamKey, bytes: usize) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         let bytes = bytes.min(stream.held as usize) as u32;
+        let held_by_stream = bytes.min(stream.held_by_stream);
         stream.held -= bytes;
+        stream.held_by_stream -= held_by_stream;
         if !stream.remote_closed
             && let Some(increment) = stream.receive_window.release(bytes)
         {
             frame::write_u32(kind::WINDOW_UPDATE, key.id(), increment, self.output.frames());
         }
+        self.release_connection_window(bytes - held_by_stream);
+    }
+
+    /// Gives only the connection's window back for the bytes that the caller has not consumed, so that they delay no
+    /// other stream. The caller must limit their sum.
+    #[doc(hidden)]
+    pub fn release_for_other_streams(&mut self, key: StreamKey) {
+        let Some(stream) = self.streams.get_mut(key) else { return };
+        let bytes = stream.held - std::mem::replace(&mut stream.held_by_stream, stream.held);
         self.release_connection_window(bytes);
     }
 

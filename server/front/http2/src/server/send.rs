@@ -1,7 +1,5 @@
 //! Responses: flow control, and the turns of the streams.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 
 use super::connection::Connection;
@@ -105,6 +103,7 @@ impl Connection {
             Some(queue) => {
                 self.queued_bytes += trailers.as_ref().map_or(0, Block::bytes);
                 queue.trailers = trailers;
+                self.count_blocked(key.slot());
             }
             None => self.write_end(key, trailers.as_ref()),
         }
@@ -161,19 +160,6 @@ impl Connection {
         self.streams.get(stream).map_or(0, |stream| stream.queued())
     }
 
-    /// The queued bytes of streams that have no window and have sent less than `min_bytes` in `timeout`. It visits all
-    /// streams, and measures from one call to another, so it should be called at regular, long intervals.
-    pub fn stalled_bytes(&mut self, min_bytes: usize, timeout: Duration, now: Instant) -> usize {
-        let slots = self.streams.slots();
-        let stalled = |slot| {
-            let (_, stream) = self.streams.at(slot);
-            let queue = stream.queue.as_mut()?;
-            let waited = now.saturating_duration_since(queue.last_progress(min_bytes, now));
-            (stream.send_window <= 0 && waited >= timeout).then_some(queue.len())
-        };
-        (0..slots).filter_map(stalled).sum()
-    }
-
     /// Makes [`Connection::next_drained`] return the stream once, when at most `low_watermark` of its bytes are queued.
     pub fn notify_when_drained(&mut self, key: StreamKey, low_watermark: usize) {
         let Some(stream) = self.streams.get_mut(key) else { return };
@@ -195,8 +181,9 @@ impl Connection {
         self.drained.len()
     }
 
-    /// Gives the stream in `slot` a turn, if it can send.
+    /// Gives the stream in `slot` a turn, if it can send. Must follow every change of its queue or its window.
     pub(super) fn schedule_stream(&mut self, slot: u32) {
+        self.count_blocked(slot);
         let (_, stream) = self.streams.at(slot);
         if stream.queue.is_some() && stream.send_window > 0 && !stream.is_scheduled {
             stream.is_scheduled = true;
@@ -253,43 +240,5 @@ impl Connection {
     fn count_response_frame(&mut self, bytes: usize) {
         self.pings.response_sent();
         self.floods.response_frame(bytes);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::{Config, Event, Fields};
-    use super::*;
-    use crate::frame::PREFACE;
-
-    #[test]
-    fn a_stream_without_window_is_stalled_while_another_makes_progress() {
-        const BYTES: usize = 1 << 20;
-        const GET_ROOT: &[u8] = &[0x82, 0x86, 0x84];
-        let (start, timeout) = (Instant::now(), Duration::from_secs(10));
-        let mut connection = Connection::new(Config::default(), start);
-        let mut exchange = |wire: &[u8], now| {
-            let mut input = wire;
-            while let Some(event) = connection.receive(&mut input, &mut Fields::default(), now).unwrap() {
-                if let Event::Request { stream, .. } = event {
-                    connection.send_data(stream, vec![0; 65_535 + BYTES].into());
-                }
-            }
-            connection.schedule();
-            connection.advance(connection.output().len());
-            connection.stalled_bytes(1000, timeout, now)
-        };
-        let mut wire = PREFACE.to_vec();
-        frame::write_settings(&[], &mut wire);
-        frame::write_u32(kind::WINDOW_UPDATE, 0, 1 << 30, &mut wire);
-        for stream in [1, 3] {
-            frame::write(kind::HEADERS, flag::END_HEADERS, stream, GET_ROOT, &mut wire);
-        }
-        assert_eq!(exchange(&wire, start), 0);
-        wire.clear();
-        frame::write_u32(kind::WINDOW_UPDATE, 1, 1000, &mut wire);
-        frame::write_u32(kind::WINDOW_UPDATE, 3, 1, &mut wire);
-        assert_eq!(exchange(&wire, start + timeout / 2), 0);
-        assert_eq!(exchange(&wire, start + timeout), BYTES - 2);
     }
 }

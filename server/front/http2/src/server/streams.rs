@@ -45,6 +45,8 @@ pub(super) struct Stream {
     pub(super) receive_window: ReceiveWindow,
     /// Received bytes that the caller has not released.
     pub(super) held: u32,
+    /// The part of `held` that occupies only the stream's window.
+    pub(super) held_by_stream: u32,
     /// The rest of `content-length`.
     pub(super) expected_bytes: Option<u64>,
     /// Never empty.

@@ -10,5 +10,6 @@ mod echo;
 mod flow_control;
 mod hpack;
 mod random_encoder;
+mod shared_connection;
 mod transcript;
 mod wire;
