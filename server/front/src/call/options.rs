@@ -31,7 +31,8 @@ pub struct Options {
     pub max_http_body: usize,
     /// `--grpc-keepalive-interval`: the idle time after which a client is pinged.
     pub keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`: how long to wait after that ping before closing the connection.
+    /// `--grpc-keepalive-timeout`: how long to wait after that ping before closing the connection. As in
+    /// etcd, this and the next option do not apply to TLS on a listener that also serves HTTP.
     pub keepalive_timeout: Duration,
     /// `--grpc-keepalive-min-time`: clients that ping more often are disconnected.
     pub keepalive_min_time: Duration,

@@ -87,10 +87,15 @@ impl Connection {
         origin: Origin,
     ) -> Connection {
         let turn = TimeSlice::start();
+        let mut protocol = Protocol::new(config(&event_loop.options), turn.now);
+        // On such a port etcd serves gRPC through Go's net/http, to which the keepalive flags do not apply.
+        if origin.secure && origin.serves.http {
+            protocol.disable_keepalive_enforcement();
+        }
         Connection {
             mailbox: event_loop.register(&origin),
             origin,
-            protocol: Protocol::new(config(&event_loop.options), turn.now),
+            protocol,
             socket,
             heads: Heads::default(),
             slots: Slots::default(),

@@ -89,6 +89,26 @@ async fn one_port_serves_grpc_and_http_with_and_without_tls() {
     assert_eq!(common_name(server.address, &ca, None).unwrap(), "");
 }
 
+/// etcd limits pings only where grpc-go serves the connection.
+#[tokio::test]
+async fn pings_over_tls_are_limited_only_on_a_port_without_http() {
+    let (dir, ca) = (memory_dir(), TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    let tls = Arc::new(Tls::open(settings(dir.path(), None)).unwrap());
+    for (serves, is_limited) in [(Protocols::EVERYTHING, false), (Protocols::GRPC, true)] {
+        let server = Server::with_security(Security::Tls(tls.clone()), |_| {}, serves);
+        let secure = connect(server.address, &ca, None, "h2").await.unwrap();
+        let (_send, mut connection) = h2::client::handshake(secure).await.unwrap();
+        let mut pings = connection.ping_pong().unwrap();
+        tokio::spawn(connection);
+        let mut answered = 0;
+        while answered < 100 && within(pings.ping(h2::Ping::opaque())).await.is_ok() {
+            answered += 1;
+        }
+        assert_eq!(answered < 100, is_limited, "{serves:?}: {answered}");
+    }
+}
+
 /// A listener that serves only HTTP/1.1 must not offer HTTP/2.
 #[tokio::test]
 async fn alpn_offers_only_the_served_protocols() {

@@ -55,7 +55,8 @@ pub struct Connection {
     pub(super) drained: VecDeque<StreamKey>,
 
     pub(super) floods: FloodLimits,
-    pub(super) pings: PingPolicy,
+    /// `None` if only the flood limits apply.
+    pub(super) pings: Option<PingPolicy>,
     /// When the last frame arrived.
     pub(super) now: Instant,
     /// When the keepalive ping was sent, until the next frame arrives.
@@ -125,10 +126,17 @@ impl Connection {
             blocked_bytes: 0,
             drained: VecDeque::new(),
             floods: FloodLimits::new(now),
-            pings: PingPolicy::new(config.keepalive_min_time),
+            pings: Some(PingPolicy::new(config.keepalive_min_time)),
             now,
             pinged: None,
         }
+    }
+
+    /// Lets the client ping at any rate below that of a flood, and keeps the connection if it ignores a ping.
+    #[doc(hidden)]
+    pub fn disable_keepalive_enforcement(&mut self) {
+        self.pings = None;
+        self.config.keepalive_timeout = Duration::MAX;
     }
 
     /// Whether the client's preface and settings have arrived, and the connection has not failed.

@@ -44,7 +44,19 @@ impl PingPolicy {
 
 #[cfg(test)]
 mod tests {
+    use super::super::{Config, Connection};
     use super::*;
+
+    #[test]
+    fn without_enforcement_an_ignored_ping_keeps_the_connection() {
+        let (start, day) = (Instant::now(), Duration::from_secs(24 * 3600));
+        let [mut enforced, mut other] = [(); 2].map(|()| Connection::new(Config::default(), start));
+        other.disable_keepalive_enforcement();
+        for (connection, is_kept) in [(&mut enforced, false), (&mut other, true)] {
+            connection.on_deadline(start + day).unwrap();
+            assert_eq!(connection.on_deadline(start + 2 * day).is_ok(), is_kept);
+        }
+    }
 
     #[test]
     fn strikes_as_in_grpc_go() {

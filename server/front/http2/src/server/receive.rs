@@ -112,7 +112,7 @@ impl Connection {
         let payload = fixed_payload(frame)?;
         if !frame.has(flag::ACK) {
             self.write_ping(flag::ACK, payload);
-            if !self.pings.allows_ping(self.now, self.streams.len() > 0) {
+            if self.pings.as_mut().is_some_and(|pings| !pings.allows_ping(self.now, self.streams.len() > 0)) {
                 return Err(ConnectionError::flood("too_many_pings"));
             }
         } else if payload == SHUTDOWN_PING && self.shutdown == Shutdown::Announced {

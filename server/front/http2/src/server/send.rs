@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::connection::Connection;
 use super::encoder::{Block, Headers};
+use super::keepalive::PingPolicy;
 use super::output::{MIN_SHARED_BYTES, Output};
 use super::queue::SendQueue;
 use super::streams::{Response, StreamKey};
@@ -203,7 +204,7 @@ impl Connection {
             self.floods.response_frame(length);
             sent += length;
         }
-        self.pings.response_sent();
+        self.pings.iter_mut().for_each(PingPolicy::response_sent);
         let rest = queue.len();
         stream.send_window -= sent as i64;
         self.send_window -= sent as i64;
@@ -238,7 +239,7 @@ impl Connection {
 
     #[inline]
     fn count_response_frame(&mut self, bytes: usize) {
-        self.pings.response_sent();
+        self.pings.iter_mut().for_each(PingPolicy::response_sent);
         self.floods.response_frame(bytes);
     }
 }
