@@ -211,12 +211,10 @@ impl Connection {
         self.floods.control_frames(1, self.now).map(|()| Event::Handled)
     }
 
-    #[inline]
-    pub(super) fn check_not_idle(&self, id: u32) -> Result<(), ConnectionError> {
-        if id.is_multiple_of(2) || id > self.last_stream {
-            return Err(ConnectionError::protocol("a frame names a stream that was never opened"));
-        }
-        Ok(())
+    /// Whether the client has never opened this stream. RFC 9113 makes most frames on it an error of the connection, but
+    /// grpc-go ignores them, and gRPC's C core resets a call that is canceled before its headers are written.
+    pub(super) fn is_idle(&self, id: u32) -> bool {
+        id.is_multiple_of(2) || id > self.last_stream
     }
 
     fn write_reset(&mut self, id: u32, code: u32) {

@@ -13,7 +13,7 @@
 //! The memory that a client can hold here is bounded by the stream limit and the header limit, if the caller does two
 //! things: it stops reading while [`Connection::wants_input`] is false, and it limits [`Connection::unsent`].
 //!
-//! As in grpc-go, `:authority` may have any value.
+//! As in grpc-go, `:authority` may have any value, and frames on a stream that was never opened are ignored.
 
 mod blocked;
 mod config;

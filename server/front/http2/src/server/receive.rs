@@ -86,7 +86,6 @@ impl Connection {
             }
             return self.ignore_frame();
         }
-        self.check_not_idle(frame.stream)?;
         if let Some((key, stream)) = self.streams.find(frame.stream) {
             stream.send_window += increment;
             if increment == 0 {
@@ -102,7 +101,9 @@ impl Connection {
 
     fn on_reset(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {
         fixed_payload::<4>(frame)?;
-        self.check_not_idle(frame.stream)?;
+        if frame.stream == 0 {
+            return Err(ConnectionError::protocol("RST_STREAM without a stream"));
+        }
         let Some((stream, _)) = self.streams.find(frame.stream) else { return self.ignore_frame() };
         Ok(if self.close(stream) { Event::Reset { stream } } else { Event::Handled })
     }
@@ -177,10 +178,9 @@ impl Connection {
         if frame.stream == 0 {
             return Err(ConnectionError::protocol("PRIORITY without a stream"));
         }
-        if dependency(&fixed_payload(frame)?) != frame.stream {
+        if dependency(&fixed_payload(frame)?) != frame.stream || self.is_idle(frame.stream) {
             return self.ignore_frame();
         }
-        self.check_not_idle(frame.stream)?;
         self.stream_error(frame.stream, code::PROTOCOL_ERROR)
     }
 

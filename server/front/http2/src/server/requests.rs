@@ -194,7 +194,9 @@ impl Connection {
 
     #[inline]
     pub(super) fn on_data<'i>(&mut self, frame: &Frame<'i>) -> Result<Event<'i>, ConnectionError> {
-        self.check_not_idle(frame.stream)?;
+        if frame.stream == 0 {
+            return Err(ConnectionError::protocol("DATA without a stream"));
+        }
         let data = frame.unpadded().ok_or(BAD_PADDING)?;
         let (length, end_stream) = (frame.payload.len() as u32, frame.has(flag::END_STREAM));
         if !self.receive_window.take(length) {
@@ -234,7 +236,9 @@ impl Connection {
     #[cold]
     fn reject_data(&mut self, frame: &Frame<'_>, code: u32) -> Result<Event<'static>, ConnectionError> {
         self.release_connection_window(frame.payload.len() as u32);
-        if self.streams.find(frame.stream).is_none() && self.is_ignored(frame.stream) {
+        if self.streams.find(frame.stream).is_none()
+            && (self.is_idle(frame.stream) || self.is_ignored(frame.stream))
+        {
             return self.ignore_frame();
         }
         self.stream_error(frame.stream, code)

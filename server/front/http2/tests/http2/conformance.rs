@@ -164,8 +164,18 @@ fn section_4_responses_respect_a_smaller_table() {
 
 #[test]
 fn section_5_stream_states() {
-    for idle in [data(1, 0, b"x"), reset(1, CANCEL), window_update(1, 1), continuation(1), data(2, 0, b"x")] {
-        check("an idle stream", &[idle], ConnectionError(PROTOCOL_ERROR));
+    check("an idle stream", &[continuation(1)], ConnectionError(PROTOCOL_ERROR));
+    // Here the server follows grpc-go and not the RFC.
+    for id in [1, 2] {
+        for idle in [
+            data(id, 0, b"x"),
+            reset(id, CANCEL),
+            window_update(id, 1),
+            raw(PRIORITY, 0, id, &depends_on(id)),
+        ] {
+            check("an idle stream", std::slice::from_ref(&idle), Nothing);
+            check("it stays idle", &[idle, request(1, "/")], Served);
+        }
     }
     let (half_closed, closed) = (request(1, "/hold"), request(1, "/"));
     let canceled = [open(1, "/"), reset(1, CANCEL)].concat();

@@ -34,6 +34,9 @@ pub(super) const DIFFERENCES: &[(&str, Applies)] = &[
         matches!((it.ours, it.theirs), ([Request(..), ..], [Request(..), ..])) && has_fragment
     }),
     ("we limit pings", |it| it.reason == "too_many_pings"),
+    ("we ignore frames on a stream that was never opened", |it| {
+        it.ours.is_empty() && is_protocol_error(it.theirs) && !it.has_block() && it.is_on_idle_stream()
+    }),
     ("we ignore a client's GOAWAY", |it| {
         it.frames.iter().any(|frame| frame.kind == kind::GOAWAY) && it.theirs.contains(&GoAway(NO_ERROR))
     }),

@@ -35,6 +35,12 @@ impl Divergence<'_> {
         self.earlier.iter().any(|seen| seen.stream() == self.frame().stream && what(seen))
     }
 
+    pub(super) fn is_on_idle_stream(&self) -> bool {
+        let id = self.frame().stream;
+        let was_opened = self.frames.iter().any(|frame| frame.kind == kind::HEADERS && frame.stream >= id);
+        id != 0 && (id.is_multiple_of(2) || !was_opened)
+    }
+
     pub(super) fn is_after_request(&self) -> bool {
         let (last, earlier) = self.frames.split_last().unwrap();
         let ends = |frame: &Frame<'_>| {
