@@ -7,7 +7,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::net::{Accepted, NetStream, Protocols};
 use crate::tls::{Established, Tls};
@@ -109,11 +109,11 @@ impl IncomingConnection {
     /// Opens the connection for a server other than the loops, with the listener's TLS handshake and client checks.
     /// `limit` bounds the wait for the first byte if TLS is optional. Returns `None` if the client is rejected.
     pub async fn handshake(self, limit: Duration) -> Option<NetStream> {
-        Some(self.open(limit).await?.stream)
+        Some(self.open(sleep(limit)).await?.stream)
     }
 
-    /// Opens the connection, with a handshake if it uses TLS.
-    pub(crate) async fn open(self, limit: Duration) -> Option<Established> {
+    /// Opens the connection, with a handshake if it uses TLS. If TLS is optional, `timeout` ends the wait for a byte.
+    pub(crate) async fn open(self, timeout: impl Future<Output = ()>) -> Option<Established> {
         let stream = match NetStream::open(self.socket) {
             Ok(stream) => stream,
             Err(error) => {
@@ -126,11 +126,17 @@ impl IncomingConnection {
             // Boxed because the handshake's future is large, and would otherwise enlarge the task of every idle
             // connection.
             Security::Tls(tls) => Box::pin(tls.accept(stream, self.serves)).await,
-            Security::Either(tls) => match timeout(limit, stream.first_byte()).await {
-                Ok(Ok(Some(TLS_HANDSHAKE_RECORD))) => Box::pin(tls.accept(stream, self.serves)).await,
-                Ok(Ok(Some(_))) => Some(Established { stream, common_name: None }),
-                _ => None,
-            },
+            Security::Either(tls) => {
+                let first = tokio::select! {
+                    biased;
+                    first = stream.first_byte() => first.ok()??,
+                    () = timeout => return None,
+                };
+                match first {
+                    TLS_HANDSHAKE_RECORD => Box::pin(tls.accept(stream, self.serves)).await,
+                    _ => Some(Established { stream, common_name: None }),
+                }
+            }
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 /// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
-pub(crate) const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
+const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// The idle time before TCP keepalive probes, and their interval. They also keep load balancers from closing a quiet
 /// watch.
@@ -100,8 +100,8 @@ impl NetStream {
         }
     }
 
-    /// Sets `TCP_USER_TIMEOUT`, as grpc-go does. Without it the kernel retransmits to a dead client for about 15
-    /// minutes.
+    /// Sets `TCP_USER_TIMEOUT`. Without it the kernel retransmits to a dead peer for about 15 minutes. It also ends a
+    /// connection whose other side only pauses its reading, so it is not for clients.
     pub fn set_user_timeout(&self, limit: Duration) -> io::Result<()> {
         match self {
             NetStream::Tcp(socket) => {

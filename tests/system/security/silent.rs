@@ -1,5 +1,5 @@
-//! Clients that connect and then send too little or do not read. They use little memory, are disconnected, and do not
-//! affect other clients.
+//! Clients that connect and then send too little or do not read. They use little memory, do not affect other clients,
+//! and are disconnected when descriptors are short.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -7,10 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use test_support::memory_dir;
+use test_support::{http, memory_dir, until};
 
 use super::client::Client;
-use crate::member::{Member, address_in, graven};
+use crate::member::{Member, address_in, graven, wrapped};
 
 /// The number of connections that one member must withstand. It rejects those for which it has no file descriptors.
 const SILENT_CONNECTIONS: usize = 20_000;
@@ -19,8 +19,8 @@ const CONNECTIONS_PER_PROCESS: usize = 1000;
 /// This variable turns the test executable into a client process. It holds the member's addresses.
 const CLIENT_PROCESS_ENV: &str = "GRAVEN_TEST_CROWD";
 const CONNECTED: &str = "all are connected";
-/// Each client that does not read fills a whole socket buffer in the kernel.
-const NON_READING_CLIENTS: usize = 50;
+/// More than a member with 140 descriptors accepts. Each client that does not read fills a socket buffer in the kernel.
+const EXCESS_CLIENTS: usize = 80;
 
 /// Connects from one of many loopback addresses, because one address has too few ports and other tests need them too.
 fn connect(number: usize, to: SocketAddr) -> TcpStream {
@@ -84,7 +84,7 @@ mod timed {
     /// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a TLS handshake also has a deadline.
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
-    async fn s14_silent_connections_use_little_memory_and_are_closed() {
+    async fn s14_silent_connections_use_little_memory_and_handshakes_time_out() {
         if let Ok(addresses) = std::env::var(CLIENT_PROCESS_ENV) {
             return run_client_process(&addresses);
         }
@@ -108,8 +108,10 @@ mod timed {
         println!("{max} of {SILENT_CONNECTIONS} connections at once, in {} MiB", more >> 20);
         assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
 
-        // The member closes all of them, and keeps serving meanwhile.
-        while member.open_files() > files + 5 {
+        // The member closes those with an incomplete TLS handshake, and keeps serving meanwhile.
+        let bytes = |number: usize| PREFIXES[number % CONNECTIONS_PER_PROCESS % PREFIXES.len()].bytes;
+        let others = (0..SILENT_CONNECTIONS).filter(|number| !bytes(*number).starts_with(b"\x16")).count();
+        while member.open_files() > files + others + 5 {
             good.put("k", "meanwhile").await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -119,40 +121,40 @@ mod timed {
         good.put("k", "after").await.unwrap();
     }
 
-    /// Neither an occasional byte nor requests with unread responses keep a connection open.
+    /// Neither an occasional byte nor requests with unread responses keep a descriptor from a new client.
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
-    async fn s14_closes_connections_with_slow_headers_or_unread_responses() {
-        crate::security::raise_open_file_limit();
+    async fn s14_slow_headers_and_unread_responses_give_way_to_new_connections() {
+        let unread = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
+        tokio::join!(
+            new_client_is_served_after(b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: "),
+            new_client_is_served_after(&unread)
+        );
+    }
+
+    /// Uses up a member's descriptors with clients that send `first`, and then single bytes.
+    async fn new_client_is_served_after(first: &[u8]) {
         let dir = memory_dir();
-        let mut member = Member::start(graven(dir.path()));
+        let limited = wrapped(&["sh", "-c", "ulimit -n 140 && exec \"$@\"", "sh"], &graven(dir.path()));
+        let mut member = Member::start(limited);
         let address = member.address();
         let good = Client::connect(address).await;
         good.put("k", "before").await.unwrap();
-        let (files, held) = (member.open_files(), member.resident_bytes());
+        let held = member.resident_bytes();
 
-        let mut slow: Vec<TcpStream> = (0..500).map(|number| connect(number, address)).collect();
-        let head = b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: ";
-        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
-        let unread: Vec<TcpStream> =
-            (0..NON_READING_CLIENTS).map(|number| connect(number, address)).collect();
-        for mut client in &unread {
-            client.write_all(&request).unwrap();
-        }
-        let mut bytes = head.iter().chain(std::iter::repeat(&b'x'));
-        while member.open_files() > files + 5 {
-            let byte = [*bytes.next().unwrap()];
-            // A write fails once the member has closed the connection.
-            slow.retain_mut(|client| client.write_all(&byte).is_ok());
+        let mut clients: Vec<TcpStream> =
+            (0..EXCESS_CLIENTS).map(|number| connect(number, address)).collect();
+        // A write fails once the member has closed the connection.
+        clients.retain_mut(|client| client.write_all(first).is_ok());
+        let is_served =
+            || http::raw(address, "GET /version HTTP/1.0\r\n\r\n").is_ok_and(|text| text.contains("200 OK"));
+        until("the descriptors are used up", async || Ok(!is_served())).await.unwrap();
+        let served = until("a new connection is served", async || {
+            clients.retain_mut(|client| client.write_all(b"x").is_ok());
             good.put("k", "meanwhile").await.unwrap();
             assert!(member.resident_bytes().saturating_sub(held) < 200 << 20);
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        // The responses sent before the close can still be read.
-        for mut client in unread {
-            let mut first = [0; 12];
-            client.read_exact(&mut first).unwrap();
-            assert_eq!(&first, b"HTTP/1.1 200");
-        }
+            Ok(is_served())
+        });
+        served.await.unwrap();
     }
 }

@@ -29,6 +29,7 @@ use super::lifecycle::{
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
 use super::service::{CallId, StreamState};
+use super::shortage::Wait;
 use super::timer::CallTimer;
 use super::unsent::{REPORT_STEP, UnsentBytes};
 use grpc::{Code, Status};
@@ -56,6 +57,8 @@ pub(crate) struct GatewayCall<'a> {
     half_closed: bool,
     opened: Instant,
     last_input: Instant,
+    /// The request is late, but nothing was short. It is checked again at this time.
+    next_shortage_check: Option<Instant>,
     stage: Stage,
     id: CallId,
     state: StreamState,
@@ -104,6 +107,7 @@ impl<'a> GatewayCall<'a> {
             half_closed: false,
             opened: now,
             last_input: now,
+            next_shortage_check: None,
             stage: Stage::None,
             state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
             unsent: UnsentBytes::for_loop(event_loop),
@@ -457,8 +461,11 @@ impl<'a> GatewayCall<'a> {
             return false;
         }
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= due);
-        if is_due(self.metadata.deadline) || is_due(request_deadline) {
+        let event_loop = &self.context.event_loop;
+        if is_due(self.metadata.deadline) || is_due(request_deadline) && event_loop.is_short_for(Wait::Body) {
             self.state.expire();
+        } else if is_due(request_deadline) {
+            self.next_shortage_check = Some(Instant::now() + event_loop.options.head_timeout);
         } else if let Stage::Pending(expiry) = &mut self.stage {
             if !expiry.extend(&self.context.event_loop, self.id, Instant::now()) {
                 self.state.finish = Some(expiry.status.clone());
@@ -473,7 +480,9 @@ impl<'a> GatewayCall<'a> {
     fn request_deadline(&self) -> Option<Instant> {
         let options = &self.context.event_loop.options;
         let waits = !self.half_closed && self.method.kind() != Kind::BidiStream;
-        waits.then(|| (self.last_input + options.head_timeout).min(self.opened + options.idle_timeout))
+        let late = waits
+            .then(|| (self.last_input + options.head_timeout).min(self.opened + options.idle_timeout))?;
+        Some(self.next_shortage_check.map_or(late, |check| check.max(late)))
     }
 }
 

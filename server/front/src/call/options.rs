@@ -23,9 +23,10 @@ pub struct Options {
     pub connection_buffer: usize,
     /// At this many unsent bytes over all connections, large responses without a reservation are rejected.
     pub unsent_bytes: usize,
-    /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading.
+    /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading. It
+    /// applies only while memory or descriptors are short.
     pub head_timeout: Duration,
-    /// The idle timeout of an HTTP/1.1 connection.
+    /// The idle timeout of an HTTP/1.1 connection. It applies only while descriptors are short.
     pub idle_timeout: Duration,
     /// Largest body of an HTTP/1.1 request.
     pub max_http_body: usize,

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::Instant;
 
 use super::body::Body;
 use super::gateway::Http1Gateway;
@@ -13,14 +14,14 @@ use super::websocket;
 use super::websocket::WebSocketGateway;
 use crate::call::{
     EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, RequestBytes, UnsentBytes,
-    http_date,
+    Wait, http_date,
 };
 use crate::net::{NetStream, Origin};
 
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
 
-/// Serves a connection. `buffer` holds the bytes already read. The first request head must arrive by `deadline`.
+/// Serves a connection. `buffer` holds the bytes already read. The first request head is late after `deadline`.
 pub(crate) async fn serve(
     event_loop: Rc<EventLoop>,
     stream: NetStream,
@@ -142,17 +143,16 @@ impl Connection {
             }
             let has_input = !self.buffer.is_empty();
             let read = tokio::select! {
-                read = timeout_at(deadline, self.stream.read_buf(&mut self.buffer)) => read,
+                read = event_loop.timeout_if_short(deadline, Wait::Head, self.stream.read_buf(&mut self.buffer)) => read,
                 () = event_loop.stopping(), if !has_input => return Ok(None),
             };
             match read {
-                Err(_) => return Ok(None),
-                Ok(Err(error)) => return Err(error),
-                Ok(Ok(0)) => return Ok(None),
-                Ok(Ok(_)) if !has_input => {
+                None | Some(Ok(0)) => return Ok(None),
+                Some(Err(error)) => return Err(error),
+                Some(Ok(_)) if !has_input => {
                     deadline = deadline.min(Instant::now() + event_loop.options.head_timeout)
                 }
-                Ok(Ok(_)) => {}
+                Some(Ok(_)) => {}
             }
         }
     }
@@ -164,10 +164,13 @@ impl Connection {
             match body.take(&mut self.buffer) {
                 Ok(Some(chunk)) => whole.extend_from_slice(&chunk),
                 Ok(None) if body == Body::Done => return Ok(Some(Ok(whole.freeze()))),
-                Ok(None) => match timeout_at(deadline, self.stream.read_buf(&mut self.buffer)).await {
-                    Err(_) | Ok(Ok(0)) => return Ok(None),
-                    Ok(read) => drop(read?),
-                },
+                Ok(None) => {
+                    let read = self.stream.read_buf(&mut self.buffer);
+                    match self.event_loop.timeout_if_short(deadline, Wait::Body, read).await {
+                        None | Some(Ok(0)) => return Ok(None),
+                        Some(read) => drop(read?),
+                    }
+                }
                 Err(rejection) => return Ok(Some(Err(rejection))),
             }
             if whole.len() > self.event_loop.options.max_http_body {
@@ -223,27 +226,33 @@ impl Connection {
         if !head_only {
             out.extend_from_slice(&response.body);
         }
-        let deadline = Instant::now() + self.event_loop.options.idle_timeout;
-        match timeout_at(deadline, self.write(&out)).await {
-            Ok(written) => written,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        }
+        let event_loop = self.event_loop.clone();
+        wait_for_reader(&event_loop, event_loop.options.idle_timeout, self.write(&out)).await
     }
 
-    /// Fails if the client reads nothing for `head_timeout`.
+    /// Fails if the client reads nothing for `head_timeout` while memory or descriptors are short.
     async fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let limit = self.event_loop.options.head_timeout;
         while !bytes.is_empty() {
             self.unsent.set(bytes.len());
-            let taken = timeout(limit, self.stream.write(bytes)).await??;
+            let taken = wait_for_reader(&self.event_loop, limit, self.stream.write(bytes)).await?;
             if taken == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             bytes = &bytes[taken..];
         }
         self.unsent.set(0);
-        timeout(limit, self.stream.flush()).await?
+        wait_for_reader(&self.event_loop, limit, self.stream.flush()).await
     }
+}
+
+async fn wait_for_reader<T>(
+    event_loop: &EventLoop,
+    limit: Duration,
+    write: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let written = event_loop.timeout_if_short(Instant::now() + limit, Wait::Reader, write).await;
+    written.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
 }
 
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";

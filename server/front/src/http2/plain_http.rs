@@ -11,7 +11,6 @@ use bytes::{Bytes, BytesMut};
 use http2::frame::code;
 use http2::server::{Fields, Headers};
 use tokio::task::JoinHandle;
-use tokio::time::timeout_at;
 
 use super::calls::CallKey;
 use super::connection::Connection;
@@ -20,7 +19,9 @@ use super::gateway::Http2Gateway;
 use super::request::is_grpc;
 use super::response::plain_head;
 use super::slots::State;
-use crate::call::{EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method};
+use crate::call::{
+    EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, UnsentBytes, Wait,
+};
 use crate::net::Origin;
 
 /// The connection's side of a request. Dropping it ends the task.
@@ -136,13 +137,17 @@ async fn serve(event_loop: Rc<EventLoop>, origin: Origin, mut request: HttpReque
         return Http2Gateway::new(GatewayCall::open(&context, rpc, &request), exchange).run().await;
     }
     let head_only = request.method == "HEAD";
-    let response = match read_body(&exchange, &event_loop).await {
+    let mut response = match read_body(&exchange, &event_loop).await {
         Ok(body) => {
             request.body = body;
             context.handle(request).await
         }
         Err(rejection) => rejection,
     };
+    // Nothing else limits the large pages that a client leaves unread.
+    if UnsentBytes::for_loop(&event_loop).should_reject(response.body.len()) {
+        response = HttpResponse::text(429, "429 Too Many Requests: clients have yet to read other responses");
+    }
     exchange.send_head(plain_head(&response, Some(response.body.len())));
     if !head_only && !response.body.is_empty() {
         exchange.send_data(response.body);
@@ -154,13 +159,16 @@ async fn read_body(exchange: &Exchange, event_loop: &EventLoop) -> Result<Bytes,
     let deadline = Instant::now() + event_loop.options.head_timeout;
     let mut body = BytesMut::new();
     loop {
-        match timeout_at(deadline.into(), poll_fn(|cx| exchange.poll_input(cx))).await {
-            Ok(None) => return Ok(body.freeze()),
-            Ok(Some(chunk)) if body.len() + chunk.len() > event_loop.options.max_http_body => {
+        match event_loop
+            .timeout_if_short(deadline.into(), Wait::Body, poll_fn(|cx| exchange.poll_input(cx)))
+            .await
+        {
+            Some(None) => return Ok(body.freeze()),
+            Some(Some(chunk)) if body.len() + chunk.len() > event_loop.options.max_http_body => {
                 return Err(HttpResponse::text(413, "413 Request Entity Too Large"));
             }
-            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
-            Err(_) => return Err(HttpResponse::text(408, "408 Request Timeout")),
+            Some(Some(chunk)) => body.extend_from_slice(&chunk),
+            None => return Err(HttpResponse::text(408, "408 Request Timeout")),
         }
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{Sleep, sleep_until};
 
 use super::connection::{Connection, End};
 use super::slots::State;
-use crate::call::{REPORT_STEP, STOPPED};
+use crate::call::{REPORT_STEP, STOPPED, Wait};
 
 /// How often a client that does not read, or does not complete its requests, is checked.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub(super) struct Timeouts {
     next_due: Option<Instant>,
     armed: Option<Instant>,
     timer: Pin<Box<Sleep>>,
-    /// The client's settings must have arrived by then.
+    /// The client's settings must have arrived by then, if descriptors are short.
     settings_deadline: Instant,
     backlog: Option<Backlog>,
     shutdown: Shutdown,
@@ -103,8 +103,11 @@ impl Connection {
             return Ok(());
         }
         if !self.protocol.is_established() && self.timeouts.settings_deadline <= now {
-            tracing::debug!("HTTP/2 handshake timed out");
-            return Err(End::Abrupt);
+            if self.event_loop.is_short_for(Wait::Head) {
+                tracing::debug!("HTTP/2 handshake timed out");
+                return Err(End::Abrupt);
+            }
+            self.timeouts.settings_deadline = now + self.event_loop.options.head_timeout;
         }
         if self.protocol.on_deadline(now).is_err() {
             tracing::debug!("keepalive ping timed out");

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use crate::call::{ConnectionGuard, EventLoop, Options};
+use crate::call::{ConnectionGuard, EventLoop, Wait};
 use crate::listener::IncomingConnection;
 use crate::net::{NetStream, Origin};
 use crate::tls::Established;
@@ -30,13 +30,17 @@ pub(crate) async fn serve(
 ) {
     let serves = incoming.serves;
     let head_timeout = event_loop.options.head_timeout;
-    let Some(Established { stream, common_name }) = incoming.open(head_timeout).await else { return };
     let deadline = Instant::now() + head_timeout;
-    let (stream, first) = match timeout_at(deadline, read_first_bytes(stream, &event_loop.options)).await {
-        Ok(Ok(sniffed)) => sniffed,
-        Ok(Err(error)) => return tracing::debug!(%error, "connection closed before its first request"),
-        Err(_) => return tracing::debug!("timed out waiting for the first bytes of a connection"),
-    };
+    let opened = incoming.open(event_loop.shortage_after(deadline, Wait::Head)).await;
+    let Some(Established { stream, common_name }) = opened else { return };
+    let deadline = Instant::now() + head_timeout;
+    let (stream, first) =
+        match event_loop.timeout_if_short(deadline, Wait::Head, read_first_bytes(stream)).await {
+            Some(Ok(sniffed)) => sniffed,
+            Some(Err(error)) => return tracing::debug!(%error, "connection closed before its first request"),
+            None => return tracing::debug!("timed out waiting for the first bytes of a connection"),
+        };
+    let deadline = Instant::now() + head_timeout;
     let address = stream.peer_addr().map(|peer| (peer.ip().to_canonical(), peer.port()).into());
     let local_address = event_loop.options.tracer.as_ref().and_then(|_| stream.local_address());
     let origin =
@@ -56,7 +60,7 @@ fn is_preface(first: &[u8]) -> bool {
 }
 
 /// Reads until the bytes differ from the HTTP/2 preface, or include it and a frame header.
-async fn read_first_bytes(mut stream: NetStream, options: &Options) -> io::Result<(NetStream, BytesMut)> {
+async fn read_first_bytes(mut stream: NetStream) -> io::Result<(NetStream, BytesMut)> {
     // Allocate no buffer for a client that sends nothing.
     stream.readable().await?;
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
@@ -68,9 +72,6 @@ async fn read_first_bytes(mut stream: NetStream, options: &Options) -> io::Resul
             break;
         }
     }
-    if is_preface(&first) {
-        stream.set_user_timeout(options.keepalive_timeout)?;
-    }
     Ok((stream, first))
 }
 
@@ -81,30 +82,26 @@ mod tests {
     use socket2::SockRef;
 
     use super::*;
-    use crate::net::{Accepted, MAX_USER_TIMEOUT};
+    use crate::net::Accepted;
 
+    /// A user timeout would reset a client that pauses its reading.
     #[tokio::test]
-    async fn sets_tcp_keepalive_and_user_timeout() {
+    async fn sets_tcp_keepalive_and_no_user_timeout() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let second = Duration::from_secs(1);
         let preface = [PREFACE, b"\0\0\0\x04\0\0\0\0\0"].concat();
-        for (first, timeout, expected) in [
-            (&preface[..], 7 * second, Some(7 * second)),
-            (&preface[..], Duration::MAX, Some(MAX_USER_TIMEOUT)),
-            (&b"GET / HTTP/1.1\r\n\r\n"[..], 7 * second, None),
-        ] {
+        for first in [&preface[..], b"GET / HTTP/1.1\r\n\r\n"] {
             let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             std::io::Write::write_all(&mut client, first).unwrap();
-            let options = Options { keepalive_timeout: timeout, ..Options::default() };
             let socket = Accepted::Tcp(listener.accept().await.unwrap().0.into_std().unwrap());
-            let (stream, read) = read_first_bytes(NetStream::open(socket).unwrap(), &options).await.unwrap();
+            let (stream, read) = read_first_bytes(NetStream::open(socket).unwrap()).await.unwrap();
             assert_eq!(read, first);
             let socket = SockRef::from(&stream);
             assert!(socket.tcp_nodelay().unwrap());
             assert!(socket.keepalive().unwrap());
             assert_eq!(socket.tcp_keepalive_time().unwrap(), 30 * second);
             assert_eq!(socket.tcp_keepalive_interval().unwrap(), 30 * second);
-            assert_eq!(socket.tcp_user_timeout().unwrap(), expected);
+            assert_eq!(socket.tcp_user_timeout().unwrap(), None);
         }
     }
 }

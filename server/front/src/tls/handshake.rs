@@ -16,6 +16,8 @@ use crate::net::Protocols;
 
 /// As in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// On a port that serves only gRPC, etcd leaves the handshake to grpc-go.
+const GRPC_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection that has passed its listener's checks.
 pub(crate) struct Established {
@@ -29,11 +31,11 @@ impl Tls {
     pub(crate) async fn accept(&self, socket: NetStream, serves: Protocols) -> Option<Established> {
         let peer = socket.peer_addr();
         let mut server_name = String::new();
-        let result =
-            match timeout(HANDSHAKE_TIMEOUT, self.handshake(socket, serves, peer, &mut server_name)).await {
-                Ok(result) => result,
-                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
-            };
+        let limit = if serves.http { HANDSHAKE_TIMEOUT } else { GRPC_HANDSHAKE_TIMEOUT };
+        let result = match timeout(limit, self.handshake(socket, serves, peer, &mut server_name)).await {
+            Ok(result) => result,
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
+        };
         result.inspect_err(|error| self.rejections.log(peer, &server_name, error)).ok()
     }
 

@@ -1,13 +1,10 @@
 //! HTTP/1.1 on the client port.
 
-use std::time::Duration;
-
 use bytes::BytesMut;
 use front::grpc::TIMEOUT;
 use front::loops::Protocols;
 use test_support::http::{self, Connection};
 
-use crate::client::{frame, reply, request, within};
 use crate::echo::{Server, raw};
 
 fn without_date(text: &str) -> String {
@@ -116,33 +113,6 @@ fn enforces_request_limits() {
         assert!(output.starts_with(expected), "{expected}: {output}");
         assert!(output.contains("Connection: close\r\n"), "{output}");
     }
-}
-
-#[tokio::test]
-async fn closes_connections_with_an_incomplete_head() {
-    let short = Duration::from_millis(30);
-    let server = Server::with(|options| options.head_timeout = short, Protocols::EVERYTHING);
-    for input in ["", "P", "PRI * HTTP/2.0\r\n", "GET / HTTP/1.1\r\nHost:"] {
-        assert_eq!(http::raw(server.address, input).unwrap(), "", "{input}");
-    }
-    // On a busy machine even a normal client can miss the short timeout, so retry.
-    let range = async || -> Result<_, Box<dyn std::error::Error>> {
-        let (send, connection) =
-            h2::client::handshake(tokio::net::TcpStream::connect(server.address).await?).await?;
-        tokio::spawn(connection);
-        let (response, mut body) =
-            send.ready().await?.send_request(request("/etcdserverpb.KV/Range", &[]), false)?;
-        body.send_data(frame(b"x"), true)?;
-        Ok(reply(response).await?.messages)
-    };
-    let messages = within(async {
-        loop {
-            if let Ok(messages) = range().await {
-                break messages;
-            }
-        }
-    });
-    assert_eq!(messages.await, ["x"]);
 }
 
 #[test]

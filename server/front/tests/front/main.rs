@@ -13,6 +13,7 @@ mod headers;
 mod http1;
 mod isolation;
 mod message_frames;
+mod pauses;
 mod plain_http2;
 mod raw;
 mod shutdown;
