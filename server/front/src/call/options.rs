@@ -18,19 +18,22 @@ pub struct Options {
     pub max_header_bytes: u32,
     /// `StreamOut::ready` returns false at this many unsent bytes of a stream.
     pub stream_buffer: usize,
-    /// Above this many unsent bytes, a connection's new calls wait until the client has read.
+    /// Above this many unsent bytes, a connection's new calls wait until the client has read. Bytes that wait only for
+    /// their own stream's window do not count.
     pub connection_buffer: usize,
     /// At this many unsent bytes over all connections, large responses without a reservation are rejected.
     pub unsent_bytes: usize,
-    /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading.
+    /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading. It
+    /// applies only while memory or descriptors are short.
     pub head_timeout: Duration,
-    /// The idle timeout of an HTTP/1.1 connection.
+    /// The idle timeout of an HTTP/1.1 connection. It applies only while descriptors are short.
     pub idle_timeout: Duration,
     /// Largest body of an HTTP/1.1 request.
     pub max_http_body: usize,
     /// `--grpc-keepalive-interval`: the idle time after which a client is pinged.
     pub keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`: how long to wait after that ping before closing the connection.
+    /// `--grpc-keepalive-timeout`: how long to wait after that ping before closing the connection. As in
+    /// etcd, this and the next option do not apply to TLS on a listener that also serves HTTP.
     pub keepalive_timeout: Duration,
     /// `--grpc-keepalive-min-time`: clients that ping more often are disconnected.
     pub keepalive_min_time: Duration,

@@ -14,7 +14,7 @@ use super::response;
 use super::slots::{Reading, State};
 use super::unary::NO_MESSAGE;
 use crate::call::{
-    ActiveCall, Code, Dispatch, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
+    ActiveCall, Code, Dispatch, Frame, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
 };
 
 const NO_REQUEST: Status = Status::fixed(
@@ -134,11 +134,12 @@ impl Connection {
     }
 
     /// Passes request messages to the handler while the client reads its responses. Under backpressure they stay
-    /// buffered and keep their window, which limits them.
+    /// buffered and keep their stream's window, which limits them. `RequestBytes` limits the sum of all streams.
     fn receive(&mut self, stream: StreamKey, call: &mut StreamCall) -> Result<(), Status> {
         while call.state.finish.is_none() && (call.deframer.is_partial() || call.half_closed) {
             if self.protocol.queued(stream) >= call.state.buffer_limit.max(1) {
                 self.protocol.notify_when_drained(stream, call.state.buffer_limit / 2);
+                self.protocol.release_for_other_streams(stream);
                 return Ok(());
             }
             let Some(message) = call.deframer.next(self.event_loop.options.max_receive_bytes)? else {
@@ -186,9 +187,21 @@ impl Connection {
                 response::begin(&mut self.protocol, stream, &call.head.subtype);
             }
             call.active.count_response(&self.event_loop, &frame);
-            self.send_message(stream, frame);
+            if call.head.shares_frames {
+                self.send_in_shared_frames(stream, frame);
+            } else {
+                self.send_message(stream, frame);
+            }
         }
         self.turn.read_clock();
+    }
+
+    /// Like `send_message`, but the message may continue the DATA frame of the previous one.
+    fn send_in_shared_frames(&mut self, stream: StreamKey, mut frame: Frame) {
+        let (head, tail) = frame.take_parts();
+        self.protocol.send_data(stream, head);
+        self.protocol.send_data(stream, tail);
+        self.count_unsent();
     }
 
     fn keep_or_finish(&mut self, key: CallKey, mut call: Box<StreamCall>) {

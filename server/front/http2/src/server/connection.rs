@@ -50,10 +50,13 @@ pub struct Connection {
     /// The slots of streams that have queued bytes and stream window, in the order of their turns.
     pub(super) scheduled: VecDeque<u32>,
     pub(super) queued_bytes: usize,
+    /// The part of `queued_bytes` that delays no other stream. See `blocked.rs`.
+    pub(super) blocked_bytes: usize,
     pub(super) drained: VecDeque<StreamKey>,
 
     pub(super) floods: FloodLimits,
-    pub(super) pings: PingPolicy,
+    /// `None` if only the flood limits apply.
+    pub(super) pings: Option<PingPolicy>,
     /// When the last frame arrived.
     pub(super) now: Instant,
     /// When the keepalive ping was sent, until the next frame arrives.
@@ -120,12 +123,20 @@ impl Connection {
             initial_send_window: DEFAULT_WINDOW,
             scheduled: VecDeque::new(),
             queued_bytes: 0,
+            blocked_bytes: 0,
             drained: VecDeque::new(),
             floods: FloodLimits::new(now),
-            pings: PingPolicy::new(config.keepalive_min_time),
+            pings: Some(PingPolicy::new(config.keepalive_min_time)),
             now,
             pinged: None,
         }
+    }
+
+    /// Lets the client ping at any rate below that of a flood, and keeps the connection if it ignores a ping.
+    #[doc(hidden)]
+    pub fn disable_keepalive_enforcement(&mut self) {
+        self.pings = None;
+        self.config.keepalive_timeout = Duration::MAX;
     }
 
     /// Whether the client's preface and settings have arrived, and the connection has not failed.
@@ -200,12 +211,10 @@ impl Connection {
         self.floods.control_frames(1, self.now).map(|()| Event::Handled)
     }
 
-    #[inline]
-    pub(super) fn check_not_idle(&self, id: u32) -> Result<(), ConnectionError> {
-        if id.is_multiple_of(2) || id > self.last_stream {
-            return Err(ConnectionError::protocol("a frame names a stream that was never opened"));
-        }
-        Ok(())
+    /// Whether the client has never opened this stream. RFC 9113 makes most frames on it an error of the connection, but
+    /// grpc-go ignores them, and gRPC's C core resets a call that is canceled before its headers are written.
+    pub(super) fn is_idle(&self, id: u32) -> bool {
+        id.is_multiple_of(2) || id > self.last_stream
     }
 
     fn write_reset(&mut self, id: u32, code: u32) {
@@ -220,8 +229,11 @@ impl Connection {
     #[inline]
     pub(super) fn close(&mut self, key: StreamKey) -> bool {
         let Some(stream) = self.streams.remove(key) else { return false };
-        self.queued_bytes -= stream.queue.as_ref().map_or(0, |queue| queue.memory());
-        self.release_connection_window(stream.held);
+        if let Some(queue) = &stream.queue {
+            self.queued_bytes -= queue.memory();
+            self.blocked_bytes -= queue.blocked;
+        }
+        self.release_connection_window(stream.held - stream.held_by_stream);
         self.draining.pop_back_if(|(_, last)| *last == key);
         stream.response == Response::Open
     }
@@ -278,6 +290,7 @@ impl Connection {
         self.streams = Streams::default();
         (self.scheduled, self.drained, self.draining) = Default::default();
         self.queued_bytes = 0;
+        self.blocked_bytes = 0;
     }
 
     pub(super) fn write_ping(&mut self, flags: u8, payload: [u8; 8]) {

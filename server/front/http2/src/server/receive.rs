@@ -86,7 +86,6 @@ impl Connection {
             }
             return self.ignore_frame();
         }
-        self.check_not_idle(frame.stream)?;
         if let Some((key, stream)) = self.streams.find(frame.stream) {
             stream.send_window += increment;
             if increment == 0 {
@@ -102,13 +101,11 @@ impl Connection {
 
     fn on_reset(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {
         fixed_payload::<4>(frame)?;
-        self.check_not_idle(frame.stream)?;
-        let Some((stream, _)) = self.streams.find(frame.stream) else { return self.ignore_frame() };
-        if !self.close(stream) {
-            return Ok(Event::Handled);
+        if frame.stream == 0 {
+            return Err(ConnectionError::protocol("RST_STREAM without a stream"));
         }
-        self.floods.cancel(self.now)?;
-        Ok(Event::Reset { stream })
+        let Some((stream, _)) = self.streams.find(frame.stream) else { return self.ignore_frame() };
+        Ok(if self.close(stream) { Event::Reset { stream } } else { Event::Handled })
     }
 
     fn on_ping(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {
@@ -116,7 +113,7 @@ impl Connection {
         let payload = fixed_payload(frame)?;
         if !frame.has(flag::ACK) {
             self.write_ping(flag::ACK, payload);
-            if !self.pings.allows_ping(self.now, self.streams.len() > 0) {
+            if self.pings.as_mut().is_some_and(|pings| !pings.allows_ping(self.now, self.streams.len() > 0)) {
                 return Err(ConnectionError::flood("too_many_pings"));
             }
         } else if payload == SHUTDOWN_PING && self.shutdown == Shutdown::Announced {
@@ -181,10 +178,9 @@ impl Connection {
         if frame.stream == 0 {
             return Err(ConnectionError::protocol("PRIORITY without a stream"));
         }
-        if dependency(&fixed_payload(frame)?) != frame.stream {
+        if dependency(&fixed_payload(frame)?) != frame.stream || self.is_idle(frame.stream) {
             return self.ignore_frame();
         }
-        self.check_not_idle(frame.stream)?;
         self.stream_error(frame.stream, code::PROTOCOL_ERROR)
     }
 

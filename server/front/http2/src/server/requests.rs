@@ -29,12 +29,23 @@ impl Connection {
     pub fn release(&mut self, key: StreamKey, bytes: usize) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         let bytes = bytes.min(stream.held as usize) as u32;
+        let held_by_stream = bytes.min(stream.held_by_stream);
         stream.held -= bytes;
+        stream.held_by_stream -= held_by_stream;
         if !stream.remote_closed
             && let Some(increment) = stream.receive_window.release(bytes)
         {
             frame::write_u32(kind::WINDOW_UPDATE, key.id(), increment, self.output.frames());
         }
+        self.release_connection_window(bytes - held_by_stream);
+    }
+
+    /// Gives only the connection's window back for the bytes that the caller has not consumed, so that they delay no
+    /// other stream. The caller must limit their sum.
+    #[doc(hidden)]
+    pub fn release_for_other_streams(&mut self, key: StreamKey) {
+        let Some(stream) = self.streams.get_mut(key) else { return };
+        let bytes = stream.held - std::mem::replace(&mut stream.held_by_stream, stream.held);
         self.release_connection_window(bytes);
     }
 
@@ -183,7 +194,9 @@ impl Connection {
 
     #[inline]
     pub(super) fn on_data<'i>(&mut self, frame: &Frame<'i>) -> Result<Event<'i>, ConnectionError> {
-        self.check_not_idle(frame.stream)?;
+        if frame.stream == 0 {
+            return Err(ConnectionError::protocol("DATA without a stream"));
+        }
         let data = frame.unpadded().ok_or(BAD_PADDING)?;
         let (length, end_stream) = (frame.payload.len() as u32, frame.has(flag::END_STREAM));
         if !self.receive_window.take(length) {
@@ -223,7 +236,9 @@ impl Connection {
     #[cold]
     fn reject_data(&mut self, frame: &Frame<'_>, code: u32) -> Result<Event<'static>, ConnectionError> {
         self.release_connection_window(frame.payload.len() as u32);
-        if self.streams.find(frame.stream).is_none() && self.is_ignored(frame.stream) {
+        if self.streams.find(frame.stream).is_none()
+            && (self.is_idle(frame.stream) || self.is_ignored(frame.stream))
+        {
             return self.ignore_frame();
         }
         self.stream_error(frame.stream, code)
