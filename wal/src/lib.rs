@@ -27,7 +27,8 @@
 //!   may land in any order.
 //! * A write is durable once the device reports it so.
 //! * The file system applies renames atomically and in order, and a sync of the directory makes them durable.
-//! * The directory exists, and the caller has locked it.
+//! * The directory exists, and the caller has locked it. The caller has then waited for the writes that a killed
+//!   process may have left in flight (`io/earlier_writes.rs`).
 //!
 //! # Example
 //!
@@ -178,7 +179,7 @@ pub use inspect::{
 };
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting, RingSync,
-    RingWriter,
+    RingWriter, await_earlier_writes,
 };
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;

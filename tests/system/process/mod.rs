@@ -1,6 +1,7 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
 mod data_dir;
+mod earlier_writes;
 mod kubeadm;
 mod listeners;
 mod settings;

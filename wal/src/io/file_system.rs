@@ -1,7 +1,7 @@
 //! Properties of file systems, by their `statfs` magic number.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::fs::{IFlags, StatVfs};
 
@@ -19,13 +19,13 @@ const RAMFS: u64 = 0x8584_58f6;
 const DURABLE_WRITES: [u64; 9] =
     [0xef53, 0x5846_5342, 0xf2f5_2010, 0x6969, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
 
-fn magic_of(file: &OwnedFd) -> io::Result<u64> {
+fn magic_of(file: impl AsFd) -> io::Result<u64> {
     // The kernel's type is signed on some architectures, and 32 bits wide on others.
     Ok(rustix::fs::fstatfs(file)?.f_type as u64 & 0xffff_ffff)
 }
 
 /// Whether a write with `RWF_DSYNC` is known to flush.
-pub(super) fn has_durable_writes(file: &OwnedFd) -> bool {
+pub(super) fn has_durable_writes(file: impl AsFd) -> bool {
     magic_of(file).is_ok_and(|magic| DURABLE_WRITES.contains(&magic))
 }
 

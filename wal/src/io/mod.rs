@@ -2,6 +2,8 @@
 //! implementation.
 
 mod buffer;
+mod descriptor;
+mod earlier_writes;
 mod file_system;
 mod os;
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
@@ -12,6 +14,7 @@ use std::io;
 use std::path::Path;
 
 pub use buffer::AlignedBuffer;
+pub use earlier_writes::await_earlier_writes;
 pub use os::OsIo;
 pub use uring::{RingSync, RingWriter};
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
+use super::descriptor::Descriptor;
 use super::file_system;
 use super::uring::{IdleRing, Ring};
 use super::write_all::{write_all, write_dsync};
@@ -137,7 +137,7 @@ impl Io for OsIo {
         };
         let idle_ring = allows_async.then(|| self.idle_ring.clone());
         Ok(Box::new(OsFile {
-            fd: Arc::new(fd),
+            fd: Arc::new(Descriptor::new(fd)),
             method,
             refused,
             ring,
@@ -170,7 +170,7 @@ impl Io for OsIo {
 }
 
 struct OsFile {
-    fd: Arc<OwnedFd>,
+    fd: Arc<Descriptor>,
     method: Method,
     refused: Option<String>,
     ring: Option<Arc<Mutex<Ring>>>,

@@ -1,4 +1,6 @@
 //! Durable writes through io_uring. The only file of this crate with `unsafe`.
+//!
+//! Such a write can outlive its process, so the log's files are locked first (`earlier_writes.rs`).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
+use super::descriptor::Descriptor;
 use super::write_all::{write_all, write_dsync};
 use super::{AlignedBuffer, AsyncWrite};
 
@@ -30,7 +33,15 @@ impl Ring {
     }
 
     /// Writes durably and waits. Returns the bytes written.
-    pub(super) fn write_durable(&mut self, file: &OwnedFd, offset: u64, bytes: &[u8]) -> io::Result<usize> {
+    pub(super) fn write_durable(
+        &mut self,
+        file: &Descriptor,
+        offset: u64,
+        bytes: &[u8],
+    ) -> io::Result<usize> {
+        if !file.lock() {
+            return write_dsync(file, offset, bytes);
+        }
         let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
         let entry = opcode::Write::new(types::Fd(file.as_raw_fd()), bytes.as_ptr(), length)
             .offset(offset)
@@ -71,17 +82,21 @@ impl IdleRing {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = RingSlot::Ring(ring);
     }
 
-    /// Starts a durable write of the buffer's first `bytes`. Returns the buffer if io_uring is denied or another write
-    /// is in flight.
+    /// Starts a durable write of the buffer's first `bytes`. Returns the buffer if io_uring is denied, another write
+    /// is in flight, or the file cannot be locked.
     pub(super) fn begin(
         &self,
-        file: Arc<OwnedFd>,
+        file: Arc<Descriptor>,
         offset: u64,
         buffer: AlignedBuffer,
         bytes: usize,
     ) -> Result<RingWrite, AlignedBuffer> {
         let Ok(length) = u32::try_from(bytes) else { return Err(buffer) };
         let Some(ring) = self.take() else { return Err(buffer) };
+        if !file.lock() {
+            self.put(ring);
+            return Err(buffer);
+        }
         let from = buffer.as_ref()[..bytes].as_ptr();
         let entry = opcode::Write::new(types::Fd(file.as_raw_fd()), from, length)
             .offset(offset)
@@ -120,7 +135,7 @@ fn set_up_for_async_writes() -> io::Result<IoUring> {
 pub(super) struct RingWrite {
     /// `None` once the write is finished.
     ring: Option<Box<IoUring>>,
-    file: Arc<OwnedFd>,
+    file: Arc<Descriptor>,
     buffer: AlignedBuffer,
     offset: u64,
     bytes: usize,
@@ -357,7 +372,7 @@ mod tests {
         let path = dir.path().join("file");
         let mut buffer = AlignedBuffer::new(8192);
         buffer.as_mut()[..8192].fill(7);
-        let file = Arc::new(File::create(&path).unwrap().into());
+        let file = Arc::new(Descriptor::new(File::create(&path).unwrap().into()));
         let (result, idle_ring) = (Some(Ok(4096)), IdleRing::default());
         let begun = RingWrite { ring: None, file, buffer, offset: 4096, bytes: 8192, result, idle_ring };
         assert_eq!(Box::new(begun).finish().1.unwrap(), 8192);
@@ -372,7 +387,7 @@ mod tests {
         const IO_URING_ENTER: i64 = 426;
         let dir = tempfile::tempdir().unwrap();
         let (path, idle_ring) = (dir.path().join("file"), IdleRing::default());
-        let file = Arc::new(OwnedFd::from(File::create(&path).unwrap()));
+        let file = Arc::new(Descriptor::new(File::create(&path).unwrap().into()));
         let begin = |block: u8| {
             let mut buffer = AlignedBuffer::new(4096);
             buffer.as_mut()[..4096].fill(block + 1);

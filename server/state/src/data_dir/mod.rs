@@ -140,7 +140,7 @@ impl Drop for DataDir {
 }
 
 impl DataDir {
-    /// Locks `path`, and creates it if it does not exist.
+    /// Locks `path`, and creates it if it does not exist. Waits for the writes that a killed process has left in flight.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         Self::open_on(Arc::new(OsDisk), path, wal_dir)
     }
@@ -190,6 +190,7 @@ impl DataDir {
                 files::lock_or_create(&wal.join(files::WAL_LOCK)).map_err(|error| not_locked(&wal, error))?,
             );
         }
+        wal::await_earlier_writes(&wal, &warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
         Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, locks })
     }
@@ -253,6 +254,14 @@ impl DataDir {
 pub fn has_wal(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
     let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
     wal::exists(&wal, &wal::OsIo::new()).unwrap_or(true)
+}
+
+/// The wait has no limit: the member could not write to that disk either.
+fn warn_of_wait(file: &Path, seconds: u64) -> io::Result<()> {
+    if seconds % 10 == 1 {
+        warn!(path = %file.display(), seconds, "waiting for a write of an earlier process; check the disk if this lasts");
+    }
+    Ok(())
 }
 
 /// Only a warning: orchestrators give volumes their own modes, and reset them at every start.

@@ -81,6 +81,7 @@ impl DataDir {
             LockTimeout::NONE.lock(wal, &file, &wal.join(WAL_LOCK), SHARED)?;
             dir._locks.push(file);
         }
+        LockTimeout::NONE.await_earlier_writes(&dir.wal)?;
         Ok(dir)
     }
 }
@@ -136,7 +137,9 @@ fn lock_markers(dir: &Path, timeout: LockTimeout, how: FlockOperation) -> Result
         let file = open_regular(marker).map_err(|error| path_error(marker, &error))?;
         timeout.lock(dir, &file, marker, how).map(|()| file)
     };
-    files::markers(dir).iter().map(lock).collect()
+    let locks = files::markers(dir).iter().map(lock).collect::<Result<_, _>>()?;
+    timeout.await_earlier_writes(&files::wal(dir))?;
+    Ok(locks)
 }
 
 pub(crate) fn contents(path: &Path, wal_dir: Option<&Path>) -> Result<Contents, String> {

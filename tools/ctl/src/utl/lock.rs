@@ -1,6 +1,7 @@
 //! Takes the file locks that a running member holds, with a timeout.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::data_dir::path_error;
+use crate::cli::output::write_err;
 use crate::cli::tree::Invocation;
 
 pub(crate) const SHARED: FlockOperation = FlockOperation::NonBlockingLockShared;
@@ -16,6 +18,8 @@ pub(crate) const EXCLUSIVE: FlockOperation = FlockOperation::NonBlockingLockExcl
 
 /// flock has no timeout, so the lock is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A write of a killed member usually ends within milliseconds, so even a command without a timeout waits for it.
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LockTimeout(Duration);
@@ -52,6 +56,23 @@ impl LockTimeout {
             lock_holder(file).unwrap_or_else(|| "another process".to_owned()),
             path.display()
         ))
+    }
+
+    /// Waits for the writes that a killed member has left in flight. Call it once the directory is locked.
+    pub(crate) fn await_earlier_writes(self, wal_dir: &Path) -> Result<(), String> {
+        let on_wait = |file: &Path, seconds: u64| {
+            let file = file.display();
+            if seconds == 1 {
+                write_err(&format!("waiting for a write of an earlier process to {file}\n"));
+            }
+            if Duration::from_secs(seconds) < self.0.max(MIN_WRITE_TIMEOUT) {
+                return Ok(());
+            }
+            Err(io::Error::other(format!(
+                "a write of another process to {file} has not ended after {seconds}s; stop the member if it runs, or check the disk"
+            )))
+        };
+        wal::await_earlier_writes(wal_dir, &on_wait).map_err(|error| path_error(wal_dir, &error))
     }
 }
 
