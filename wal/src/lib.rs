@@ -178,8 +178,8 @@ pub use inspect::{
     walk,
 };
 pub use io::{
-    Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting, RingSync,
-    RingWriter, await_earlier_writes,
+    Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
+    RingSync, RingWriter, await_earlier_writes,
 };
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;

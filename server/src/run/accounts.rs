@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use replication::{ReadGate, Reads, Status};
+use state::data_dir::DataDir;
 
 use crate::Member;
 use crate::config::Config;
@@ -20,13 +21,13 @@ const NEEDED: u8 = 0;
 const PENDING: u8 = 1;
 const CONFIRMED: u8 = 2;
 
-/// Call this before clients connect.
-pub(super) fn start(config: &Config, member: &Member) -> Result<usage::Recorder> {
+/// Call this before clients connect, and drop the result before `data_dir`.
+pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Result<usage::Recorder> {
     let accounts = Arc::clone(&member.metrics.accounts);
     if !config.clients.count_requests {
         accounts.stop_counting_requests();
     }
-    let path = files::member(&config.storage.data_dir).join(REVISION_TIMES);
+    let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
     let is_current = Box::new(has_caught_up(member.status.clone(), member.reads.clone()));
     usage::Recorder::start(
         accounts,

@@ -13,6 +13,7 @@ use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
+use super::directory_check::DirectoryCheck;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
@@ -41,6 +42,7 @@ pub(super) struct Assembled {
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
     _accounts: usage::Recorder,
+    _directory_check: DirectoryCheck,
     data_dir: Arc<DataDir>,
 }
 
@@ -85,6 +87,7 @@ pub(super) fn assemble(
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
+    let _directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
     let links = PeerLinks::new(config, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
@@ -121,7 +124,7 @@ pub(super) fn assemble(
         let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members)?;
         let transport = RaftTransport::new(
             links.peers.clone(),
-            data_dir.engine_file(),
+            Arc::clone(data_dir.member()),
             hosting.file_setup(config),
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
@@ -139,7 +142,7 @@ pub(super) fn assemble(
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
-    let _accounts = super::accounts::start(config, &member)?;
+    let _accounts = super::accounts::start(config, &member, &data_dir)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
@@ -155,6 +158,7 @@ pub(super) fn assemble(
             _watchdog: watchdog,
             _peers_file: raft.peers_file,
             _accounts,
+            _directory_check,
             data_dir,
         },
         loops,

@@ -5,6 +5,7 @@ mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
+mod directory_check;
 mod embedded;
 mod hosting;
 mod listener_tls;

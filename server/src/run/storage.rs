@@ -41,7 +41,7 @@ pub(super) fn open(
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
-    let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
+    let io = data_dir.log_io(Arc::new(wal::OsIo::new()));
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));
     // Before the disk is measured, which creates a file.
@@ -107,6 +107,8 @@ fn lock_directory(
         .or(entered)
         .map_or_else(|| bootstrap::begin(config, client, hosting), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
+    // The search for the cluster may have taken long.
+    taken.check()?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;
     }

@@ -1,7 +1,6 @@
 //! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
 use std::io::{self, Read};
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
@@ -32,15 +31,15 @@ struct Inner {
 }
 
 impl RaftTransport {
-    /// `database` is the member's database file. Removes partial snapshots of an earlier run.
+    /// `directory` has the member's database. Removes partial snapshots of an earlier run.
     pub(crate) fn new(
         peers: Peers,
-        database: PathBuf,
+        directory: Arc<wal::Directory>,
         file_setup: fn(OsFile) -> OsFile,
         metrics: Arc<Metrics>,
         fail_stop: FailStop,
     ) -> RaftTransport {
-        let staging = StagingDir::clear(database, file_setup);
+        let staging = StagingDir::clear(directory, file_setup);
         RaftTransport(Arc::new(Inner { peers, staging, metrics, fail_stop, member: OnceLock::new() }))
     }
 

@@ -46,9 +46,11 @@ struct StagedFile {
 }
 
 impl StagingDir {
-    /// Like [`StagingDir::clear_on`], with the files of the operating system.
-    pub(super) fn clear(database: PathBuf, file_setup: fn(OsFile) -> OsFile) -> StagingDir {
-        StagingDir::clear_on(Arc::new(OsDisk { io: wal::OsIo::new(), file_setup }), database)
+    /// Like [`StagingDir::clear_on`], with the files of the operating system. `directory` has the database.
+    pub(super) fn clear(directory: Arc<wal::Directory>, file_setup: fn(OsFile) -> OsFile) -> StagingDir {
+        let (database, io) =
+            (directory.path().join("db"), wal::OsIo::new().with_directory(Arc::clone(&directory)));
+        StagingDir::clear_on(Arc::new(OsDisk { directory, io, file_setup }), database)
     }
 
     /// Removes the files of an earlier run.
@@ -96,7 +98,9 @@ impl Drop for StagedFile {
     }
 }
 
+/// Every path goes through the descriptor of `directory`: a snapshot must not replace the database of another one.
 struct OsDisk {
+    directory: Arc<wal::Directory>,
     io: wal::OsIo,
     file_setup: fn(OsFile) -> OsFile,
 }
@@ -118,23 +122,25 @@ impl StagingDisk for OsDisk {
     }
 
     fn create_store(&self, path: &Path, database: &Path) -> Result<Store, snapshot::Error> {
+        let path = &self.directory.resolve(path)?;
         OsDisk::prepare(path)?;
         let file = (self.file_setup)(OsFile::open(path)?.named(database));
         Ok(Store::open(Arc::new(file), engine::Options::default())?)
     }
 
     fn create_spool(&self, path: &Path) -> io::Result<File> {
+        let path = &self.directory.resolve(path)?;
         OsDisk::prepare(path)?;
         File::create_new(path)
     }
 
     /// [`wal::Io::remove`] would truncate the file first, and pause between its steps.
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        fs::remove_file(self.directory.resolve(path)?)
     }
 
     fn clear(&self, dir: &Path) -> io::Result<()> {
-        fs::remove_dir_all(dir)
+        fs::remove_dir_all(self.directory.resolve(dir)?)
     }
 }
 

@@ -23,6 +23,10 @@ fn open(path: &Path) -> Store {
     Store::open(Arc::new(OsFile::open(path).unwrap()), engine::Options::default()).unwrap()
 }
 
+fn staging_in(dir: &Path) -> StagingDir {
+    StagingDir::clear(Arc::new(wal::Directory::open(dir).unwrap()), |file| file)
+}
+
 fn store(path: &Path, puts: u64) -> Store {
     filled(open(path), puts)
 }
@@ -64,11 +68,23 @@ fn sent(store: &Store) -> (SnapshotHeader, Vec<u8>) {
 }
 
 #[test]
+fn a_snapshot_is_installed_in_the_moved_directory() {
+    let parent = tempfile::tempdir().unwrap();
+    let [dir, moved] = ["member", "moved"].map(|name| parent.path().join(name));
+    fs::create_dir(&dir).unwrap();
+    let staging = staging_in(&dir);
+    fs::rename(&dir, &moved).unwrap();
+    fs::create_dir(&dir).unwrap();
+    (staging.empty_state().unwrap().keep)().unwrap();
+    assert!(moved.join("db").exists() && fs::read_dir(&dir).unwrap().next().is_none());
+}
+
+#[test]
 fn a_restart_finds_the_old_state_until_the_rename() {
     let dir = tempfile::tempdir().unwrap();
     let database = dir.path().join("db");
     let (leader, own) = (store(&dir.path().join("leader"), 9), store(&database, 3));
-    let (staging, (head, file)) = (StagingDir::clear(database.clone(), |file| file), sent(&leader));
+    let (staging, (head, file)) = (staging_in(dir.path()), sent(&leader));
     let membership = |store: &Store| Membership::load(store.contents()).unwrap();
     let received = |head| receive(&staging, &head, &mut &file[..], &own.reader()).unwrap().state;
 
@@ -144,7 +160,7 @@ fn a_power_cut_leaves_the_old_state_or_the_installed_one() {
 fn rejects_an_invalid_snapshot_and_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let own = store(&dir.path().join("db"), 5);
-    let staging = StagingDir::clear(dir.path().join("db"), |file| file);
+    let staging = staging_in(dir.path());
     let [(head, file), (_, older)] =
         [9, 2].map(|puts| sent(&store(&dir.path().join(puts.to_string()), puts)));
     let unknown_members = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
@@ -181,7 +197,7 @@ fn history_streams_into_the_store_without_spooling() {
 fn rejects_truncated_or_misplaced_history() {
     let dir = tempfile::tempdir().unwrap();
     let own = store(&dir.path().join("db"), 5);
-    let staging = StagingDir::clear(dir.path().join("db"), |file| file);
+    let staging = staging_in(dir.path());
     let (head, file) = sent(&store(&dir.path().join("leader"), 300));
     let (start, end) = (head.history.start, head.history.end);
     for (history, mut file, why) in [

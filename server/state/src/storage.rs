@@ -127,7 +127,7 @@ impl<'d> Stored<'d> {
             match &file {
                 DatabaseFile::Given(file) => engine::applied(&**file),
                 DatabaseFile::InDirectory(configure) => {
-                    engine::applied(&configure(OsFile::open_read_only(&path).map_err(failed("open", &path))?))
+                    engine::applied(&configure(open_file(data_dir, OsFile::open_read_only)?))
                 }
             }
         };
@@ -149,7 +149,7 @@ impl<'d> Stored<'d> {
         let file = match self.file {
             DatabaseFile::Given(file) => file,
             DatabaseFile::InDirectory(configure) => {
-                let file = configure(OsFile::open(&path).map_err(failed("open", &path))?);
+                let file = configure(open_file(data_dir, OsFile::open)?);
                 data_dir.sync_entries()?;
                 info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
                 Arc::new(file)
@@ -169,6 +169,13 @@ impl<'d> Stored<'d> {
         }
         Ok((store, opener))
     }
+}
+
+/// Opens the database in the locked directory.
+fn open_file(data_dir: &DataDir, open: fn(&Path) -> io::Result<OsFile>) -> Result<OsFile, StorageError> {
+    let path = data_dir.engine_file();
+    let file = data_dir.member().resolve(&path).and_then(|resolved| open(&resolved));
+    Ok(file.map_err(failed("open", &path))?.named(&path))
 }
 
 fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<(), StorageError> {

@@ -4,6 +4,7 @@ mod data_dir;
 mod earlier_writes;
 mod kubeadm;
 mod listeners;
+mod moved_directory;
 mod settings;
 mod start_log;
 mod tls_listeners;

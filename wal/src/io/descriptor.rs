@@ -1,20 +1,41 @@
-//! An open file of the log, and the lock that covers its writes through io_uring.
+//! An open file of the log: the lock that covers its writes through io_uring, and the check that it still has a name.
 
+use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{AtFlags, FlockOperation, StatxFlags, flock, statx};
 
 pub(super) struct Descriptor {
     fd: OwnedFd,
     /// Set at the first attempt to lock the file.
     is_locked: OnceLock<bool>,
+    needs_name: bool,
 }
 
 impl Descriptor {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd, is_locked: OnceLock::new() }
+        Self { fd, is_locked: OnceLock::new(), needs_name: false }
+    }
+
+    /// Turns on [`Descriptor::check_name`], unless the file system does not count a file's names.
+    pub(super) fn require_name(&mut self) {
+        self.needs_name = self.links().is_some_and(|links| links > 0);
+    }
+
+    /// Fails if the file was deleted. Call it after a durable write, which no start would find.
+    pub(super) fn check_name(&self) -> io::Result<()> {
+        if self.needs_name && self.links() == Some(0) {
+            return Err(io::Error::other("the file was deleted while it was in use: restore the data"));
+        }
+        Ok(())
+    }
+
+    /// `fstat` would also read the file's times, after which each write must update them precisely.
+    fn links(&self) -> Option<u32> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        statx(&self.fd, c"", flags, StatxFlags::NLINK).ok().map(|found| found.stx_nlink)
     }
 
     /// Takes a shared lock until this value is dropped, and returns whether the file is locked. Only then may it be

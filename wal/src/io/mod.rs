@@ -3,6 +3,7 @@
 
 mod buffer;
 mod descriptor;
+mod directory;
 mod earlier_writes;
 mod file_system;
 mod os;
@@ -12,8 +13,10 @@ mod write_all;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 pub use buffer::AlignedBuffer;
+pub use directory::Directory;
 pub use earlier_writes::await_earlier_writes;
 pub use os::OsIo;
 pub use uring::{RingSync, RingWriter};
@@ -101,6 +104,11 @@ pub trait Io: Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Removes a file. It may be slow: large files shrink in steps, so that commits do not stall.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// The same files, reached as by [`OsIo::with_directory`]. `None` if they are not the operating system's.
+    #[doc(hidden)]
+    fn for_directory(&self, _directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
+        None
+    }
 }
 
 /// One open file. Offsets, lengths and addresses given to `read_at`, `write` and `write_durable` are multiples of 4096.

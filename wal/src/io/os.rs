@@ -14,7 +14,7 @@ use super::descriptor::Descriptor;
 use super::file_system;
 use super::uring::{IdleRing, Ring};
 use super::write_all::{write_all, write_dsync};
-use super::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting};
+use super::{Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, Overwriting};
 
 /// A file is truncated in steps of this size before it is removed.
 const REMOVE_STEP: u64 = 1 << 20;
@@ -28,10 +28,12 @@ pub struct OsIo {
     /// The ring for asynchronous writes.
     idle_ring: IdleRing,
     /// The last synced directory, kept open so that a sync works when file descriptors run out.
-    synced_dir: Arc<Mutex<Option<Directory>>>,
+    synced_dir: Arc<Mutex<Option<SyncedDirectory>>>,
+    /// Paths below it go through its descriptor.
+    root: Option<Arc<Directory>>,
 }
 
-struct Directory {
+struct SyncedDirectory {
     path: PathBuf,
     file: Arc<fs::File>,
 }
@@ -48,6 +50,17 @@ impl OsIo {
     /// Makes no system calls.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Reaches the files of `directory` through its descriptor, whatever its path leads to later. A durable write to a
+    /// file that was deleted fails.
+    #[doc(hidden)]
+    pub fn with_directory(self, directory: Arc<Directory>) -> Self {
+        Self { root: Some(directory), synced_dir: Arc::default(), ..self }
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        self.root.as_ref().map_or_else(|| Ok(path.to_owned()), |root| root.resolve(path))
     }
 
     /// Sets up the ring at the first call. A failure is remembered and not retried.
@@ -73,7 +86,7 @@ impl OsIo {
             return Ok(Arc::clone(&dir.file));
         }
         let file = Arc::new(fs::File::open(path)?);
-        *kept = Some(Directory { path: path.to_path_buf(), file: Arc::clone(&file) });
+        *kept = Some(SyncedDirectory { path: path.to_path_buf(), file: Arc::clone(&file) });
         Ok(file)
     }
 }
@@ -87,7 +100,7 @@ fn is_at(dir: &fs::File, path: &Path) -> bool {
 impl Io for OsIo {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(dir)? {
+        for entry in fs::read_dir(self.resolve(dir)?)? {
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -96,6 +109,7 @@ impl Io for OsIo {
     }
 
     fn open(&self, path: &Path, access: Access, method: Method) -> io::Result<Box<dyn File>> {
+        let path = &self.resolve(path)?;
         let mut refused = None;
         let mut ring = None;
         // An explicitly requested method other than `Ring` never uses io_uring.
@@ -136,8 +150,12 @@ impl Io for OsIo {
             Method::Fdatasync
         };
         let idle_ring = allows_async.then(|| self.idle_ring.clone());
+        let mut fd = Descriptor::new(fd);
+        if self.root.is_some() {
+            fd.require_name();
+        }
         Ok(Box::new(OsFile {
-            fd: Arc::new(Descriptor::new(fd)),
+            fd: Arc::new(fd),
             method,
             refused,
             ring,
@@ -148,16 +166,17 @@ impl Io for OsIo {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        fs::rename(self.resolve(from)?, self.resolve(to)?)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         // Syncs outside the lock, because it may take long.
-        let dir = self.directory(dir)?;
+        let dir = self.directory(&self.resolve(dir)?)?;
         dir.sync_all()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        let path = &self.resolve(path)?;
         let file = fs::OpenOptions::new().write(true).open(path)?;
         let mut length = file.metadata()?.len();
         while length > REMOVE_STEP {
@@ -166,6 +185,10 @@ impl Io for OsIo {
             thread::sleep(REMOVE_PAUSE);
         }
         fs::remove_file(path)
+    }
+
+    fn for_directory(&self, directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
+        Some(Arc::new(self.clone().with_directory(Arc::clone(directory))))
     }
 }
 
@@ -268,7 +291,7 @@ impl File for OsFile {
             match self.write_once(offset, bytes) {
                 Ok(written) => {
                     self.written = true;
-                    return Ok(written);
+                    return self.fd.check_name().map(|()| written);
                 }
                 Err(error) if self.fall_back(&error) => {}
                 Err(error) => return Err(error),

@@ -186,6 +186,7 @@ impl AsyncWrite for RingWrite {
             })
             .map(|rest| begun + rest);
         }
+        let result = result.and_then(|written| self.file.check_name().map(|()| written));
         (std::mem::take(&mut self.buffer), result)
     }
 }

@@ -13,6 +13,7 @@ mod in_flight;
 mod inspect;
 mod long_segments;
 mod model;
+mod moved_directory;
 mod probe;
 mod reading;
 mod scrub;

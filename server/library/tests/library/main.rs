@@ -10,6 +10,7 @@ mod kills;
 mod leases;
 mod limits;
 mod model;
+mod moved_directory;
 mod power_cuts;
 mod retention;
 mod setup;

@@ -2,6 +2,7 @@
 //! cluster has no such file.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
 
@@ -58,8 +59,11 @@ impl PeersFileWriter {
         members: &Members,
     ) -> Result<PeersFileWriter> {
         let (path, (changes, changed)) = (data_dir.engine_file().with_file_name(FILE), channel());
+        let directory = Arc::clone(data_dir.member());
         let keep = move || {
-            while let Ok(Some(members)) = changed.recv() {
+            while let Ok(Some(members)) = changed.recv()
+                && let Ok(path) = directory.resolve(&path)
+            {
                 let known = InitialPeers { identity, origin: Origin::Recovering, members };
                 let is_stored = InitialPeers::read(&path).is_ok_and(|kept| kept.as_ref() == Some(&known));
                 if !is_stored && let Err(error) = known.keep(&path) {

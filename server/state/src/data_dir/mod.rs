@@ -16,6 +16,10 @@
 //! `member/` is the whole state ([`Contents`]). A directory that belongs to etcd or a newer Graven, or that is not
 //! writable, is rejected unchanged.
 //!
+//! The directory may be moved while it is locked, and another one may take its path. So `member/` and the log's
+//! directory are kept open, their files are reached through those descriptors, and the member stops as soon as
+//! [`DataDir::check`] fails.
+//!
 //! Earlier releases have the marker beside `member/`. Once a member has read such a directory, it adds
 //! `member/GRAVEN` with one rename and removes nothing, so after a crash at any point a valid marker exists.
 //!
@@ -31,10 +35,12 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
 use tracing::{info, warn};
+use wal::Directory;
 
 /// Why a data directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -122,12 +128,17 @@ fn not_locked(data_dir: &Path, error: LockError) -> DataDirError {
 pub struct DataDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    wal: PathBuf,
+    /// Locked too, if the file system can lock a directory.
+    member: Arc<Directory>,
+    wal: Arc<Directory>,
+    /// A check has found the database, so the later ones require it.
+    has_database: AtomicBool,
     /// The markers that existed when the directory was opened.
     markers: Vec<(PathBuf, File)>,
     /// The marker in `member/`, if this process has created it.
     created_marker: OnceLock<File>,
-    locks: Vec<File>,
+    /// Only in a separate log directory.
+    wal_lock: Option<File>,
 }
 
 /// Closing the files is not enough: a child process that another thread is starting has copies of them until it executes.
@@ -135,7 +146,7 @@ impl Drop for DataDir {
     fn drop(&mut self) {
         let markers = self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get());
         // If this fails, closing the last copy unlocks the file.
-        markers.chain(&self.locks).for_each(|file| _ = file.unlock());
+        markers.chain(&self.wal_lock).chain([self.member.file()]).for_each(|file| _ = file.unlock());
     }
 }
 
@@ -178,28 +189,69 @@ impl DataDir {
         }
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
         create_dirs(&member)?;
-        let mut locks = Vec::from_iter(lock_member_dir(path)?);
+        let member_dir = lock_member_dir(path)?;
         let created_marker = match stated {
             Some(_) => OnceLock::new(),
             None => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
         };
         create_dirs(&wal)?;
-        if wal_dir.is_some() {
-            // Two members must not append to the same segments.
-            locks.push(
-                files::lock_or_create(&wal.join(files::WAL_LOCK)).map_err(|error| not_locked(&wal, error))?,
-            );
-        }
+        let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
+        // Two members must not append to the same segments.
+        let wal_lock = wal_dir.map(|dir| files::lock_or_create(&dir.join(files::WAL_LOCK)));
+        let wal_lock = wal_lock.transpose().map_err(|error| not_locked(&wal, error))?;
         wal::await_earlier_writes(&wal, &warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
-        Ok(Self { disk, path: path.to_owned(), wal, markers, created_marker, locks })
+        let data_dir = Self {
+            disk,
+            path: path.to_owned(),
+            member: Arc::new(member_dir),
+            wal: Arc::new(log_dir),
+            has_database: AtomicBool::new(false),
+            markers,
+            created_marker,
+            wal_lock,
+        };
+        data_dir.check().map_err(failed("use data directory", path))?;
+        Ok(data_dir)
+    }
+
+    /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it.
+    #[doc(hidden)]
+    pub fn check(&self) -> io::Result<()> {
+        self.member.check()?;
+        self.wal.check()?;
+        let database = self.engine_file();
+        match self.member.resolve(&database)?.try_exists() {
+            Ok(true) => self.has_database.store(true, Ordering::Relaxed),
+            Ok(false) if self.has_database.load(Ordering::Relaxed) => {
+                return Err(io::Error::other(format!(
+                    "{} was moved or deleted while it was in use: put it back, or restore the data",
+                    database.display()
+                )));
+            }
+            // An error of the disk shows in the next write.
+            Ok(false) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The locked `member/`.
+    #[doc(hidden)]
+    pub fn member(&self) -> &Arc<Directory> {
+        &self.member
+    }
+
+    /// Makes `io` reach the log through the descriptor of its directory.
+    #[doc(hidden)]
+    pub fn log_io(&self, io: Arc<dyn wal::Io>) -> Arc<dyn wal::Io> {
+        io.for_directory(&self.wal).unwrap_or(io)
     }
 
     /// Syncs the directories. Without this, a synced file can lose its name in a crash.
     pub fn sync_entries(&self) -> Result<(), DataDirError> {
         let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(failed("sync directory", dir));
         sync(&files::member(&self.path))?;
-        sync(&self.wal)
+        sync(self.wal_dir())
     }
 
     /// The database file.
@@ -246,7 +298,7 @@ impl DataDir {
 
     /// The log's directory.
     pub fn wal_dir(&self) -> &Path {
-        &self.wal
+        self.wal.path()
     }
 }
 
@@ -296,15 +348,14 @@ fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
         .map_err(|error| not_locked(path, error))
 }
 
-/// Keeps a second member out even if the marker is deleted under the first. `None` if the file system can't lock a
+/// Keeps a second member out even if the marker is deleted under the first, unless the file system can't lock a
 /// directory.
-fn lock_member_dir(path: &Path) -> Result<Option<File>, DataDirError> {
+fn lock_member_dir(path: &Path) -> Result<Directory, DataDirError> {
     let member = files::member(path);
-    let dir = File::open(&member).map_err(failed("open", &member))?;
-    match dir.try_lock() {
-        Ok(()) => Ok(Some(dir)),
+    let dir = Directory::open(&member).map_err(failed("open", &member))?;
+    match dir.file().try_lock() {
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(dir),
         Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: path.to_owned(), file: member }),
-        Err(TryLockError::Error(_)) => Ok(None),
     }
 }
 

@@ -27,7 +27,7 @@ pub struct LocalMember {
     /// `None` after `close`.
     pub(super) threads: Mutex<Option<Threads>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
-    pub(super) _data_dir: DataDir,
+    pub(super) _data_dir: Arc<DataDir>,
 }
 
 pub(super) struct Threads {

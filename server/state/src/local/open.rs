@@ -44,13 +44,14 @@ pub struct Recovery {
 pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
     let started = Instant::now();
     options.check()?;
+    let paths = Paths::new(dir, options.wal_dir.as_deref());
+    let data_dir = Arc::new(directory::lock(&paths, options)?);
     // Each log needs a monitor of its own, and options may be cloned for another member.
     let options = &Options {
+        wal_io: data_dir.log_io(Arc::clone(&options.wal_io)),
         wal: wal::Options { watch: options.log_monitor.clone().unwrap_or_default(), ..options.wal.clone() },
         ..options.clone()
     };
-    let paths = Paths::new(dir, options.wal_dir.as_deref());
-    let data_dir = directory::lock(&paths, options)?;
     let (mut config, store, opener) = open_files(&paths, &data_dir, options)?;
     let (database, identity) = (started.elapsed(), opener.identity());
 
@@ -69,7 +70,7 @@ pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> 
     alarms::disarm_no_space(&proposals)?;
     let proposals = Arc::new(proposals);
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), options.max_request_bytes));
-    let tasks = tasks::start(&proposals, &leases, options).map_err(io_error(dir))?;
+    let tasks = tasks::start(&proposals, &leases, &data_dir, options).map_err(io_error(dir))?;
     let status = driver.status().clone();
     let recovery = Recovery { database, entries: status.proposals_applied() };
     let threads = Mutex::new(Some(Threads { driver, tasks }));

@@ -1,4 +1,4 @@
-//! The thread `graven-leases`: lease expiry, lease checkpoints and auto-compaction.
+//! The thread `graven-leases`: lease expiry, lease checkpoints, auto-compaction and the check of the directory.
 
 use std::io;
 use std::sync::Arc;
@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::CompactionRequest;
 use prost::Message;
 
+use super::failures::io_error;
 use super::leases::Leases;
 use super::propose::Proposals;
 use super::request::EncodedRequest;
 use super::{Error, Options};
 use crate::compaction::Compactor;
+use crate::data_dir::DataDir;
 use crate::kv::Operation;
 use crate::lease::{RevocationPacer, checkpoint_interval};
 
@@ -31,8 +33,11 @@ struct Tasks {
 pub(super) fn start(
     proposals: &Arc<Proposals>,
     leases: &Arc<Leases>,
+    data_dir: &Arc<DataDir>,
     options: &Options,
 ) -> io::Result<JoinHandle<()>> {
+    data_dir.check()?;
+    let data_dir = Arc::clone(data_dir);
     let (now, revision, tick) =
         (leases.lessor.now(), proposals.shared.reader.view().revision(), options.tick);
     let mut tasks = Tasks {
@@ -45,6 +50,11 @@ pub(super) fn start(
     thread::Builder::new().name("graven-leases".into()).spawn(move || {
         let mut pause = tick;
         while tasks.proposals.shared.sleep(pause).is_ok() {
+            if let Err(error) = data_dir.check() {
+                let shared = &tasks.proposals.shared;
+                shared.poison(io_error(&shared.paths.dir)(error));
+                return;
+            }
             pause = if tasks.leases.revoke_expired(&mut tasks.pacer) { PACE_INTERVAL } else { tick };
             let now = tasks.leases.lessor.now();
             tasks.checkpoint_leases(now);

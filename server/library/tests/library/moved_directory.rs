@@ -1,0 +1,50 @@
+//! A store whose directory is moved or deleted while it is open.
+
+use std::fs;
+use std::time::Duration;
+
+use graven::{Error, Options};
+use test_support::{memory_dir, poll};
+
+use crate::setup::small;
+
+/// The store does not get to check its directory.
+fn without_ticks() -> Options {
+    small().member_options(|options| options.tick = Duration::from_secs(3600))
+}
+
+#[test]
+fn a_store_leaves_another_one_at_its_path_alone() {
+    let parent = memory_dir();
+    let [path, moved] = ["store", "moved"].map(|name| parent.path().join(name));
+    let first = without_ticks().open(&path).unwrap();
+    fs::rename(&path, &moved).unwrap();
+    let second = small().open(&path).unwrap();
+    second.put("key", "second").unwrap();
+    second.close().unwrap();
+    // Several segments.
+    (0..20).for_each(|_| _ = first.put("large", vec![7; 200 << 10]).unwrap());
+    first.put("key", "first").unwrap();
+    first.close().unwrap();
+    assert_eq!(small().open(&path).unwrap().get("key").unwrap().unwrap(), b"second");
+    assert_eq!(small().open(&moved).unwrap().get("key").unwrap().unwrap(), b"first");
+}
+
+#[test]
+fn a_moved_directory_poisons_the_store() {
+    let parent = memory_dir();
+    let store = small().open(parent.path().join("store")).unwrap();
+    fs::rename(parent.path().join("store"), parent.path().join("moved")).unwrap();
+    let error = poll(|| store.revision().err()).unwrap();
+    assert!(matches!(error, Error::Io { .. }) && error.to_string().contains("was moved to"), "{error}");
+}
+
+#[test]
+fn a_write_to_a_deleted_directory_fails() {
+    let parent = memory_dir();
+    let store = without_ticks().open(parent.path().join("store")).unwrap();
+    // The store may be creating its next segment.
+    poll(|| fs::remove_dir_all(parent.path().join("store")).ok()).unwrap();
+    let error = store.put("key", "value").unwrap_err();
+    assert!(matches!(error, Error::Io { .. }) && error.to_string().contains("was deleted"), "{error}");
+}

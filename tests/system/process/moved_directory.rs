@@ -1,0 +1,51 @@
+//! A member whose files are moved or deleted while it runs says so, and stops.
+
+use std::fs;
+use std::path::Path;
+
+use test_support::{Signal, http, memory_dir};
+
+use crate::member::{Member, graven};
+
+fn start(parent: &Path, flags: &[&str]) -> Member {
+    let mut command = graven(Path::new("data"));
+    command.args(flags).current_dir(parent);
+    Member::start(command)
+}
+
+fn post(address: std::net::SocketAddr, path: &str, body: &str) -> String {
+    http::call(address, "POST", path, &[], body).unwrap().body
+}
+
+#[test]
+fn a_moved_directory_keeps_its_data_and_its_successor_is_untouched() {
+    let parent = memory_dir();
+    let [data, moved] = ["data", "moved"].map(|name| parent.path().join(name));
+    let mut member = start(parent.path(), &[]);
+    post(member.address(), "/v3/kv/put", r#"{"key":"aw==","value":"a2VwdA=="}"#);
+    member.signal(Signal::STOP).unwrap();
+    fs::rename(&data, &moved).unwrap();
+    fs::create_dir_all(data.join("member/wal")).unwrap();
+    member.signal(Signal::CONT).unwrap();
+    assert_eq!(member.exit_code(), 1);
+    assert!(member.log().contains("data/member was moved to "), "{}", member.log());
+    for empty in ["member/wal", "member"] {
+        fs::remove_dir(data.join(empty)).unwrap();
+    }
+    let mut again = Member::start(graven(&moved));
+    assert!(post(again.address(), "/v3/kv/range", r#"{"key":"aw=="}"#).contains("a2VwdA=="));
+}
+
+#[test]
+fn a_member_stops_without_its_log_directory_or_its_database() {
+    for (path, message) in
+        [("log", "log was moved to "), ("data/member/db", "data/member/db was moved or deleted")]
+    {
+        let parent = memory_dir();
+        let mut member = start(parent.path(), &["--wal-dir=log"]);
+        member.address();
+        fs::rename(parent.path().join(path), parent.path().join("moved")).unwrap();
+        assert_eq!(member.exit_code(), 1);
+        assert!(member.log().contains(message), "{}", member.log());
+    }
+}
