@@ -36,6 +36,7 @@ mod logging;
 mod run;
 #[cfg(test)]
 mod simulation;
+mod system_call_probe;
 mod systemd;
 mod transport;
 mod version;
@@ -68,4 +69,5 @@ pub use version::{ETCD_VERSION, version_text};
 #[doc(hidden)]
 pub mod program {
     pub use crate::run::{allow_repair, is_failed_start_fatal, log_settings};
+    pub use crate::system_call_probe::{probe_system_calls, run_system_call_probe};
 }

@@ -16,6 +16,9 @@ use signal_hook::iterator::Signals;
 use tracing::{error, info};
 
 fn main() -> ExitCode {
+    if server::program::run_system_call_probe() {
+        return ExitCode::SUCCESS;
+    }
     if let Some(arch) = server::unsupported_arch(std::env::var("ETCD_UNSUPPORTED_ARCH").ok().as_deref()) {
         server::start_default_log();
         error!(
@@ -82,6 +85,7 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     server::program::log_settings(flags, config);
     server::raise_descriptor_limit();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
+    server::program::probe_system_calls();
     server::program::allow_repair(config);
     let server = Server::open(config)?;
     manager.ready();

@@ -76,8 +76,12 @@ impl Prepared {
         thread::Builder::new().name("graven-archive".into()).spawn(move || {
             let _running = running;
             // If this is not permitted, the thread keeps its priority.
-            let _ =
-                rustix::process::setpriority_process(Some(rustix::thread::gettid()), CHECKPOINTER_NICENESS);
+            if files::OptionalCall::SetPriority.is_safe() {
+                let _ = rustix::process::setpriority_process(
+                    Some(rustix::thread::gettid()),
+                    CHECKPOINTER_NICENESS,
+                );
+            }
             while !shipping.is_finished() {
                 checkpointer.poll();
                 thread::park_timeout(POLL_INTERVAL);

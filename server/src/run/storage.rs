@@ -41,7 +41,7 @@ pub(super) fn open(
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
-    let io = data_dir.log_io(Arc::new(wal::OsIo::new()));
+    let io = data_dir.log_io(Arc::new(state::wal_method::os_io()));
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));
     // Before the disk is measured, which creates a file.

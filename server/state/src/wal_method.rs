@@ -4,9 +4,19 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use wal::Method;
+use files::OptionalCall;
+use wal::{Method, OsIo};
 
 const METHOD: &str = "method ";
+
+/// The files of a log. They use io_uring only if that cannot kill the process.
+#[doc(hidden)]
+pub fn os_io() -> OsIo {
+    match OptionalCall::IoUring.is_safe() {
+        true => OsIo::new(),
+        false => OsIo::without_io_uring("a system call filter may forbid it"),
+    }
+}
 
 /// The measured method; `None` if the file is missing, incomplete, or for another device or kernel.
 pub fn cached(cache_file: &Path, wal_dir: &Path) -> Option<Method> {

@@ -7,6 +7,7 @@ mod listeners;
 mod moved_directory;
 mod settings;
 mod start_log;
+mod system_call_filter;
 mod tls_listeners;
 mod traces;
 

@@ -12,7 +12,7 @@ use rustix::io::{Errno, retry_on_intr};
 
 use super::descriptor::Descriptor;
 use super::file_system;
-use super::uring::{IdleRing, Ring};
+use super::uring::{self, IdleRing, Ring};
 use super::write_all::{write_all, write_dsync};
 use super::{Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, Overwriting};
 
@@ -50,6 +50,19 @@ impl OsIo {
     /// Makes no system calls.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Behaves as if io_uring were denied for `reason`, without trying it.
+    #[doc(hidden)]
+    pub fn without_io_uring(reason: &str) -> Self {
+        let ring = Arc::new(Mutex::new(RingState::Denied(format!("io_uring: {reason}"))));
+        Self { ring, idle_ring: IdleRing::unavailable(), ..Self::default() }
+    }
+
+    /// Makes the system calls of io_uring once, to see whether the process survives them.
+    #[doc(hidden)]
+    pub fn try_io_uring() -> io::Result<()> {
+        uring::try_calls()
     }
 
     /// Reaches the files of `directory` through its descriptor, whatever its path leads to later. A durable write to a

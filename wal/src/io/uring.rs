@@ -69,6 +69,10 @@ enum RingSlot {
 }
 
 impl IdleRing {
+    pub(super) fn unavailable() -> Self {
+        Self(Arc::new(Mutex::new(RingSlot::Unavailable)))
+    }
+
     fn take(&self) -> Option<Box<IoUring>> {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut *slot, RingSlot::Unavailable) {
@@ -130,6 +134,13 @@ fn set_up_for_async_writes() -> io::Result<IoUring> {
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe)?;
     if probe.is_supported(opcode::Write::CODE) { Ok(ring) } else { Err(io::ErrorKind::Unsupported.into()) }
+}
+
+/// Makes each system call of io_uring that the log uses, without a write.
+pub(super) fn try_calls() -> io::Result<()> {
+    let ring = IoUring::new(4)?;
+    let probed = ring.submitter().register_probe(&mut Probe::new());
+    ring.submit().and(probed)
 }
 
 pub(super) struct RingWrite {

@@ -5,6 +5,7 @@ mod contents;
 mod disk;
 mod durable;
 mod lock;
+mod optional_calls;
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ pub use durable::{
     write_synced,
 };
 pub use lock::{LockError, create_marker, create_marker_on, lock_existing, lock_or_create};
+pub use optional_calls::OptionalCall;
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";

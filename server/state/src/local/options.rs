@@ -10,7 +10,7 @@ use super::Error;
 use crate::compaction::AutoCompaction;
 use crate::lease::Clock;
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
-use crate::memory;
+use crate::{memory, wal_method};
 
 /// Opening reads the newest segment and the next one in full, and an empty log takes the space of both.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -86,7 +86,7 @@ impl Default for Options {
             observer: None,
             clock: Arc::new(Instant::now),
             disk: Arc::new(files::OsDisk),
-            wal_io: Arc::new(wal::OsIo::new()),
+            wal_io: Arc::new(wal_method::os_io()),
             database: None,
         }
     }

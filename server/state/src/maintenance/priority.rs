@@ -1,5 +1,6 @@
 //! The niceness of background threads, which yield to the threads that serve requests.
 
+use files::OptionalCall;
 use rustix::process::setpriority_process;
 use rustix::thread::gettid;
 
@@ -15,7 +16,9 @@ pub(super) const BACKGROUND: i32 = 15;
 /// Lowers the calling thread's priority; Linux accepts a thread id in place of a process id. A failure is harmless,
 /// because these threads are paced anyway.
 pub fn lower(niceness: i32) {
-    if let Err(error) = setpriority_process(Some(gettid()), niceness) {
+    if OptionalCall::SetPriority.is_safe()
+        && let Err(error) = setpriority_process(Some(gettid()), niceness)
+    {
         tracing::debug!(%error, niceness, "a thread keeps its priority");
     }
 }

@@ -84,7 +84,9 @@ fn start(reader: Reader, counters: Arc<Counters>) -> Result<(SyncSender<Job>, Jo
 
 fn run(reader: &Reader, counters: &Arc<Counters>, queued: &Receiver<Job>) {
     // A failure is harmless, because the thread is also paced.
-    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+    if files::OptionalCall::SetPriority.is_safe() {
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+    }
     let (mut index, mut used_at) = (SpaceIndex::default(), Instant::now());
     loop {
         match queued.recv_timeout(if index.is_empty() { KEEP_FOR } else { FOLLOW_INTERVAL }) {

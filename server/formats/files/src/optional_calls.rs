@@ -1,0 +1,50 @@
+//! The system calls that only make a member faster.
+//!
+//! A seccomp filter, such as systemd's `SystemCallFilter`, may kill the process for a call instead of failing it, and a
+//! process cannot read its filter. So under a filter, such a call is made only after a child process has survived it.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A group of system calls that a member can do without.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionalCall {
+    /// The three calls of io_uring.
+    IoUring,
+    /// `setpriority`.
+    SetPriority,
+}
+
+static SURVIVED: [AtomicBool; OptionalCall::ALL.len()] = [const { AtomicBool::new(false) }; _];
+
+impl OptionalCall {
+    /// Every variant.
+    pub const ALL: [OptionalCall; 2] = [OptionalCall::IoUring, OptionalCall::SetPriority];
+
+    /// Its name in messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            OptionalCall::IoUring => "io_uring",
+            OptionalCall::SetPriority => "setpriority",
+        }
+    }
+
+    /// Whether the call is known not to kill the process, if this thread makes it. It may still fail.
+    pub fn is_safe(self) -> bool {
+        SURVIVED[self as usize].load(Ordering::Relaxed) || is_unfiltered()
+    }
+
+    /// Records that a child process with the same filter has survived the call.
+    pub fn mark_safe(self) {
+        SURVIVED[self as usize].store(true, Ordering::Relaxed);
+    }
+}
+
+/// A kernel without seccomp has no such line.
+fn is_unfiltered() -> bool {
+    fs::read("/proc/thread-self/status").is_ok_and(|status| {
+        let status = String::from_utf8_lossy(&status);
+        status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).all(|mode| mode.trim() == "0")
+    })
+}
