@@ -25,7 +25,7 @@ pub use maintenance::{
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
-pub use mmap::Map;
+pub use mmap::{ForkDetector, Map};
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, Changes, Checkpoint,
     CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, ExportedRecords,

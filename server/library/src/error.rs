@@ -130,6 +130,16 @@ pub enum Error {
     /// The store is closed.
     #[error("the store is closed")]
     Closed,
+    /// This process is the child of a `fork`, and the store is its parent's. Nothing was read or written.
+    #[error(
+        "the store in {path} was opened before this process was forked; use it only in the parent, or open it after \
+         the fork"
+    )]
+    #[non_exhaustive]
+    Forked {
+        /// The directory.
+        path: PathBuf,
+    },
 }
 
 // These are not `From` implementations, which would make the internal types part of the API.
@@ -142,6 +152,7 @@ impl Error {
             local::Error::InCluster { path, members } => Error::InCluster { path, members },
             local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
             local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
+            local::Error::Io { path, cause } if cause.is::<local::Forked>() => Error::Forked { path },
             local::Error::Io { path, cause } => Error::io(path, &*cause),
             local::Error::NoSpace { path } => Error::NoSpace { path },
             local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },

@@ -53,6 +53,10 @@ impl<'a> Iter<'a> {
         if self.is_finished {
             return None;
         }
+        if let Err(error) = self.member.check_process() {
+            self.is_finished = true;
+            return Some(Err(Error::from_member(error)));
+        }
         let (end, other) =
             if BACKWARD { (&mut self.back, &self.front) } else { (&mut self.front, &self.back) };
         let scan = end.scan.get_or_insert_with(|| {

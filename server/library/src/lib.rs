@@ -32,6 +32,8 @@
 //!
 //! The database file is memory-mapped. As with any mapped file, the kernel sends `SIGBUS` if the device cannot read a
 //! page, or if another process truncates the file.
+//!
+//! In the child of a `fork`, the stores, views and watchers of its parent return [`Error::Forked`].
 
 mod batch;
 mod condition;

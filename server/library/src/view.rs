@@ -53,6 +53,7 @@ impl View {
     /// The value of a key, with its revisions and its lease.
     #[inline]
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
+        self.member.check_process().map_err(Error::from_member)?;
         match self.view.get_key_value(key.as_ref(), self.revision) {
             Ok(stored) => Ok(stored.map(Entry::from_stored)),
             Err(error) => Err(Error::from_read(&self.member, error)),
@@ -72,6 +73,7 @@ impl View {
     /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
     /// older revision it scans the later changes or the keys of the range, whichever are fewer.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.member.check_process().map_err(Error::from_member)?;
         self.view.count(&range.into().0, self.revision).map_err(|error| Error::from_read(&self.member, error))
     }
 }

@@ -130,11 +130,13 @@ impl Watcher {
     }
 
     /// The revision up to which all changes of the range are received. It also advances with writes to other keys. To
-    /// resume a watch later, pass it to [`Store::watch_after`](crate::Store::watch_after).
+    /// resume a watch later, pass it to [`Store::watch_after`](crate::Store::watch_after). In the child of a `fork`
+    /// it may be 0.
     pub fn revision(&self) -> Revision {
         match (&self.end, self.buffer.front()) {
             (Some((_, reached)), _) => *reached,
             (None, Some(next)) => next.revision - 1,
+            (None, None) if self.member.check_process().is_err() => 0,
             (None, None) => self.hub.delivered(self.id),
         }
     }
@@ -161,6 +163,7 @@ impl Watcher {
     }
 
     fn try_step(&mut self, waker: Option<&Waker>) -> Result<Step> {
+        self.member.check_process().map_err(Error::from_member)?;
         if self.buffer.is_empty() {
             match self.hub.next(self.id, waker.cloned()) {
                 Next::Queued(changes) => self.buffer = changes,
@@ -251,7 +254,10 @@ impl FusedIterator for Watcher {}
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.hub.unregister(&self.range, self.id);
+        // In the child of a `fork`, the hub's lock may be held forever.
+        if self.member.check_process().is_ok() {
+            self.hub.unregister(&self.range, self.id);
+        }
     }
 }
 

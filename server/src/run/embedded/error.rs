@@ -30,6 +30,9 @@ pub enum EmbeddedError {
     /// The thread that starts and stops the member has panicked.
     #[error("the member has panicked")]
     Panicked,
+    /// This process is the child of a `fork`, and the member runs in its parent.
+    #[error("the member was started before this process was forked; only the parent can control it")]
+    Forked,
 }
 
 impl EmbeddedError {

@@ -67,6 +67,8 @@ pub(super) struct Supervisor {
     pub(super) state: Arc<EmbeddedState>,
     progress: Arc<Progress>,
     thread: Option<JoinHandle<()>>,
+    /// The child of a `fork` has another id, and none of the member's threads.
+    process: u32,
 }
 
 impl Supervisor {
@@ -87,21 +89,31 @@ impl Supervisor {
         };
         let thread = thread::Builder::new().name("graven-embedded".into()).spawn(run);
         let thread = thread.context("cannot start a thread").map_err(EmbeddedError::start)?;
-        Ok(Supervisor { state, progress, thread: Some(thread) })
+        Ok(Supervisor { state, progress, thread: Some(thread), process: std::process::id() })
+    }
+
+    fn phase_after_fork(&self) -> Option<Phase> {
+        (std::process::id() != self.process).then_some(Phase::Ended(Err(EmbeddedError::Forked)))
     }
 
     pub(super) fn phase(&self) -> Phase {
-        self.progress.lock().clone()
+        self.phase_after_fork().unwrap_or_else(|| self.progress.lock().clone())
     }
 
     /// Returns the phase once `is_waiting` is false for it, or after `timeout`.
     pub(super) fn wait_while(&self, timeout: Duration, is_waiting: fn(&Phase) -> bool) -> Phase {
+        if let Some(phase) = self.phase_after_fork() {
+            return phase;
+        }
         let waited =
             self.progress.changed.wait_timeout_while(self.progress.lock(), timeout, |at| is_waiting(at));
         waited.unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
     pub(super) fn stop(&mut self) {
+        if self.phase_after_fork().is_some() {
+            return std::mem::forget((self.thread.take(), Arc::clone(&self.state)));
+        }
         self.state.request_stop();
         // `Finish` has recorded a panic.
         let _ = self.thread.take().map(JoinHandle::join);

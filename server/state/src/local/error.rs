@@ -90,6 +90,12 @@ pub enum Error {
     Closed,
 }
 
+/// The cause of an [`Error::Io`] in the child of a `fork`.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[error("it was opened before this process was forked; only the parent can use it")]
+pub struct Forked;
+
 impl Error {
     /// For the log lines of the member's own proposals.
     pub(super) fn to_status(&self) -> Status {

@@ -1,11 +1,13 @@
 //! The handle of an open member.
 
 use std::fmt;
+use std::mem;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use engine::ForkDetector;
 use replication::{Driver, Identity};
 
 use super::leases::Leases;
@@ -13,7 +15,8 @@ use super::machine::Machine;
 use super::propose::Proposals;
 use super::shared::Shared;
 use super::{
-    ChangeSink, Error, LeaseTime, MaintenanceStatus, Options, Recovery, Request, Response, open, tasks,
+    ChangeSink, Error, Forked, LeaseTime, MaintenanceStatus, Options, Recovery, Request, Response, open,
+    tasks,
 };
 use crate::data_dir::DataDir;
 
@@ -27,7 +30,8 @@ pub struct LocalMember {
     /// `None` after `close`.
     pub(super) threads: Mutex<Option<Threads>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
-    pub(super) _data_dir: Arc<DataDir>,
+    pub(super) data_dir: Arc<DataDir>,
+    pub(super) fork: ForkDetector,
 }
 
 pub(super) struct Threads {
@@ -48,19 +52,33 @@ impl LocalMember {
         &self.shared.reader
     }
 
-    /// Fails if the member is poisoned or closed. Takes no lock.
+    /// Fails if the member is poisoned or closed, and in the child of a `fork`. Takes no lock.
     #[inline]
     pub fn check(&self) -> Result<(), Error> {
+        self.check_process()?;
         self.shared.check()
+    }
+
+    /// Fails in the child of a `fork`, where no view may be read. Takes no lock.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_process(&self) -> Result<(), Error> {
+        if self.fork.is_child() { Err(self.forked()) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn forked(&self) -> Error {
+        Error::Io { path: self.shared.paths.dir.clone(), cause: Arc::new(Forked) }
     }
 
     /// Poisons the member with the error of a read, and returns the error that all calls get from now on.
     pub fn read_failed(&self, error: engine::Error) -> Error {
-        self.shared.read_failed(error)
+        self.check_process().err().unwrap_or_else(|| self.shared.read_failed(error))
     }
 
     /// Returns when the request is durable and visible. Waits while too many changes are in memory or in the queue.
     pub fn propose(&self, request: Request<'_>) -> Result<Response, Error> {
+        self.check_process()?;
         self.proposals.propose(request.into())
     }
 
@@ -71,26 +89,31 @@ impl LocalMember {
         request: Request<'_>,
         done: impl FnOnce(Result<Response, Error>) + Send + 'static,
     ) -> Result<(), Error> {
+        self.check_process()?;
         self.proposals.propose_then(request.into(), done)
     }
 
     /// Returns the id of a new lease and its TTL, which is at least 2 seconds.
     pub fn grant_lease(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
+        self.check_process()?;
         self.leases.grant(ttl_seconds)
     }
 
     /// Renews a lease, and returns its TTL. [`Error::LeaseNotFound`] means that its keys are deleted too.
     pub fn keep_alive(&self, lease: i64) -> Result<i64, Error> {
+        self.check_process()?;
         self.leases.keep_alive(lease)
     }
 
     /// Deletes a lease with its keys, and returns the revision.
     pub fn revoke_lease(&self, lease: i64) -> Result<i64, Error> {
+        self.check_process()?;
         self.leases.revoke(lease)
     }
 
     /// The granted and the remaining TTL of a lease. Leases do not age while the member is closed.
     pub fn lease_time(&self, lease: i64) -> Result<LeaseTime, Error> {
+        self.check_process()?;
         self.leases.time(lease)
     }
 
@@ -101,11 +124,13 @@ impl LocalMember {
 
     /// Durably makes `revision` the oldest readable one. The older records are removed in the background.
     pub fn compact(&self, revision: i64) -> Result<(), Error> {
+        self.check_process()?;
         tasks::compact(&self.proposals, revision)
     }
 
     /// Waits until the records of all earlier compactions are removed.
     pub fn wait_for_compaction(&self) -> Result<(), Error> {
+        self.check_process()?;
         let revision = self.reader().view().compact_revision();
         self.wait_until(|status| status.compacted_revision >= revision)
     }
@@ -166,6 +191,7 @@ impl LocalMember {
     /// Completes the proposals in flight, writes a last checkpoint and joins all threads. Returns the error that has
     /// poisoned the member, if any. A second call waits for the first.
     pub fn close(&self) -> Result<(), Error> {
+        self.check_process()?;
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Threads { driver, tasks }) = threads.take() {
             self.shared.begin_closing();
@@ -192,6 +218,12 @@ impl LocalMember {
 
 impl Drop for LocalMember {
     fn drop(&mut self) {
+        if self.fork.is_child() {
+            // Their destructors would wait for the parent's threads, and release its file locks.
+            let threads = self.threads.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+            mem::forget((threads, Arc::clone(&self.leases), self.status.clone(), Arc::clone(&self.data_dir)));
+            return;
+        }
         // The log has every acknowledged write, whatever fails here.
         let _ = self.close();
     }

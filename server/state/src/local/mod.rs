@@ -14,6 +14,9 @@
 //!
 //! The server exits after a storage error. Here the first one poisons the member (`shared.rs`): every waiting and later
 //! call returns it, and no last checkpoint is written. The next open recovers as after a crash.
+//!
+//! The child of a `fork` has none of the member's threads, and its copies of their locks may be held forever. So every
+//! call fails there before it takes a lock, and dropping the member does nothing.
 
 mod alarms;
 mod directory;
@@ -35,7 +38,7 @@ mod tests;
 mod ticket;
 
 pub use crate::compaction::AutoCompaction;
-pub use error::{Cause, Error};
+pub use error::{Cause, Error, Forked};
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use open::Recovery;

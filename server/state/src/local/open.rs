@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
-use engine::{OsFile, Store};
+use engine::{ForkDetector, OsFile, Store};
 use replication::{Bootstrap, Driver, Identity, InitialMember, Limits, LogOpener, NoPeers, ReadGate};
 use text::since_epoch;
 
@@ -74,7 +74,16 @@ pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> 
     let status = driver.status().clone();
     let recovery = Recovery { database, entries: status.proposals_applied() };
     let threads = Mutex::new(Some(Threads { driver, tasks }));
-    Ok(LocalMember { shared, proposals, leases, status, recovery, threads, _data_dir: data_dir })
+    Ok(LocalMember {
+        shared,
+        proposals,
+        leases,
+        status,
+        recovery,
+        threads,
+        data_dir,
+        fork: ForkDetector::default(),
+    })
 }
 
 fn open_files(
