@@ -17,6 +17,7 @@
 //!   ([`Recovered::torn_tail`]).
 //! * The first failed or short write poisons the log: every later call returns [`Error::Poisoned`]. A sync is never
 //!   retried.
+//! * Opening waits for the writes that a killed process has left in flight (`io/earlier_writes.rs`).
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
 //! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not
 //!   ready, and fails with [`Error::NoSegment`] if there is no space for one.
@@ -27,8 +28,7 @@
 //!   may land in any order.
 //! * A write is durable once the device reports it so.
 //! * The file system applies renames atomically and in order, and a sync of the directory makes them durable.
-//! * The directory exists, and the caller has locked it. The caller has then waited for the writes that a killed
-//!   process may have left in flight (`io/earlier_writes.rs`).
+//! * The directory exists, and the caller has locked it.
 //!
 //! # Example
 //!

@@ -120,6 +120,19 @@ impl Device {
         }
     }
 
+    /// The operations that complete the asynchronous writes, one for each sector.
+    pub(crate) fn completions(&self) -> Vec<Op> {
+        let complete = |unit: &Unit| {
+            let Unit::Sector { file, offset, bytes, start } = unit else { return None };
+            Some(Op::WriteDurable {
+                file: *file,
+                offset: *offset as u64,
+                bytes: sector(bytes, *start).into(),
+            })
+        };
+        self.in_flight.iter().flat_map(|write| &write.sectors).filter_map(complete).collect()
+    }
+
     /// Forgets the asynchronous writes that touch these bytes.
     fn end_in_flight(&mut self, file: usize, offset: u64, bytes: usize) {
         let end = offset + bytes.max(1) as u64;

@@ -48,6 +48,8 @@ pub(crate) struct State {
     injector: Injector,
     pub(crate) behavior: Behavior,
     pub(crate) writes_in_flight: usize,
+    /// The writes that a killed process has left in flight.
+    late_writes: Vec<Op>,
     /// Counts calls of [`Disk::crash`], to invalidate open files.
     pub(crate) boot: u64,
 }
@@ -146,6 +148,20 @@ impl Disk {
         let State { cache, device, lost, behavior, .. } = &*self.lock();
         let (cache, device, lost, behavior) = (cache.clone(), device.clone(), lost.clone(), behavior.clone());
         Disk::from_state(State { cache, device, lost, behavior, ..State::default() })
+    }
+
+    /// Like [`Disk::fork`], but the asynchronous writes outlive their process, as with io_uring. They land when the next
+    /// process waits for them, or else at [`Disk::land_late_writes`].
+    pub fn kill(&self) -> Disk {
+        let (disk, state) = (self.fork(), self.lock());
+        disk.lock().late_writes = [state.late_writes.clone(), state.device.completions()].concat();
+        disk
+    }
+
+    /// Completes the writes of killed processes, over whatever was written since.
+    pub fn land_late_writes(&self) {
+        let state = &mut *self.lock();
+        std::mem::take(&mut state.late_writes).into_iter().for_each(|write| state.apply(write));
     }
 
     /// A new disk with one random result of a power cut.

@@ -94,6 +94,10 @@ impl Io for Hooked {
     fn remove(&self, path: &Path) -> io::Result<()> {
         (self.hook)(Operation::Remove, Method::Auto).and_then(|_| self.io.remove(path))
     }
+
+    fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {
+        self.io.await_earlier_writes(dir)
+    }
 }
 
 #[derive(Clone)]

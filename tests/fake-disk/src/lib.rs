@@ -6,6 +6,7 @@
 //! | a failure of operation N, for every N | [`Disk::fail_at`], [`Disk::stop_at`]; for other rules [`Disk::set_hook`] |
 //! | a full disk | [`Behavior`] |
 //! | a killed process, or one power cut | [`Disk::fork`]; [`Disk::power_cut`], [`Disk::crash`], [`Disk::durable_image`] |
+//! | a killed process whose write lands late | [`Disk::kill`], then [`Disk::land_late_writes`] |
 //! | a power cut at every sync | [`Disk::recording`], then [`crash_points`] on the journal |
 //! | a power cut that tears several writes of the log | [`wal::Write::start`] on each, then [`wal::Write::wait`] in any order |
 //! | a power cut at every operation on a real directory | [`directory::at_every_operation`] |

@@ -59,6 +59,11 @@ impl Io for Disk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.call_on(name_of(path), |file| Op::Remove { name: name_of(path).into(), file })
     }
+
+    fn await_earlier_writes(&self, _: &Path) -> io::Result<()> {
+        self.land_late_writes();
+        Ok(())
+    }
 }
 
 #[derive(Clone)]

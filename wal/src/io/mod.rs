@@ -104,6 +104,10 @@ pub trait Io: Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Removes a file. It may be slow: large files shrink in steps, so that commits do not stall.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Waits until no asynchronous write of an earlier process can change the directory's files any more.
+    fn await_earlier_writes(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// The same files, reached as by [`OsIo::with_directory`]. `None` if they are not the operating system's.
     #[doc(hidden)]
     fn for_directory(&self, _directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {

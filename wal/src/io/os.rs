@@ -200,6 +200,10 @@ impl Io for OsIo {
         fs::remove_file(path)
     }
 
+    fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {
+        super::await_earlier_writes(&self.resolve(dir)?, &|_, _| Ok(()))
+    }
+
     fn for_directory(&self, directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
         Some(Arc::new(self.clone().with_directory(Arc::clone(directory))))
     }

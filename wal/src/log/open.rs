@@ -111,9 +111,11 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Opens a log and returns its contents. Does not write to its segments.
+    /// Opens a log and returns its contents. Does not write to its segments. First waits for the writes that a killed
+    /// process has left in flight.
     pub fn open(dir: &Path, io: Arc<dyn Io>, options: Options) -> Result<(Self, Recovered), Error> {
         check_options(&options);
+        await_earlier_writes(dir, &*io)?;
         let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Entries)?;
         Self::with(state, dir, io, options)
     }
@@ -133,6 +135,7 @@ impl Wal {
         on_batch: &mut dyn FnMut(RecoveredBatch),
     ) -> Result<(Self, Recovered), Error> {
         check_options(&options);
+        await_earlier_writes(dir, &*io)?;
         let recovery = Recovery { dir, io: &io, access: Access::Write };
         let state = recovery.run_streaming(BatchConsumer { after, on_batch })?;
         Self::with(state, dir, io, options)
@@ -219,6 +222,10 @@ impl Wal {
         };
         Ok((wal, recovered))
     }
+}
+
+fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
+    io.await_earlier_writes(dir).map_err(|source| failed_io("wait for earlier writes to", dir, source))
 }
 
 /// A segment needs at least two blocks: one for the header and one for a frame.

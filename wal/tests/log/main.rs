@@ -11,6 +11,7 @@ mod format;
 mod handoff;
 mod in_flight;
 mod inspect;
+mod late_writes;
 mod long_segments;
 mod model;
 mod moved_directory;
