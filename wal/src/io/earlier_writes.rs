@@ -81,6 +81,9 @@ fn await_lock(file: &File, on_wait: impl Fn(u64) -> io::Result<()>) -> io::Resul
 }
 
 fn await_direct_writes(file: &File) -> io::Result<()> {
+    if !file_system::fallocate_awaits_writes(file) {
+        return Ok(());
+    }
     let modified = file.metadata()?.modified()?;
     // Only the wait matters, which comes before a failure for lack of space.
     if retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, 1)) != Err(Errno::BADF) {

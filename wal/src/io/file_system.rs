@@ -7,6 +7,8 @@ use rustix::fs::{IFlags, StatVfs};
 
 use super::Overwriting;
 
+const EXT4: u64 = 0xef53;
+const XFS: u64 = 0x5846_5342;
 const BTRFS: u64 = 0x9123_683e;
 const ZFS: u64 = 0x2fc1_2fc1;
 const BCACHEFS: u64 = 0xca45_1a4e;
@@ -16,8 +18,7 @@ const RAMFS: u64 = 0x8584_58f6;
 /// File systems whose sources show that a write with `RWF_DSYNC` returns only when it is durable: ext2 to ext4, XFS,
 /// F2FS, NFS and those above (in memory there is nothing to flush). No others are trusted. FUSE passes the flag to a
 /// daemon that may ignore it, and an overlay hides the file system below it.
-const DURABLE_WRITES: [u64; 9] =
-    [0xef53, 0x5846_5342, 0xf2f5_2010, 0x6969, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
+const DURABLE_WRITES: [u64; 9] = [EXT4, XFS, 0xf2f5_2010, 0x6969, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
 
 fn magic_of(file: impl AsFd) -> io::Result<u64> {
     // The kernel's type is signed on some architectures, and 32 bits wide on others.
@@ -27,6 +28,11 @@ fn magic_of(file: impl AsFd) -> io::Result<u64> {
 /// Whether a write with `RWF_DSYNC` is known to flush.
 pub(super) fn has_durable_writes(file: impl AsFd) -> bool {
     magic_of(file).is_ok_and(|magic| DURABLE_WRITES.contains(&magic))
+}
+
+/// Whether `fallocate` first waits for the file's direct writes.
+pub(super) fn fallocate_awaits_writes(file: impl AsFd) -> bool {
+    matches!(magic_of(file), Ok(EXT4 | XFS))
 }
 
 /// Turns off copy-on-write for an empty file, on file systems that allow it.

@@ -55,19 +55,27 @@ fn a_file_that_cannot_be_locked_gets_only_blocking_writes() {
 }
 
 #[test]
-fn waits_for_the_lock_and_changes_nothing() {
+fn waits_for_the_lock() {
     let dir = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = dir.path().join("0000000000000001.spare");
     fs::write(&path, "contents").unwrap();
     fs::create_dir(dir.path().join(SEGMENT)).unwrap();
     let earlier = File::open(&path).unwrap();
-    earlier.set_modified(std::time::UNIX_EPOCH).unwrap();
     earlier.lock_shared().unwrap();
     assert_eq!(await_earlier_writes(dir.path(), &give_up).unwrap_err().to_string(), path.to_str().unwrap());
     await_earlier_writes(dir.path(), &|_, _| earlier.unlock()).unwrap();
-    assert_eq!(fs::read(&path).unwrap(), b"contents");
-    assert_eq!(earlier.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
     await_earlier_writes(&dir.path().join("missing"), &give_up).unwrap();
+}
+
+#[test]
+fn keeps_the_contents_and_the_time_of_modification() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(SEGMENT);
+    fs::write(&path, "contents").unwrap();
+    File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    await_earlier_writes(dir.path(), &give_up).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"contents");
+    assert_eq!(fs::metadata(&path).unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
 }
 
 /// An ext4 file system on a loop device.
