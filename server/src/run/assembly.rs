@@ -106,8 +106,8 @@ pub(super) fn assemble(
         sizes: Arc::clone(&sizes),
     });
     let clock = Arc::new(Instant::now);
-    let dependencies =
-        Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop: hosting.fail_stop() };
+    let fail_stop = hosting.fail_stop_in(&data_dir);
+    let dependencies = Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop };
     let environment = Box::new(ServerEnvironment::default());
     environment.connect(links.peers.clone());
     let start_raft = |mut machine: Applier, handles: &Handles| {

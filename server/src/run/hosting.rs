@@ -63,6 +63,16 @@ impl Hosting {
         })
     }
 
+    /// Like [`Hosting::fail_stop`], but a directory that is gone takes the place of any error. A repair would begin in
+    /// whichever directory has its path.
+    pub(super) fn fail_stop_in(&self, data_dir: &DataDir) -> FailStop {
+        let (directory, fail_stop) = (Arc::clone(data_dir.member()), self.fail_stop());
+        Arc::new(move |error| match directory.check() {
+            Ok(()) => fail_stop(error),
+            Err(gone) => fail_stop(&gone),
+        })
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         self.embedded().is_some_and(|state| state.has_failed())
     }

@@ -128,7 +128,7 @@ fn replication_config(
     hosting: &Hosting,
 ) -> replication::Config {
     let (cluster, storage) = (&config.cluster, &config.storage);
-    let fail_stop = hosting.fail_stop();
+    let fail_stop = hosting.fail_stop_in(data_dir);
     let log_failed: replication::FailStop = Arc::new(move |error| fail_stop(error));
     let mut replicated = replication::Config::new(
         first.identity,

@@ -1,4 +1,4 @@
-//! An open file of the log: the lock that covers its writes through io_uring, and the check that it still has a name.
+//! An open file of the log: the lock that covers its writes through io_uring, and the check that it is not deleted.
 
 use std::io;
 use std::ops::Deref;
@@ -11,22 +11,22 @@ pub(super) struct Descriptor {
     fd: OwnedFd,
     /// Set at the first attempt to lock the file.
     is_locked: OnceLock<bool>,
-    needs_name: bool,
+    detects_deletion: bool,
 }
 
 impl Descriptor {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd, is_locked: OnceLock::new(), needs_name: false }
+        Self { fd, is_locked: OnceLock::new(), detects_deletion: false }
     }
 
-    /// Turns on [`Descriptor::check_name`], unless the file system does not count a file's names.
-    pub(super) fn require_name(&mut self) {
-        self.needs_name = self.links().is_some_and(|links| links > 0);
+    /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts.
+    pub(super) fn detect_deletion(&mut self) {
+        self.detects_deletion = self.links().is_some_and(|links| links > 0);
     }
 
     /// Fails if the file was deleted. Call it after a durable write, which no start would find.
-    pub(super) fn check_name(&self) -> io::Result<()> {
-        if self.needs_name && self.links() == Some(0) {
+    pub(super) fn check_not_deleted(&self) -> io::Result<()> {
+        if self.detects_deletion && self.links() == Some(0) {
             return Err(io::Error::other("the file was deleted while it was in use: restore the data"));
         }
         Ok(())

@@ -165,7 +165,7 @@ impl Io for OsIo {
         let idle_ring = allows_async.then(|| self.idle_ring.clone());
         let mut fd = Descriptor::new(fd);
         if self.root.is_some() {
-            fd.require_name();
+            fd.detect_deletion();
         }
         Ok(Box::new(OsFile {
             fd: Arc::new(fd),
@@ -308,7 +308,7 @@ impl File for OsFile {
             match self.write_once(offset, bytes) {
                 Ok(written) => {
                     self.written = true;
-                    return self.fd.check_name().map(|()| written);
+                    return self.fd.check_not_deleted().map(|()| written);
                 }
                 Err(error) if self.fall_back(&error) => {}
                 Err(error) => return Err(error),

@@ -197,7 +197,7 @@ impl AsyncWrite for RingWrite {
             })
             .map(|rest| begun + rest);
         }
-        let result = result.and_then(|written| self.file.check_name().map(|()| written));
+        let result = result.and_then(|written| self.file.check_not_deleted().map(|()| written));
         (std::mem::take(&mut self.buffer), result)
     }
 }

@@ -68,6 +68,7 @@ impl PeersFileWriter {
                 let is_stored = InitialPeers::read(&path).is_ok_and(|kept| kept.as_ref() == Some(&known));
                 if !is_stored && let Err(error) = known.keep(&path) {
                     tracing::warn!(
+                        path = %directory.path().display(),
                         error = crate::logging::error_chain(error.as_ref()),
                         "cannot note the peers for a repair"
                     );
