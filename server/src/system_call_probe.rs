@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use files::OptionalCall;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior, setpriority_process};
+use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use tracing::warn;
 
 /// The first argument of the child. The second is the name of the call.
@@ -13,7 +14,11 @@ const ARGUMENT: &str = "--internal-probe-system-call";
 
 /// Allows the calls that a child survives. Call it only from a `main` that begins with [`run_system_call_probe`].
 pub fn probe_system_calls() {
-    for call in OptionalCall::ALL.into_iter().filter(|call| !call.is_safe()) {
+    // This also works without `/proc`.
+    if secure_computing_mode() == Ok(SecureComputingMode::Disabled) {
+        return OptionalCall::ALL.into_iter().for_each(OptionalCall::mark_safe);
+    }
+    for call in OptionalCall::ALL {
         let mut child = Command::new("/proc/self/exe");
         child.args([ARGUMENT, call.name()]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let reason = match child.status() {

@@ -35,7 +35,7 @@ impl OptionalCall {
         SURVIVED[self as usize].load(Ordering::Relaxed) || is_unfiltered()
     }
 
-    /// Records that a child process with the same filter has survived the call.
+    /// Records that there is no filter, or that a child process with the same filter has survived the call.
     pub fn mark_safe(self) {
         SURVIVED[self as usize].store(true, Ordering::Relaxed);
     }

@@ -16,9 +16,12 @@ pub(super) const BACKGROUND: i32 = 15;
 /// Lowers the calling thread's priority; Linux accepts a thread id in place of a process id. A failure is harmless,
 /// because these threads are paced anyway.
 pub fn lower(niceness: i32) {
-    if OptionalCall::SetPriority.is_safe()
-        && let Err(error) = setpriority_process(Some(gettid()), niceness)
-    {
+    if !OptionalCall::SetPriority.is_safe() {
+        tracing::debug!(
+            niceness,
+            "a thread keeps its priority, because a system call filter may forbid setpriority"
+        );
+    } else if let Err(error) = setpriority_process(Some(gettid()), niceness) {
         tracing::debug!(%error, niceness, "a thread keeps its priority");
     }
 }
