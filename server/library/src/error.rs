@@ -132,7 +132,7 @@ pub enum Error {
     Closed,
     /// This process is the child of a `fork`, and the store is its parent's. Nothing was read or written.
     #[error(
-        "the store in {path} was opened before this process was forked; use it only in the parent, or open it after \
+        "the store in {path} was opened before this process was forked; use it only in the parent, or close it before \
          the fork"
     )]
     #[non_exhaustive]
