@@ -47,7 +47,7 @@ fn nothing_acknowledged_is_overwritten() {
 }
 
 #[test]
-fn a_log_that_does_not_wait_is_found() {
+fn without_the_wait_an_entry_is_lost() {
     assert!((0..SEEDS).any(|seed| run(seed, |disk| Arc::new(WithoutWait(disk.clone()))).is_err()));
 }
 
