@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 
 use rustix::fs::{AtFlags, FlockOperation, StatxFlags, flock, statx};
 
+use super::file_system;
+
 pub(super) struct Descriptor {
     fd: OwnedFd,
     /// Set at the first attempt to lock the file.
@@ -19,9 +21,11 @@ impl Descriptor {
         Self { fd, is_locked: OnceLock::new(), detects_deletion: false }
     }
 
-    /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts.
+    /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts. In memory nothing is
+    /// durable, and the check would be a noticeable part of a write.
     pub(super) fn detect_deletion(&mut self) {
-        self.detects_deletion = self.links().is_some_and(|links| links > 0);
+        self.detects_deletion =
+            !file_system::is_in_memory(&self.fd) && self.links().is_some_and(|links| links > 0);
     }
 
     /// Fails if the file was deleted. Call it after a durable write, which no start would find.

@@ -35,6 +35,10 @@ pub(super) fn fallocate_awaits_writes(file: impl AsFd) -> bool {
     matches!(magic_of(file), Ok(EXT4 | XFS))
 }
 
+pub(super) fn is_in_memory(file: impl AsFd) -> bool {
+    matches!(magic_of(file), Ok(TMPFS | RAMFS))
+}
+
 /// Turns off copy-on-write for an empty file, on file systems that allow it.
 pub(super) fn disable_copy_on_write(file: &OwnedFd) -> io::Result<()> {
     if magic_of(file)? == BTRFS {

@@ -66,7 +66,7 @@ impl OsIo {
     }
 
     /// Reaches the files of `directory` through its descriptor, whatever its path leads to later. A durable write to a
-    /// file that was deleted fails.
+    /// file that was deleted from a disk fails.
     #[doc(hidden)]
     pub fn with_directory(self, directory: Arc<Directory>) -> Self {
         Self { root: Some(directory), synced_dir: Arc::default(), ..self }

@@ -51,7 +51,8 @@ fn a_write_to_a_deleted_segment_is_not_acknowledged() {
         wal.begin(&Batch { entries: &entry(index), hard_state: None }).and_then(|()| wal.finish())
     };
     for write in [append, asynchronously] {
-        let parent = tempfile::tempdir().unwrap();
+        // On a disk.
+        let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let path = parent.path().join("log");
         let mut wal = create(&path);
         write(&mut wal, 1).unwrap();

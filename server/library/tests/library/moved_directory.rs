@@ -41,7 +41,8 @@ fn a_moved_directory_poisons_the_store() {
 
 #[test]
 fn a_write_to_a_deleted_directory_fails() {
-    let parent = memory_dir();
+    // On a disk.
+    let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let store = without_ticks().open(parent.path().join("store")).unwrap();
     // The store may be creating its next segment.
     poll(|| fs::remove_dir_all(parent.path().join("store")).ok()).unwrap();
