@@ -17,6 +17,7 @@
 //!   ([`Recovered::torn_tail`]).
 //! * The first failed or short write poisons the log: every later call returns [`Error::Poisoned`]. A sync is never
 //!   retried.
+//! * Opening waits for the writes that a killed process has left in flight (`io/earlier_writes.rs`).
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
 //! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not
 //!   ready, and fails with [`Error::NoSegment`] if there is no space for one.
@@ -177,8 +178,8 @@ pub use inspect::{
     walk,
 };
 pub use io::{
-    Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting, RingSync,
-    RingWriter,
+    Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
+    RingSync, RingWriter, await_earlier_writes,
 };
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;

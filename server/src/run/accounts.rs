@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use replication::{ReadGate, Reads};
+use state::data_dir::DataDir;
 
 use crate::Member;
 use crate::config::Config;
@@ -17,13 +18,13 @@ const REVISION_TIMES: &str = "revision-times";
 const INTERVAL_PER_DURATION: u32 = 20;
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Call this before clients connect.
-pub(super) fn start(config: &Config, member: &Member) -> Result<usage::Recorder> {
+/// Call this before clients connect, and drop the result before `data_dir`.
+pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Result<usage::Recorder> {
     let accounts = Arc::clone(&member.metrics.accounts);
     if !config.clients.count_requests {
         accounts.stop_counting_requests();
     }
-    let path = files::member(&config.storage.data_dir).join(REVISION_TIMES);
+    let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
     let file = (path, [member.cluster_id, member.member_id]);
     let read_index = Box::new(paced_read_index(member.reads.clone()));
     usage::Recorder::with_read_index(accounts, member.reader.clone(), file, read_index)

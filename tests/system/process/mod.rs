@@ -1,10 +1,13 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
 mod data_dir;
+mod earlier_writes;
 mod kubeadm;
 mod listeners;
+mod moved_directory;
 mod settings;
 mod start_log;
+mod system_call_filter;
 mod tls_listeners;
 mod traces;
 

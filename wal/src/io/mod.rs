@@ -2,6 +2,9 @@
 //! implementation.
 
 mod buffer;
+mod descriptor;
+mod directory;
+mod earlier_writes;
 mod file_system;
 mod os;
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
@@ -10,8 +13,11 @@ mod write_all;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 pub use buffer::AlignedBuffer;
+pub use directory::Directory;
+pub use earlier_writes::await_earlier_writes;
 pub use os::OsIo;
 pub use uring::{RingSync, RingWriter};
 
@@ -98,6 +104,15 @@ pub trait Io: Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Removes a file. It may be slow: large files shrink in steps, so that commits do not stall.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Waits until no asynchronous write of an earlier process can change the directory's files any more.
+    fn await_earlier_writes(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
+    /// The same files, reached as by [`OsIo::with_directory`]. `None` if they are not the operating system's.
+    #[doc(hidden)]
+    fn for_directory(&self, _directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
+        None
+    }
 }
 
 /// One open file. Offsets, lengths and addresses given to `read_at`, `write` and `write_durable` are multiples of 4096.
