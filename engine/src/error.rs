@@ -131,6 +131,11 @@ impl Error {
         }
     }
 
+    /// Whether a background write failed only because the file cannot grow or be written. It then had no effect.
+    pub(crate) fn is_lack_of_space(&self) -> bool {
+        matches!(self, Error::NoSpace { .. } | Error::Limit { .. })
+    }
+
     /// Sets the file's name in the error, unless it already has one.
     pub(crate) fn with_file_name(mut self, name: &str) -> Self {
         if let Error::Io { file, .. } | Error::Damaged { file, .. } | Error::Inconsistent { file, .. } =

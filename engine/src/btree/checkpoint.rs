@@ -19,6 +19,7 @@ use super::edit::{put_u32, put_u64, seal, set_child, set_run};
 use super::meta::{Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
 use super::read::ReadTxn;
+use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
 use super::space::{Space, map_pages, write_map};
 
@@ -178,8 +179,7 @@ pub(super) fn run_poisoning<T>(
     write: impl FnOnce() -> Result<T, Error>,
 ) -> Result<T, Error> {
     let done = shared.check_poison().and_then(|()| write());
-    let fatal = |e: &Error| !matches!(e, Error::NoSpace { .. } | Error::Limit { .. });
-    let failed = done.as_ref().is_err_and(fatal);
+    let failed = done.as_ref().is_err_and(|e| !e.is_lack_of_space());
     fault!(EngineFault::NotPoisoned, let failed = false);
     if failed {
         shared.poison();
@@ -234,6 +234,12 @@ impl<'a> PageWriter<'a> {
     /// Ensures that at least `pages` pages are free, and grows the file if needed.
     pub(super) fn ensure_free(&mut self, pages: u64) -> Result<(), Error> {
         let missing = pages.saturating_sub(self.space.free_pages());
+        if missing == 0 { Ok(()) } else { self.grow(u32::try_from(missing).unwrap_or(u32::MAX)) }
+    }
+
+    /// Ensures that runs of `hole` pages find at least `pages` free pages, and grows the file if needed.
+    pub(super) fn ensure_consecutive(&mut self, pages: u64, hole: u32) -> Result<(), Error> {
+        let missing = missing_in_holes(self.space, pages, hole).next_multiple_of(hole.into());
         if missing == 0 { Ok(()) } else { self.grow(u32::try_from(missing).unwrap_or(u32::MAX)) }
     }
 
@@ -338,7 +344,7 @@ impl<'a> PageWriter<'a> {
         let page = match self.take(pages) {
             Some(page) => page,
             None => {
-                self.grow(pages)?;
+                self.grow(pages).inspect_err(|_| self.shared.growth.set_shortage(Shortage::Reserve))?;
                 self.take(pages).expect("the file has just grown by enough")
             }
         };
@@ -353,6 +359,14 @@ impl<'a> PageWriter<'a> {
     /// Adds at least `pages` free pages at the end.
     fn grow(&mut self, pages: u32) -> Result<(), Error> {
         let old = self.space.pages();
+        let end = self.lengthen(old, pages)?;
+        self.space.extend(end);
+        self.space.free(old as u32, (end - old) as u32);
+        Ok(())
+    }
+
+    /// Makes the file at least `pages` pages longer than `old`. Returns the end of the pages to use.
+    fn lengthen(&self, old: u64, pages: u32) -> Result<u64, Error> {
         let limit = self.shared.max_pages();
         let min = old + u64::from(pages);
         if min > limit {
@@ -360,13 +374,28 @@ impl<'a> PageWriter<'a> {
         }
         let step = u64::from(pages).max(self.grow_pages).max((old / 16).min(MAX_GROWTH_PAGES));
         let wanted = (old + step).min(limit);
-        let end = match self.extend_file(wanted) {
+        if min <= self.shared.file_pages() {
+            return Ok(wanted.min(self.shared.file_pages()));
+        }
+        match self.extend_file(wanted) {
             // A nearly full file system may still have space for the minimum.
-            Err(Error::NoSpace { .. }) if wanted > min => self.extend_file(min)?,
-            result => result?,
-        };
-        self.space.extend(end);
-        self.space.free(old as u32, (end - old) as u32);
+            Err(Error::NoSpace { .. }) if wanted > min => self.extend_file(min),
+            result => result,
+        }
+    }
+
+    /// Lengthens the file for the changes that have arrived during this write. A later write adds the new pages to the
+    /// free ones, because the size of this checkpoint's free map may already be fixed.
+    fn grow_for_later_changes(&self) -> Result<(), Error> {
+        let (growth, current) = (&self.shared.growth, self.shared.file_pages());
+        let missing = growth.wanted_pages().saturating_sub(current);
+        if missing == 0 || growth.shortage() != Shortage::None {
+            return Ok(());
+        }
+        match self.lengthen(current, u32::try_from(missing).unwrap_or(u32::MAX)) {
+            Err(error) if error.is_lack_of_space() => growth.set_shortage(Shortage::Margin),
+            result => _ = result?,
+        }
         Ok(())
     }
 
@@ -410,6 +439,7 @@ impl<'a> PageWriter<'a> {
             // Read at the write rate. At four times that rate, commits at half the peak load stalled for 10 ms in every
             // 20.
             (self.pace)(u64::from(pages) * PAGE_BYTES as u64);
+            self.grow_for_later_changes()?;
             rest = later;
         }
         Ok(())
@@ -503,6 +533,6 @@ impl<'a> PageWriter<'a> {
         }
         (self.pace)(bytes.len() as u64);
         self.buffer.clear();
-        Ok(())
+        self.grow_for_later_changes()
     }
 }

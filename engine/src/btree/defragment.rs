@@ -282,7 +282,9 @@ impl Tree {
         }
         let in_use = self.pages.pages_in_use() + dirty;
         let target = in_use + (in_use / 16).max(dirty) + MIN_GAIN_PAGES;
-        if !gains_enough(target, pages) || !gains_enough(pages, job.before) || job.rounds == MAX_ROUNDS {
+        let (min_pages, free_end) = self.kept_pages(target);
+        let shortest = min_pages.max(target + free_end);
+        if !gains_enough(shortest, pages) || !gains_enough(pages, job.before) || job.rounds == MAX_ROUNDS {
             return Defragment::Done;
         }
         job.refresh_holes(space);
@@ -357,7 +359,8 @@ impl Tree {
             return Defragment::NeedsCheckpoint;
         }
         let generation = self.durable.generation;
-        let Some(shorter) = self.pages.shorten_space(job.target) else {
+        let (min_pages, free_end) = self.kept_pages(job.target);
+        let Some(shorter) = self.pages.shorten_space(min_pages, free_end) else {
             return self.wait_for_free_pages(job);
         };
         if !shorter {
@@ -365,6 +368,18 @@ impl Tree {
         }
         job.phase = Phase::Truncate(generation);
         Defragment::NeedsCheckpoint
+    }
+
+    /// The file's minimum length for this target, and the pages that stay free at its end. The reserve is never given
+    /// back to the file system, where another program could take it.
+    fn kept_pages(&self, target: u64) -> (u64, u64) {
+        match self.reserve_pages() {
+            0 => (target, 0),
+            reserve => {
+                let used = self.pages.allocated_pages() + self.pages.dirty() as u64;
+                (target.max(used + reserve + MIN_GAIN_PAGES), reserve / 2 + MIN_GAIN_PAGES)
+            }
+        }
     }
 
     /// Finds the next page or run to move.

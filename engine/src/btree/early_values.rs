@@ -29,6 +29,7 @@ use super::Tree;
 use super::checkpoint::{BorrowedSpace, PaceFn, PageWriter, Placement, run_poisoning};
 use super::edit::set_run;
 use super::page::{Ref, RunRef};
+use super::reserve::{NeededPages, Shortage};
 use super::shared::Shared;
 use super::space::Space;
 
@@ -56,12 +57,15 @@ pub(super) struct EarlyValues {
     /// Oldest first. Some may have been removed from the working state since.
     waiting: VecDeque<Candidate>,
     pages: usize,
+    /// The pages of the longest value since the last checkpoint began.
+    longest_run: u32,
     in_flight: InFlight,
 }
 
 /// Values that another thread is writing.
 #[derive(Default)]
 struct InFlight {
+    is_running: bool,
     values: Vec<EarlyValue>,
     /// Slots of the values that were removed from the working state during the write.
     retired: Vec<u32>,
@@ -75,8 +79,7 @@ pub(crate) struct EarlyWrite {
     file: Arc<dyn File>,
     borrowed: BorrowedSpace,
     runs: Vec<RunRef>,
-    /// Pages that the next checkpoint will need.
-    dirty_pages: u64,
+    needed: NeededPages,
     generation: u64,
     grow_pages: u64,
     pub(crate) overlap_read_back: bool,
@@ -103,7 +106,7 @@ impl EarlyWrite {
             file,
             mut borrowed,
             runs,
-            dirty_pages,
+            needed,
             generation,
             grow_pages,
             overlap_read_back,
@@ -111,8 +114,8 @@ impl EarlyWrite {
         let mut writer = PageWriter::new(&*file, &shared, borrowed.space(), generation, grow_pages, pace)?;
         writer.overlap_read_back = overlap_read_back;
         // On a full disk, only a checkpoint can free pages, and it needs free pages to do so.
-        writer.ensure_free(dirty_pages + CHECKPOINT_RESERVE_PAGES.min(shared.file_pages() / 4))?;
-        let sync_first = !file.writes_directly();
+        needed.provide(&mut writer, &shared.growth)?;
+        let sync_first = !file.writes_directly() && !runs.is_empty();
         let placed = writer.write_runs(&runs, sync_first)?;
         let space = borrowed.into_space();
         Ok(EarlyWriteDone { shared, space, placed })
@@ -123,12 +126,13 @@ impl Tree {
     pub(super) fn queue_early_write(&mut self, bucket: Bucket, key: Vec<u8>, run: RunRef) {
         let pages = run.pages() as usize;
         self.early.pages += pages;
+        self.early.longest_run = self.early.longest_run.max(run.pages());
         self.early.waiting.push_back(Candidate { bucket, key, pages });
     }
 
     /// Whether an early write is in progress, so that the free pages will return without a checkpoint.
     pub(super) fn is_writing_early(&self) -> bool {
-        !self.early.in_flight.values.is_empty()
+        self.early.in_flight.is_running
     }
 
     pub(crate) fn early_bytes(&self) -> usize {
@@ -137,7 +141,7 @@ impl Tree {
 
     /// Clears the queue, because the checkpoint that is starting writes these values.
     pub(super) fn clear_early_queue(&mut self) {
-        (self.early.waiting, self.early.pages) = (VecDeque::new(), 0);
+        (self.early.waiting, self.early.pages, self.early.longest_run) = (VecDeque::new(), 0, 0);
     }
 
     /// Starts an early write of about `bytes` bytes, oldest values first. Returns `None` if a checkpoint or early write
@@ -160,16 +164,38 @@ impl Tree {
         if values.is_empty() {
             return None;
         }
+        self.begin_writing(values)
+    }
+
+    /// Starts an early write without values, which only grows the file: see `reserve`. Returns `None` if a background
+    /// write is in progress or the tree is poisoned.
+    pub(crate) fn begin_growth(&mut self) -> Option<EarlyWrite> {
+        self.take_back_borrowed();
+        if self.write_in_progress || self.check_usable().is_err() {
+            return None;
+        }
+        self.begin_writing(Vec::new())
+    }
+
+    fn begin_writing(&mut self, values: Vec<EarlyValue>) -> Option<EarlyWrite> {
         let space = self.pages.lend_for_early_write()?;
         self.write_in_progress = true;
-        let runs = values.iter().map(|value| value.run).collect();
-        self.early.in_flight = InFlight { values, retired: Vec::new() };
+        let runs: Vec<RunRef> = values.iter().map(|value| value.run).collect();
+        // A shortage ends only when values can be written early again.
+        let margin = match runs.is_empty() && self.shortage() == Shortage::None {
+            true => 0,
+            false => CHECKPOINT_RESERVE_PAGES.min(self.shared.file_pages() / 4),
+        };
+        // The queue may still count values that were removed.
+        let queued = self.early.pages as u64 + runs.iter().map(|run| u64::from(run.pages())).sum::<u64>();
+        let needed = self.needed_pages(margin, queued.min(self.pages.dirty() as u64), self.early.longest_run);
+        self.early.in_flight = InFlight { is_running: true, values, retired: Vec::new() };
         Some(EarlyWrite {
             shared: Arc::clone(&self.shared),
             file: Arc::clone(&self.file),
             borrowed: BorrowedSpace::new(space, &self.return_slot),
             runs,
-            dirty_pages: self.pages.dirty() as u64,
+            needed,
             // The last checkpoint's generation suffices: no older view refers to these pages.
             generation: self.durable.generation,
             grow_pages: self.grow_pages(),
@@ -192,7 +218,7 @@ impl Tree {
         if !Arc::ptr_eq(&shared, &self.shared) {
             return Ok(());
         }
-        let InFlight { values, retired } = std::mem::take(&mut self.early.in_flight);
+        let InFlight { values, retired, .. } = std::mem::take(&mut self.early.in_flight);
         self.pages.take_back(space);
         self.write_in_progress = false;
         assert_eq!(values.len(), placed.len(), "every value was written");
@@ -215,7 +241,7 @@ impl Tree {
 
     /// Cleans up after an early write that was dropped or ran out of space.
     pub(super) fn abort_early_write(&mut self) {
-        let InFlight { values, retired } = std::mem::take(&mut self.early.in_flight);
+        let InFlight { values, retired, .. } = std::mem::take(&mut self.early.in_flight);
         for EarlyValue { run, slot, .. } in values {
             if retired.contains(&slot) {
                 self.pages.retire_slots(slot, run.pages());

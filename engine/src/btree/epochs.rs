@@ -329,6 +329,11 @@ impl Epochs {
         let outdated = self.generations.partition_point(|(_, epoch)| *epoch <= oldest);
         // An unknown generation counts as older than every view, which is true of these.
         self.generations.drain(..outdated);
+        self.is_reclaiming()
+    }
+
+    /// Whether a sweep has pages to free or recheck.
+    pub(crate) fn is_reclaiming(&self) -> bool {
         !self.to_reclaim.is_empty() || (self.space.is_some() && !self.freed.is_empty())
     }
 
@@ -380,11 +385,11 @@ impl Epochs {
         self.space.as_ref()
     }
 
-    /// Shortens the free map to the last page in use, but to at least `min` pages. Returns whether it became shorter,
-    /// or `None` while the free pages are borrowed.
-    pub(crate) fn shorten_space(&mut self, min: u64) -> Option<bool> {
+    /// Shortens the free map to `free_end` pages after the last page in use, but to at least `min` pages. Returns
+    /// whether it became shorter, or `None` while the free pages are borrowed.
+    pub(crate) fn shorten_space(&mut self, min: u64, free_end: u64) -> Option<bool> {
         let space = self.space.as_mut()?;
-        let end = space.used_end().max(min);
+        let end = (space.used_end() + free_end).max(min);
         let shorter = end < space.pages();
         if shorter {
             space.truncate(end);

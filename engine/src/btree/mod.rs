@@ -173,6 +173,7 @@ mod page;
 mod publication;
 mod read;
 mod read_ahead;
+mod reserve;
 mod run_table;
 mod scrub;
 mod shared;
@@ -206,6 +207,7 @@ pub(crate) use meta::{Meta, decode_both as decode_meta_pages, mapped_bytes, newe
 pub(crate) use page::{Page, Value};
 pub(crate) use read::{BucketView, Floor, ReadTxn};
 pub(crate) use read_ahead::DefragmentReadAhead;
+pub(crate) use reserve::Shortage;
 pub(crate) use run_table::RunTable;
 pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use shared::Shared;

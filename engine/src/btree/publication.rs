@@ -134,7 +134,7 @@ impl Tree {
     }
 
     /// Takes back the free pages from a background write that was dropped or ran out of space.
-    pub(super) fn take_back_borrowed(&mut self) {
+    pub(crate) fn take_back_borrowed(&mut self) {
         let borrowed = self.return_slot.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(space) = borrowed {
             self.pages.take_back(space);

@@ -12,6 +12,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
+use super::reserve::Growth;
 use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     device: Option<Device>,
     /// By meta page: its known generation plus one; 0 if it is unknown or being written.
     pub(crate) metas: [AtomicU64; 2],
+    pub(super) growth: Growth,
 }
 
 struct Device(Arc<dyn File>);
@@ -57,8 +59,8 @@ impl Shared {
         let verified = Verified::new(map.reserved() / PAGE_BYTES as u64);
         let file_pages = AtomicU64::new(file_pages);
         let (poisoned, metas) = (AtomicBool::new(false), Default::default());
-        let corruption = OnceLock::new();
-        Shared { map, arena, file_pages, verified, poisoned, corruption, name, device: None, metas }
+        let (corruption, growth) = (OnceLock::new(), Growth::default());
+        Shared { map, arena, file_pages, verified, poisoned, corruption, name, device: None, metas, growth }
     }
 
     /// Enables reads that bypass the map.

@@ -51,6 +51,8 @@ pub(crate) struct Tree {
     pub(super) defragmenter: Option<Defragmenter>,
     /// Defragmentation slices only visit pages that were read ahead.
     pub(super) requires_read_ahead: bool,
+    /// The file grows ahead of the changes: see `reserve`.
+    pub(super) keeps_reserve: bool,
     /// Numbers the defragmentation rounds, so that read-ahead for an earlier round is ignored.
     pub(super) defragment_rounds: u64,
     /// The next checkpoint starts even if nothing has changed.
@@ -136,6 +138,7 @@ impl Tree {
             swap: None,
             defragmenter: None,
             requires_read_ahead: false,
+            keeps_reserve: false,
             defragment_rounds: 0,
             checkpoint_wanted: false,
             other_meta,

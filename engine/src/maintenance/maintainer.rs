@@ -19,8 +19,10 @@ use std::time::{Duration, Instant};
 use super::auto_defragment::AutoDefragment;
 use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedule, Urgency};
 use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
+use super::disk_space::{self, GrowthSchedule};
 use super::pacer::CHECKPOINT_RATE;
 use super::slices::{SliceKind, SliceScheduler};
+use crate::btree::Shortage;
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
 
@@ -33,6 +35,7 @@ pub struct Maintainer {
     schedule: Schedule,
     slices: SliceScheduler,
     defragmenter: Defragmenter,
+    growth: GrowthSchedule,
     rate: Arc<AtomicU64>,
     /// When the verifications of pages last expired.
     expired: Instant,
@@ -88,12 +91,11 @@ pub enum BackgroundWriteOutcome {
         /// The previous attempt ran out of space.
         had_no_space: bool,
     },
-    /// The extents were written.
+    /// The extents were written, or the file has grown for later changes.
     Extents,
-    /// The extents did not fit, so a checkpoint follows to free space.
+    /// The file could not grow. If extents were waiting for that, a checkpoint follows to free space.
     NoRoom,
-    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes while memory and WAL have
-    /// space.
+    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes that free space.
     NoSpace {
         /// The cause.
         error: Error,
@@ -122,6 +124,7 @@ impl Maintainer {
             schedule: Schedule::new(policy, now),
             slices: SliceScheduler::new(now),
             defragmenter: Defragmenter::new(auto),
+            growth: GrowthSchedule::new(now),
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
             expired: now,
             writing: false,
@@ -173,6 +176,7 @@ impl Maintainer {
         let mut output = MaintenanceOutput::default();
         store.check_corruption()?;
         store.require_read_ahead();
+        store.tree.keep_reserve();
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
@@ -197,6 +201,7 @@ impl Maintainer {
         }
         output.read = self.next_read_ahead(store);
         output.write = self.begin_writing(store, now, wants_checkpoint);
+        store.tree.request_growth();
         Ok(output)
     }
 
@@ -237,6 +242,8 @@ impl Maintainer {
                 store.compaction_pending()
                     && !store.compaction_awaits_read_ahead()
                     && (!store.compaction_is_repacking() || self.may_repack(store))
+                    // If the checkpoint does not fit, only compaction can make it smaller.
+                    && (self.is_out_of_space() || !disk_space::pauses_compaction(store))
             }
             SliceKind::Defragment => self.may_repack(store) && self.defragmenter.wants_slice(store, now),
             // Under load, free memory is needed again before the next checkpoint.
@@ -289,6 +296,7 @@ impl Maintainer {
         if !more {
             self.swapping = false;
             self.release = true;
+            self.growth.checkpoint_completed();
             self.defragmenter.checkpoint_completed();
         }
         Ok(more)
@@ -310,6 +318,8 @@ impl Maintainer {
         now: Instant,
     ) -> Result<BackgroundWriteOutcome, Error> {
         self.writing = false;
+        let growth = self.growth.end();
+        store.tree.take_back_borrowed();
         match written {
             Ok(BackgroundWriteDone::Checkpoint(done)) => {
                 store.swap_begin(*done);
@@ -320,13 +330,18 @@ impl Maintainer {
                 store.end_extents(done)?;
                 // The published view still pins the memory of the written extents.
                 store.publish();
+                if growth.is_some_and(|before| before != Shortage::None) {
+                    self.schedule.retry_now(now);
+                }
                 Ok(BackgroundWriteOutcome::Extents)
             }
             Ok(BackgroundWriteDone::NoRoom) => {
-                self.schedule.extents_found_no_space();
+                if growth.is_none() {
+                    self.schedule.extents_found_no_space();
+                }
                 Ok(BackgroundWriteOutcome::NoRoom)
             }
-            Err(error @ (Error::NoSpace { .. } | Error::Limit { .. })) => {
+            Err(error) if error.is_lack_of_space() => {
                 let (retry_in, is_first) = self.schedule.found_no_space(now);
                 Ok(BackgroundWriteOutcome::NoSpace { error, retry_in, is_first })
             }
@@ -343,17 +358,22 @@ impl Maintainer {
         if self.writing || self.swapping {
             return None;
         }
-        let urgency = if wants_checkpoint { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
+        let is_urgent = wants_checkpoint || disk_space::needs_checkpoint(store);
+        let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let mut backlog = store.checkpoint_backlog();
         // The end of a compaction that removes nothing changes neither a page nor the applied index.
         backlog.entries = backlog.entries.max(u64::from(!store.is_checkpointed()));
-        if self.schedule.is_due(now, backlog, urgency) {
-            return self.begin_checkpoint(store, now);
+        if self.schedule.is_due(now, backlog, urgency)
+            && let Some(checkpoint) = self.begin_checkpoint(store, now)
+        {
+            return Some(checkpoint);
         }
         let repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
         let extents =
             self.schedule.extents_are_due(backlog, repacking).then(|| store.begin_extents(EXTENTS_BYTES));
-        let writing = extents.flatten().map(BackgroundWrite::Extents);
+        let is_defragmenting = self.is_defragmenting();
+        let extents = extents.flatten().or_else(|| self.growth.begin(store, now, is_defragmenting));
+        let writing = extents.map(BackgroundWrite::Extents);
         self.writing = writing.is_some();
         writing
     }

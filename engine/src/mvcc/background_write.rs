@@ -41,7 +41,7 @@ impl BackgroundWrite {
                 checkpoint.run(pace).map(|done| BackgroundWriteDone::Checkpoint(Box::new(done)))
             }
             BackgroundWrite::Extents(extents) => match extents.run(pace) {
-                Err(Error::NoSpace { .. } | Error::Limit { .. }) => Ok(BackgroundWriteDone::NoRoom),
+                Err(error) if error.is_lack_of_space() => Ok(BackgroundWriteDone::NoRoom),
                 done => done.map(BackgroundWriteDone::Extents),
             },
         }
@@ -75,6 +75,18 @@ impl Store {
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
         self.tree.begin_early(bytes).map(|early| ExtentWrite(Box::new(early)))
+    }
+
+    /// Starts a write without extents, which only grows the file to its reserve.
+    pub(crate) fn begin_growth(&mut self) -> Option<ExtentWrite> {
+        self.tree.begin_growth().map(|early| ExtentWrite(Box::new(early)))
+    }
+
+    /// While the file cannot grow: the bytes that writes may add. The remaining free pages are reserved for deletions
+    /// and compaction. Only a store with a [`Maintainer`](crate::Maintainer) has that reserve.
+    #[doc(hidden)]
+    pub fn room_on_full_disk(&self) -> Option<u64> {
+        self.tree.room_on_full_disk()
     }
 
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].

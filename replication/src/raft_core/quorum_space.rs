@@ -107,9 +107,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.node.is_leader() {
             return Some(Allowed::Everything);
         }
-        // The only voter has no use for a margin in memory: its callers apply backpressure at the limit.
+        // For the only voter, `fits_in_log` decides alone unless the disk of the state is full.
         let has_peers = !self.node.is_sole_voter();
-        let has_room = !has_peers || self.leader_room() >= space::cost(bytes);
+        let has_room = (!has_peers && self.state.memory_left_on_full_disk.is_none())
+            || self.leader_room() >= space::cost(bytes);
         if has_room && self.fits_in_log(bytes, Priority::Ordinary)? {
             return Some(Allowed::Everything);
         }

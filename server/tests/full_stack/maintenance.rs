@@ -461,20 +461,15 @@ fn a_member_recovers_from_a_full_database_disk() {
     run(|dir| async move {
         let limited = Arc::new(FailingFile::open(&dir.path().join("db")));
         limited.max_bytes.store(8 << 20, Ordering::SeqCst);
-        let (events, mut event_receiver) = event_channel();
-        let setup = Setup { checkpoints: eager(), file: Some(limited.clone()), events, ..Setup::default() };
+        let setup = Setup { checkpoints: eager(), file: Some(limited.clone()), ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
-        // Write more than fits on the disk, and finally more than fits in memory.
         let (written, rejected) = put_until_rejected(&mut kv).await;
-        assert_eq!(rejected, (Code::Unknown, "etcdserver: too many requests".to_string()));
-        assert!(written * VALUE_BYTES > 16 << 20, "{written}");
-        // Memory may fill up before a slow checkpoint reaches the end of the disk.
-        wait_until("a checkpoint finds no space", || {
-            metric(&member, "graven_checkpoint_no_space_total") > 0.0
-        });
+        let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_string());
+        assert_eq!(rejected, no_space);
+        assert!(written * VALUE_BYTES > 4 << 20, "{written}");
+        wait_until("the alert's metric rises", || metric(&member, "graven_checkpoint_no_space_total") > 0.0);
         assert!(limited.rejected_growths.load(Ordering::SeqCst) > 0);
-        assert!(metric(&member, "graven_refused_for_memory_total") > 0.0);
         // Reads and deletes still succeed.
         let all = RangeRequest { count_only: true, ..get("k", "l") };
         assert_eq!(kv.range(all).await.unwrap().into_inner().count, written as i64);
@@ -482,8 +477,8 @@ fn a_member_recovers_from_a_full_database_disk() {
         assert_eq!(kv.delete_range(delete).await.unwrap().into_inner().deleted, 1);
         // Space becomes available.
         limited.max_bytes.store(u64::MAX, Ordering::SeqCst);
-        while kv.put(put("z", "1")).await.is_err() {
-            while event_receiver.recv().await.unwrap() != Event::MemoryLoad {}
+        while let Err(status) = kv.put(put("z", &value(0))).await {
+            assert_eq!(status_parts(status), no_space);
         }
         member.stop();
         let member = Running::start(dir.path());

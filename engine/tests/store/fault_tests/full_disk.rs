@@ -100,3 +100,29 @@ fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
     let mut driver = Driver { maintainer, input: MaintenanceInput::default(), now };
     assert_eq!(driver.compact(&mut store).unwrap(), 0);
 }
+
+/// The writer thread is busy, so the checkpoint itself must grow the file, or report that it cannot.
+#[test]
+fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
+    for is_full in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let mut store = Store::open(file.clone(), Options::default()).unwrap();
+        let now = Instant::now();
+        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
+        let mut put_and_step = |store: &mut Store, bytes: usize| {
+            let mut write = store.begin();
+            write.put(b"key", &vec![1; bytes], 0).unwrap();
+            write.finish().unwrap();
+            store.publish();
+            let input = MaintenanceInput { wants_checkpoint: true, ..MaintenanceInput::default() };
+            maintainer.step(store, input, &mut || now).unwrap().write
+        };
+        let checkpoint = put_and_step(&mut store, 1 << 20).unwrap();
+        assert!(put_and_step(&mut store, 8 << 20).is_none());
+        file.max_bytes.store(if is_full { 4 << 20 } else { u64::MAX }, Ordering::Relaxed);
+        checkpoint.run(&mut |_| ()).unwrap();
+        assert_eq!(store.room_on_full_disk(), is_full.then_some(0));
+        assert_eq!(store.sizes().file_bytes > 12 << 20, !is_full);
+    }
+}

@@ -106,6 +106,7 @@ impl Machine {
             true if self.is_memory_exhausted() => Memory::Exhausted,
             true => Memory::Full,
         });
+        self.shared.set_database_full(self.memory_left_on_full_disk().is_some());
     }
 }
 
@@ -273,6 +274,10 @@ impl Maintain for Machine {
 
     fn is_memory_exhausted(&self) -> bool {
         self.state().maintainer().is_exhausted(self.state().store())
+    }
+
+    fn memory_left_on_full_disk(&self) -> Option<u64> {
+        self.state().maintainer().memory_left_on_full_disk(self.state().store())
     }
 
     fn log_restarted(&mut self) {

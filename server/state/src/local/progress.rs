@@ -84,7 +84,7 @@ impl Progress {
         self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
         let (store, status) = (state.store(), &mut self.status);
         status.sizes = store.sizes();
-        status.is_out_of_space = state.maintainer().memory_left_on_full_disk(store).is_some();
+        status.is_out_of_space = state.maintainer().is_out_of_space();
         status.is_defragmenting = state.maintainer().is_defragmenting();
         if !status.is_defragmenting {
             status.served_defragmentations = self.started_defragmentations;

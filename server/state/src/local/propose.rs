@@ -173,7 +173,7 @@ fn result(shared: &Shared, outcome: Outcome) -> Result<Response, Error> {
 
 fn rejection(shared: &Shared, why: RejectReason) -> Error {
     match why {
-        RejectReason::NoSpace => Error::NoSpace { path: shared.paths.log.clone() },
+        RejectReason::NoSpace => shared.no_space(),
         RejectReason::Stopped => shared.failure().cloned().unwrap_or(Error::Closed),
         why => Error::Rejected(why.to_string()),
     }

@@ -49,6 +49,7 @@ pub(super) struct Shared {
     is_closing: AtomicBool,
     has_ended_sink: AtomicBool,
     memory: AtomicU8,
+    is_database_full: AtomicBool,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
     pub(super) requested_defragmentations: AtomicU64,
@@ -78,6 +79,7 @@ impl Shared {
             is_closing: AtomicBool::new(false),
             has_ended_sink: AtomicBool::new(false),
             memory: AtomicU8::new(Memory::Available as u8),
+            is_database_full: AtomicBool::new(false),
             requested_checkpoints: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
             applies_early: AtomicBool::new(true),
@@ -160,6 +162,20 @@ impl Shared {
         // Every caller reads it, so avoid needless writes.
         if self.memory.load(Ordering::Relaxed) != memory as u8 {
             self.memory.store(memory as u8, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn set_database_full(&self, is_full: bool) {
+        if self.is_database_full.load(Ordering::Relaxed) != is_full {
+            self.is_database_full.store(is_full, Ordering::Relaxed);
+        }
+    }
+
+    /// The error for a write that the driver has rejected for lack of space.
+    pub(super) fn no_space(&self) -> Error {
+        let Paths { database, log, .. } = &self.paths;
+        Error::NoSpace {
+            path: if self.is_database_full.load(Ordering::Relaxed) { database } else { log }.clone(),
         }
     }
 

@@ -59,6 +59,8 @@ pub struct Maintainer {
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
     compacted_records: u64,
+    /// The last iteration found that the database cannot grow.
+    is_disk_full: bool,
     /// Replaces the threads in a simulation.
     #[cfg(feature = "testing")]
     pub inline: super::inline::Inline,
@@ -102,6 +104,7 @@ impl Maintainer {
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
             compacted_records: 0,
+            is_disk_full: false,
             #[cfg(feature = "testing")]
             inline: Default::default(),
         })
@@ -162,10 +165,17 @@ impl Maintainer {
         store.checkpoint_backlog().dirty_bytes / 2 >= self.full_bytes
     }
 
-    /// While checkpoints fail for lack of space: the bytes until memory is full, less an eighth for entries in flight.
+    /// While the database's disk is full: the bytes that writes may still add. They must fit into the file beside its
+    /// reserve, and into memory less an eighth for entries in flight.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
-        let left = || (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes) as u64;
-        self.engine.is_out_of_space().then(left)
+        let in_file = store.room_on_full_disk().or(self.is_out_of_space().then_some(u64::MAX))?;
+        let in_memory = (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes);
+        Some(in_file.min(in_memory as u64))
+    }
+
+    /// Whether the last checkpoint found no space.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.engine.is_out_of_space()
     }
 
     /// One iteration, of about a millisecond at most.
@@ -206,6 +216,7 @@ impl Maintainer {
         if self.memory.set(turn.memory) {
             self.observer.event(Event::MemoryLoad);
         }
+        self.report_full_disk(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
         }
@@ -315,6 +326,21 @@ impl Maintainer {
             scrubber.restart();
             self.scrubber = Some(scrubber);
             self.observer.event(Event::LogRenewed);
+        }
+    }
+
+    fn report_full_disk(&mut self, store: &Store, sizes: &StoreSizes) {
+        let room_bytes = store.room_on_full_disk();
+        if std::mem::replace(&mut self.is_disk_full, room_bytes.is_some()) == room_bytes.is_some() {
+            return;
+        }
+        match room_bytes {
+            Some(room_bytes) => tracing::warn!(
+                file_bytes = sizes.file_bytes(),
+                room_bytes,
+                "the database cannot grow: when its room is used, only requests that free space are accepted; free space on its disk, or delete keys and compact"
+            ),
+            None => tracing::info!("there is space for the database again"),
         }
     }
 

@@ -21,7 +21,7 @@ pub trait Observer: Send + Sync {
     /// A slice of compaction has removed this many records. `total` is the time of the compaction, if it has ended.
     fn compacted(&self, _removed: u64, _took: Duration, _total: Option<Duration>) {}
 
-    /// A checkpoint has failed for lack of space.
+    /// A checkpoint, or the growth of the file for the next one, has failed for lack of space.
     fn checkpoint_without_space(&self) {}
 
     /// Old views keep this many bytes from being reused.

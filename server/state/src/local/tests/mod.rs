@@ -2,6 +2,7 @@
 
 mod directories;
 mod faults;
+mod full_disk;
 mod leases;
 mod maintenance;
 mod writes;

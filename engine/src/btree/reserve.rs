@@ -1,0 +1,204 @@
+//! The reserve: free pages in the file that let a store free space on a full disk.
+//!
+//! Only a checkpoint frees pages, and it must first write every dirty page. So the file grows ahead of the changes,
+//! until its free pages hold the dirty pages and the reserve. When the file cannot grow, the owner of the store rejects
+//! changes that add data. The reserve is then left for the pages that deletions and a compaction change. It is part of
+//! the file, so no other program can take it.
+//!
+//! Only the thread of the background writes changes the file's length. It grows the file in an early write, which may
+//! have no values, and between the chunks of any write, because changes keep arriving during a long checkpoint.
+
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+
+use crate::error::Error;
+use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
+
+use super::Tree;
+use super::checkpoint::PageWriter;
+use super::space::Space;
+
+const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
+
+/// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB,
+/// which is two requests of the default size limit. A very small one has none, because it has nothing to free.
+fn reserve_for(used: u64) -> u64 {
+    if used < MIB_PAGES / 2 {
+        return 0;
+    }
+    (used / 2).min(3 * MIB_PAGES).max((used / 8).min(64 * MIB_PAGES))
+}
+
+/// What the file lacked when it last failed to grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    None,
+    /// Only pages for future changes.
+    Margin,
+    /// Pages for the dirty pages or the reserve.
+    Reserve,
+}
+
+/// The state of the file's growth, shared by the writer and the background writes. Both values change rarely.
+#[derive(Debug, Default)]
+pub(crate) struct Growth {
+    /// The length in pages that the file should reach, or 0.
+    wanted_pages: AtomicU64,
+    shortage: AtomicU8,
+}
+
+impl Growth {
+    pub(super) fn wanted_pages(&self) -> u64 {
+        self.wanted_pages.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn shortage(&self) -> Shortage {
+        [Shortage::None, Shortage::Margin, Shortage::Reserve]
+            [usize::from(self.shortage.load(Ordering::Relaxed))]
+    }
+
+    pub(super) fn set_shortage(&self, shortage: Shortage) {
+        self.shortage.store(shortage as u8, Ordering::Relaxed);
+    }
+}
+
+/// The free pages that an early write provides before it writes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NeededPages {
+    dirty: u64,
+    reserve: u64,
+    /// Replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
+    margin: u64,
+    /// The dirty pages of large values, each of which needs consecutive pages, and the length of the longest.
+    run_pages: u64,
+    longest_run: u32,
+}
+
+impl NeededPages {
+    /// Grows the file as far as needed, and records what is missing if that fails.
+    pub(super) fn provide(self, writer: &mut PageWriter<'_>, growth: &Growth) -> Result<(), Error> {
+        let with_margin = match writer.ensure_free(self.dirty + self.reserve.max(self.margin)) {
+            Err(error) if !error.is_lack_of_space() => return Err(error),
+            result => result,
+        };
+        let with_reserve =
+            writer.ensure_free(self.dirty + self.reserve).and_then(|()| self.provide_consecutive(writer));
+        growth.set_shortage(match (&with_reserve, &with_margin) {
+            (Err(_), _) => Shortage::Reserve,
+            (Ok(()), Err(_)) => Shortage::Margin,
+            (Ok(()), Ok(())) => Shortage::None,
+        });
+        with_reserve.and(with_margin)
+    }
+
+    /// Half of the reserve must be usable for extents, which hold the records of deletions.
+    fn provide_consecutive(self, writer: &mut PageWriter<'_>) -> Result<(), Error> {
+        if self.reserve == 0 {
+            return Ok(());
+        }
+        writer.ensure_consecutive(self.run_pages, self.longest_run.max(1))?;
+        writer.ensure_consecutive(self.run_pages + self.reserve / 2, (EXTENT_MAX_BYTES / PAGE_BYTES) as u32)
+    }
+}
+
+/// How many of `pages` pages do not fit into the free pages as runs of `hole` pages.
+pub(super) fn missing_in_holes(space: &Space, pages: u64, hole: u32) -> u64 {
+    let (mut missing, mut holes) = (pages, space.runs(0));
+    while missing > 0
+        && let Some((_, length)) = holes.next()
+    {
+        missing = missing.saturating_sub((length / hole * hole).into());
+    }
+    missing
+}
+
+impl Tree {
+    /// From now on, the file has a reserve. A tree that only a tool writes needs none.
+    pub(crate) fn keep_reserve(&mut self) {
+        self.keeps_reserve = true;
+    }
+
+    pub(super) fn reserve_pages(&self) -> u64 {
+        if self.keeps_reserve {
+            reserve_for(self.pages.pages_in_use() + self.pages.dirty() as u64)
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.reserve_pages() * PAGE_BYTES as u64
+    }
+
+    pub(crate) fn shortage(&self) -> Shortage {
+        self.shared.growth.shortage()
+    }
+
+    /// What an early write needs while `run_pages` of the dirty pages are large values.
+    pub(super) fn needed_pages(&self, margin: u64, run_pages: u64, longest_run: u32) -> NeededPages {
+        let reserve = self.reserve_pages();
+        NeededPages { dirty: self.pages.dirty() as u64, reserve, margin, run_pages, longest_run }
+    }
+
+    /// Whether the free pages are fewer than the dirty pages and the reserve. False while they are borrowed.
+    pub(crate) fn lacks_reserve(&self) -> bool {
+        let reserve = self.reserve_pages();
+        let is_too_small = |space: &Space| space.free_pages() < self.pages.dirty() as u64 + reserve;
+        reserve > 0 && self.pages.space().is_some_and(is_too_small)
+    }
+
+    /// Whether the reserve may consist of holes that are too small. Only a background write has the time to count them.
+    pub(crate) fn may_lack_consecutive_pages(&self) -> bool {
+        self.pages.space().is_some_and(|space| space.pages() - space.used_end() < self.reserve_pages() / 2)
+    }
+
+    /// Whether pages are about to become free, so that the file need not grow.
+    pub(crate) fn is_reclaiming(&self) -> bool {
+        self.pages.is_reclaiming()
+    }
+
+    /// Tells the background write in progress how long the file should be.
+    pub(crate) fn request_growth(&self) {
+        let reserve = self.reserve_pages();
+        let needed = self.pages.allocated_pages() + self.pages.dirty() as u64 + reserve;
+        let is_needed = reserve > 0 && self.pages.space().is_none() && needed > self.shared.file_pages();
+        let wanted = if is_needed { needed } else { 0 };
+        // Readers use the same cache line.
+        if self.shared.growth.wanted_pages() != wanted {
+            self.shared.growth.wanted_pages.store(wanted, Ordering::Relaxed);
+        }
+    }
+
+    /// While the file cannot grow: the bytes that changes may add without using the reserve.
+    pub(crate) fn room_on_full_disk(&self) -> Option<u64> {
+        match self.shortage() {
+            Shortage::None => None,
+            Shortage::Margin => {
+                Some(self.room_bytes().saturating_sub(self.dirty_bytes() as u64 + self.reserve_bytes()))
+            }
+            Shortage::Reserve => Some(0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_follows_the_size_of_the_tree() {
+        for (used_kib, reserve_kib) in
+            [(256, 0), (1024, 512), (16 << 10, 3 << 10), (128 << 10, 16 << 10), (8 << 20, 64 << 10)]
+        {
+            assert_eq!(reserve_for(used_kib / 4) * 4, reserve_kib, "{used_kib} KiB");
+        }
+    }
+
+    #[test]
+    fn small_holes_do_not_count_for_large_values() {
+        let mut space = Space::new(1000);
+        (0..100).for_each(|hole| space.free(hole * 8, 7));
+        assert_eq!(missing_in_holes(&space, 64, 16), 64);
+        space.free(900, 40);
+        assert_eq!([16, 32, 64].map(|pages| missing_in_holes(&space, pages, 16)), [0, 0, 32]);
+    }
+}
