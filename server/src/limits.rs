@@ -47,6 +47,9 @@ pub(crate) const MIN_RESPONSE_MEMORY_BYTES: u64 = 16 << 20;
 /// While a request waits for memory, a response in pieces is ended if its client takes no piece for this long.
 pub(crate) const UNREAD_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How often a read that waits for its client checks whether its view has expired.
+pub(crate) const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
 pub(crate) const MAX_LOOPS: usize = 256;

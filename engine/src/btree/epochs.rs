@@ -9,6 +9,7 @@
 //! incrementally, so the work of a publish stays proportional to the batch before it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use mutants::fault;
 
@@ -35,6 +36,14 @@ struct Pin {
     garbage: Vec<Garbage>,
     /// Total pages in `garbage`.
     garbage_pages: u64,
+    /// The part of them that is in the arena.
+    garbage_slots: u64,
+}
+
+impl Pin {
+    fn new(view: Arc<View>) -> Pin {
+        Pin { view, garbage: Vec::new(), garbage_pages: 0, garbage_slots: 0 }
+    }
 }
 
 /// The writer's page allocator, for arena slots and file pages, with the retired pages that are not yet free.
@@ -50,6 +59,8 @@ pub(crate) struct Epochs {
     dirty: usize,
     /// Published views by epoch. The last one is the newest and stays even if no reader holds it.
     pins: Vec<Pin>,
+    /// The epoch of the view that the checkpoint in progress, or its swap, holds.
+    checkpoint_epoch: Option<u64>,
     /// Retired file pages that the last completed checkpoint still contains.
     awaiting: Vec<Garbage>,
     /// Total pages in `awaiting`.
@@ -101,7 +112,8 @@ impl Epochs {
             max_slots,
             retired: Vec::new(),
             dirty: 0,
-            pins: vec![Pin { view, garbage: Vec::new(), garbage_pages: 0 }],
+            pins: vec![Pin::new(view)],
+            checkpoint_epoch: None,
             awaiting: Vec::new(),
             awaiting_pages: 0,
             freed_by_checkpoint: Vec::new(),
@@ -141,6 +153,32 @@ impl Epochs {
     pub(crate) fn held_pages(&self) -> u64 {
         let older = &self.pins[..self.pins.len() - 1];
         older.iter().filter(|pin| Arc::strong_count(&pin.view) > 1).map(|pin| pin.garbage_pages).sum()
+    }
+
+    /// Arena pages that are parked with the view of the checkpoint in progress.
+    pub(crate) fn checkpoint_slots(&self) -> u64 {
+        let find = |epoch| self.pins.binary_search_by_key(&epoch, |pin| pin.view.epoch).ok();
+        self.checkpoint_epoch.and_then(find).map_or(0, |at| self.pins[at].garbage_slots)
+    }
+
+    /// The older views that only readers hold, oldest first.
+    fn held_by_readers(&self) -> impl DoubleEndedIterator<Item = &Pin> {
+        let older = &self.pins[..self.pins.len() - 1];
+        older
+            .iter()
+            .filter(|pin| Arc::strong_count(&pin.view) > 1 && Some(pin.view.epoch) != self.checkpoint_epoch)
+    }
+
+    /// Keeps the newest views that together pin no more than these pages, and expires all older ones.
+    pub(crate) fn expire_views(&self, max_slots: u64, max_file_pages: u64) {
+        let (mut slots, mut file_pages) = (0, 0);
+        for pin in self.held_by_readers().rev() {
+            slots += pin.garbage_slots;
+            file_pages += pin.garbage_pages - pin.garbage_slots;
+            if slots > max_slots || file_pages > max_file_pages {
+                pin.view.is_expired.store(true, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Whether the slot is unpublished, so that only the writer can see it.
@@ -254,6 +292,7 @@ impl Epochs {
         match self.pins[..seen_by].last_mut() {
             Some(pin) if pin.view.epoch >= garbage.birth => {
                 pin.garbage_pages += u64::from(garbage.pages);
+                pin.garbage_slots += garbage.page.slot().map_or(0, |_| u64::from(garbage.pages));
                 pin.garbage.push(garbage);
             }
             _ => self.free(garbage),
@@ -294,7 +333,7 @@ impl Epochs {
     /// Pins a view of the epoch being built and begins the next one.
     pub(crate) fn publish(&mut self, view: Arc<View>) {
         assert_eq!(view.epoch, self.epoch(), "views are published in order");
-        self.pins.push(Pin { view, garbage: Vec::new(), garbage_pages: 0 });
+        self.pins.push(Pin::new(view));
         self.arena.publish();
         for (page, pages) in std::mem::take(&mut self.retired_unpublished) {
             self.add_pending_free(page, pages);
@@ -408,11 +447,17 @@ impl Epochs {
     pub(crate) fn lend_space(&mut self) -> Option<(Space, Space)> {
         let epoch = self.newest().epoch;
         let space = self.space.take()?;
+        self.checkpoint_epoch = Some(epoch);
         let stay = self.awaiting.iter().rposition(|garbage| garbage.retired <= epoch).map_or(0, |at| at + 1);
         let later = self.awaiting.split_off(stay);
         self.freed_by_checkpoint = std::mem::replace(&mut self.awaiting, later);
         self.count_awaiting();
         Some((space, self.pending_free.clone()))
+    }
+
+    /// The checkpoint no longer holds its view.
+    pub(crate) fn end_checkpoint(&mut self) {
+        self.checkpoint_epoch = None;
     }
 
     pub(crate) fn lend_for_early_write(&mut self) -> Option<Space> {
@@ -423,6 +468,7 @@ impl Epochs {
     pub(crate) fn take_back(&mut self, space: Space) {
         self.allocated_pages = space.pages() - space.free_pages();
         self.space = Some(space);
+        self.end_checkpoint();
         let since = std::mem::replace(&mut self.awaiting, std::mem::take(&mut self.freed_by_checkpoint));
         self.awaiting.extend(since);
         self.count_awaiting();

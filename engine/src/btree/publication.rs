@@ -33,7 +33,15 @@ impl Tree {
                 true => RunTables::default(),
                 false => newest.run_tables.successor(),
             };
-            let view = View { shared, epoch, roots: self.roots, meta: self.meta, open, run_tables };
+            let view = View {
+                shared,
+                epoch,
+                roots: self.roots,
+                meta: self.meta,
+                open,
+                run_tables,
+                is_expired: false.into(),
+            };
             self.pages.publish(Arc::new(view));
         } else {
             self.pages.sweep();
@@ -178,6 +186,23 @@ impl Tree {
     /// Bytes of allocated arena pages: the dirty pages, and older ones that views still pin.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.pages.slots_in_use() * PAGE_BYTES as u64
+    }
+
+    /// Bytes of the dirty pages, and of the changed ones that the checkpoint in progress still pins.
+    pub(crate) fn checkpoint_memory_bytes(&self) -> u64 {
+        (self.pages.dirty() as u64 + self.pages.checkpoint_slots()) * PAGE_BYTES as u64
+    }
+
+    /// Expires the oldest views until the others pin at most `max_bytes` of memory. If the file lacks its reserve, they
+    /// may also pin only that much of the file.
+    pub(crate) fn expire_views(&self, max_bytes: u64) {
+        let max_slots = max_bytes / PAGE_BYTES as u64;
+        let max_file_pages = match self.room_on_full_disk() {
+            Some(0) if self.reserve_pages() > 0 => self.reserve_pages(),
+            _ if self.pages.slots_in_use() <= max_slots => return,
+            _ => u64::MAX,
+        };
+        self.pages.expire_views(max_slots, max_file_pages);
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {

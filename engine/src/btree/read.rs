@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use crate::error::Error;
 use crate::schema::{self, Bucket};
@@ -23,6 +24,8 @@ pub(crate) struct View {
     pub(crate) meta: UserMeta,
     pub(crate) open: Option<OpenView>,
     pub(crate) run_tables: RunTables,
+    /// The writer asks the readers of this view to end. The view stays valid.
+    pub(crate) is_expired: AtomicBool,
 }
 
 /// An immutable state of the tree. Cheap to clone. It pins its pages until the last clone is dropped.

@@ -92,6 +92,7 @@ impl Tree {
         }
         self.swapped_epoch = self.pages.epoch();
         self.write_in_progress = false;
+        self.pages.end_checkpoint();
         drop(swap);
         self.pages.sweep();
         self.pages.release(super::epochs::RELEASE_SLOTS_AT_PUBLISH);

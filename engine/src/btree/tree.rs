@@ -116,9 +116,16 @@ impl Tree {
             _ => read_map(&shared, durable.free_map, durable.pages)?,
         };
         let (roots, meta) = (durable.roots, durable.user);
-        let run_tables = RunTables::default();
-        let view =
-            Arc::new(View { shared: Arc::clone(&shared), epoch: 0, roots, meta, open: None, run_tables });
+        let (run_tables, is_expired) = (RunTables::default(), false.into());
+        let view = Arc::new(View {
+            shared: Arc::clone(&shared),
+            epoch: 0,
+            roots,
+            meta,
+            open: None,
+            run_tables,
+            is_expired,
+        });
         let pages = Epochs::new(writer, shared.arena().slots(), view, space);
 
         Ok(Tree {

@@ -65,7 +65,8 @@ pub struct MaintenanceInput {
 pub struct MaintenanceOutput {
     /// The outcome of the background write that was passed in.
     pub taken: Option<BackgroundWriteOutcome>,
-    /// The memory pressure before the slices, counting dirty pages and pages pinned by views.
+    /// The memory pressure before the slices, from the dirty pages, and from pages that views pin beyond their own
+    /// limit.
     pub memory: MemoryPressure,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,
@@ -193,8 +194,7 @@ impl Maintainer {
         self.schedule.observe_applied(store.applied().index, now);
         output.defragmenting = self.defragmenter.poll(store, now);
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
-        // Pages pinned by views use memory too, although a checkpoint cannot free them.
-        output.memory = self.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX));
+        output.memory = self.memory_pressure(store);
         self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
@@ -203,6 +203,15 @@ impl Maintainer {
         output.write = self.begin_writing(store, now, wants_checkpoint);
         store.tree.request_growth();
         Ok(output)
+    }
+
+    /// No checkpoint frees the pages that views pin, so rejecting writes would not help. Their readers are ended
+    /// instead ([`Store::expire_views`]). The pages count only beyond a limit of their own, because not every reader
+    /// can be ended.
+    fn memory_pressure(&self, store: &Store) -> MemoryPressure {
+        let full = self.schedule.policy().full() as u64;
+        let bytes = store.tree.checkpoint_memory_bytes().max(store.memory_bytes().saturating_sub(full));
+        self.load(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     /// Runs one slice of each kind that has work, until the time budget is used.

@@ -351,6 +351,13 @@ impl Store {
         self.tree.held_bytes()
     }
 
+    /// Marks the oldest views as expired, until the others pin at most `max_bytes` of memory, and on a full disk little
+    /// of the file. An expired view stays valid, but a reader that waits for a client should drop it.
+    #[doc(hidden)]
+    pub fn expire_views(&self, max_bytes: u64) {
+        self.tree.expire_views(max_bytes);
+    }
+
     /// Makes the reads of all views verify each page again before they use it. [`Maintainer`](crate::Maintainer) calls
     /// this periodically.
     pub fn expire_verifications(&self) {

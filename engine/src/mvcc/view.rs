@@ -1,6 +1,7 @@
 //! The read side: immutable views, and the handle that returns the newest one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -52,6 +53,12 @@ impl View {
     /// Whether the last compaction has dropped all obsolete records.
     pub fn is_compacted(&self) -> bool {
         !self.published.state.scan_pending()
+    }
+
+    /// Whether the store needs the pages that this view pins: see [`Store::expire_views`](crate::Store::expire_views).
+    #[doc(hidden)]
+    pub fn is_expired(&self) -> bool {
+        self.published.txn.view.is_expired.load(Ordering::Relaxed)
     }
 
     /// How far the log had been applied.

@@ -11,5 +11,5 @@ pub(crate) mod request_log;
 pub use crate::deprecated::kv::*;
 pub(crate) use frame::build_frame;
 pub(crate) use long_range::{LongRange, SortedKeys};
-pub(crate) use piece_sender::{PieceMemory, PieceSender, SENDER_BYTES};
+pub(crate) use piece_sender::{PieceMemory, PieceSender, READ_TOO_SLOWLY, SENDER_BYTES};
 pub(crate) use read::{KeyRead, Layout, LongResponse};

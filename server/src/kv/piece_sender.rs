@@ -9,6 +9,8 @@ use bytes::Bytes;
 use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
 use tokio::sync::Notify;
 
+use crate::limits::VIEW_CHECK_INTERVAL;
+
 const PIECE_BYTES: usize = 256 << 10;
 /// The pieces that are being filled or wait for the connection.
 const MAX_PIECES: usize = 3;
@@ -22,6 +24,12 @@ const IDLE_FACTOR: u32 = 6;
 
 const NOT_READ: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: the client has stopped reading the response");
+
+/// The status of a call whose view has expired.
+pub(crate) const READ_TOO_SLOWLY: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "etcdserver: the response was read too slowly, and the state that it shows takes space that writes need; retry, or read a range in pages",
+);
 
 const TOO_LONG: Status = Status::fixed(Code::Internal, "etcdserver: response is longer than measured");
 
@@ -73,11 +81,12 @@ impl PieceSender {
         (PieceSender { channel, memory, piece: None, remaining: length }, frame)
     }
 
-    /// Runs `write`, and waits until the connection has taken every piece. Ends the call if `write` fails, or if the
-    /// client takes no piece for `timeout`.
+    /// Runs `write`, and waits until the connection has taken every piece. Ends the call if `write` fails, if the
+    /// client takes no piece for `timeout`, or if the view that `write` reads has expired.
     pub(crate) async fn run(
         mut self,
         timeout: Duration,
+        is_view_expired: impl Fn() -> bool,
         write: impl AsyncFnOnce(&mut PieceSender) -> Result<(), Status>,
     ) {
         let channel = Arc::clone(&self.channel);
@@ -85,9 +94,18 @@ impl PieceSender {
             write(&mut self).await?;
             channel.wait_for_fewer_than(1).await
         };
+        let mut checks = tokio::time::interval(VIEW_CHECK_INTERVAL);
+        let expired = std::future::poll_fn(|cx| {
+            while checks.poll_tick(cx).is_ready() {}
+            if is_view_expired() { Poll::Ready(()) } else { Poll::Pending }
+        });
         let result = tokio::select! {
             result = send => result,
             status = channel.stalled(timeout) => Err(status),
+            () = expired => {
+                tracing::warn!("ending a slow read, because older states of the store take too much space");
+                Err(READ_TOO_SLOWLY)
+            }
         };
         channel.end(result.err().unwrap_or(grpc::STOPPED));
     }
@@ -231,7 +249,7 @@ mod tests {
 
     fn send(budget: &Arc<MemoryBudget>, timeout: Duration) -> (impl Future<Output = ()> + use<>, Frame) {
         let (sender, frame) = PieceSender::new(budget, PieceMemory::Claimed, LENGTH);
-        (sender.run(timeout, async |sender| sender.write(&vec![7; LENGTH]).await), frame)
+        (sender.run(timeout, || false, async |sender| sender.write(&vec![7; LENGTH]).await), frame)
     }
 
     #[tokio::test]

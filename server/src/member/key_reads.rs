@@ -206,7 +206,7 @@ impl Member {
             self.respond(read, Ok(frame), Some(response.outline()), started);
             let write =
                 async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
-            sender.run(UNREAD_RESPONSE_TIMEOUT, write).await;
+            sender.run(UNREAD_RESPONSE_TIMEOUT, || view.is_expired(), write).await;
             return Ok(());
         }
     }

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The file is never stored as a whole. A thread reads one view as fast as the client consumes the chunks, and the view
-//! pins its pages until then. So the stream is aborted if the client reads nothing for a minute; a slow client is never
-//! aborted.
+//! pins its pages until then. So the stream is aborted if the client reads nothing for a minute, or if the view
+//! expires because older views pin too much.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -18,6 +18,7 @@ use std::time::Instant;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use bytes::BytesMut;
+use engine::View;
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use snapshot::SnapshotWriter;
 use state::kv::Failure;
@@ -25,19 +26,18 @@ use state::maintenance::priority;
 
 use super::admission::Handler;
 use crate::Member;
-use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT};
+use crate::kv::READ_TOO_SLOWLY;
+use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT, VIEW_CHECK_INTERVAL};
 use crate::logging::events;
 
 /// Bytes of the file in each message, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
 const MAX_QUEUED_CHUNKS: usize = 16;
-/// How often progress is checked within the idle timeout.
-const IDLE_CHECKS: u32 = 6;
 
 pub(crate) struct SnapshotStream {
     member: Arc<Member>,
     waker: StreamWaker,
-    sending: Option<Sending>,
+    sending: Option<(Sending, View)>,
 }
 
 struct Sending {
@@ -60,7 +60,7 @@ impl SnapshotStream {
         SnapshotStream { member, waker, sending: None }
     }
 
-    fn begin(&self, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
+    fn begin(&self, view: View, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
         let busy =
             |why| Status::new(Code::ResourceExhausted, format!("etcdserver: no further snapshot: {why}"));
         let running = self.member.snapshots.begin();
@@ -72,7 +72,7 @@ impl SnapshotStream {
             let started = member.now();
             let chunks = ChunkSender { out, waker, waiting };
             priority::lower(priority::SNAPSHOT);
-            let end = match send(&member, &chunks) {
+            let end = match send(&member, view, &chunks) {
                 Ok(()) => Status::OK,
                 Err(snapshot::Error::Store(error)) => member.status_of(Failure::Storage(error)),
                 Err(error) => Status::new(Code::Internal, format!("etcdserver: {error}")),
@@ -91,11 +91,11 @@ impl SnapshotStream {
 
 impl Handler<SnapshotRequest> for SnapshotStream {
     fn request(&mut self, _: SnapshotRequest, out: &mut StreamOut<'_>) {
-        let waiting = Arc::new(());
-        match self.begin(Arc::downgrade(&waiting)) {
+        let (view, waiting) = (self.member.reader.view(), Arc::new(()));
+        match self.begin(view.clone(), Arc::downgrade(&waiting)) {
             Ok(chunks) => {
-                self.sending =
-                    Some(Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed: out.now() })
+                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed: out.now() };
+                self.sending = Some((sending, view));
             }
             Err(status) => return out.finish(status),
         }
@@ -105,8 +105,8 @@ impl Handler<SnapshotRequest> for SnapshotStream {
     fn half_closed(&mut self, _: &mut StreamOut<'_>) {}
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
-        let Some(sending) = &mut self.sending else { return };
-        if let Some(end) = sending.advance(out) {
+        let Some((sending, view)) = &mut self.sending else { return };
+        if let Some(end) = view.is_expired().then_some(READ_TOO_SLOWLY).or_else(|| sending.advance(out)) {
             // The thread exits when its channel is closed.
             self.sending = None;
             out.finish(end);
@@ -127,7 +127,7 @@ impl Sending {
             );
             return Some(Status::new(Code::DeadlineExceeded, message));
         }
-        out.wake_at(out.now() + SNAPSHOT_IDLE_TIMEOUT / IDLE_CHECKS);
+        out.wake_at(out.now() + VIEW_CHECK_INTERVAL);
         while out.ready() {
             match self.chunks.try_recv() {
                 Ok(Chunk::Message(frame)) => {
@@ -164,9 +164,9 @@ impl ChunkSender {
     }
 }
 
-fn send(member: &Member, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
+fn send(member: &Member, view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     let started = member.now();
-    let saving = SnapshotWriter::for_client(member.reader.view(), || chunks.waiting.strong_count() > 0)?;
+    let saving = SnapshotWriter::for_client(view, || chunks.waiting.strong_count() > 0)?;
     let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
     events::snapshot::sending_to_client(total_bytes, storage_version, revision);
     let file = ChunkWriter {

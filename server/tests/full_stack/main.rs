@@ -21,6 +21,7 @@ mod progress;
 mod quota;
 mod response_memory;
 mod single_client;
+mod slow_readers;
 mod untrusted_input;
 mod users;
 

@@ -216,6 +216,8 @@ impl Maintainer {
         if self.memory.set(turn.memory) {
             self.observer.event(Event::MemoryLoad);
         }
+        // The rest of the views' limit is for the time until their readers have ended.
+        store.expire_views(self.full_bytes as u64 / 4 * 3);
         self.report_full_disk(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
