@@ -169,13 +169,22 @@ impl Epochs {
             .filter(|pin| Arc::strong_count(&pin.view) > 1 && Some(pin.view.epoch) != self.checkpoint_epoch)
     }
 
-    /// Keeps the newest views that together pin no more than these pages, and expires all older ones.
+    /// Arena pages that are parked with the views of readers.
+    pub(crate) fn reader_slots(&self) -> u64 {
+        self.held_by_readers().map(|pin| pin.garbage_slots).sum()
+    }
+
+    /// Keeps the newest views that together pin no more than these pages, and expires all older ones. One
+    /// view may pin all that was dirty when it was taken, however fast its reader is, so it may exceed `max_slots`.
     pub(crate) fn expire_views(&self, max_slots: u64, max_file_pages: u64) {
-        let (mut slots, mut file_pages) = (0, 0);
+        let (mut slots, mut largest, mut file_pages, mut is_exceeded) = (0, 0, 0, false);
         for pin in self.held_by_readers().rev() {
             slots += pin.garbage_slots;
             file_pages += pin.garbage_pages - pin.garbage_slots;
-            if slots > max_slots || file_pages > max_file_pages {
+            largest = pin.garbage_slots.max(largest);
+            is_exceeded |=
+                (slots > max_slots && slots - largest > max_slots / 4) || file_pages > max_file_pages;
+            if is_exceeded {
                 pin.view.is_expired.store(true, Ordering::Relaxed);
             }
         }

@@ -205,6 +205,16 @@ impl Tree {
         self.pages.expire_views(max_slots, max_file_pages);
     }
 
+    /// The address space that is reserved for pages in memory.
+    pub(crate) fn arena_bytes(&self) -> usize {
+        self.shared.arena().slots() as usize * PAGE_BYTES
+    }
+
+    /// Bytes of memory that only the views of readers pin.
+    pub(crate) fn reader_memory_bytes(&self) -> u64 {
+        self.pages.reader_slots() * PAGE_BYTES as u64
+    }
+
     pub(crate) fn file_bytes(&self) -> u64 {
         self.shared.file_pages() * PAGE_BYTES as u64
     }

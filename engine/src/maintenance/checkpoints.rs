@@ -190,6 +190,11 @@ impl Schedule {
         &self.policy
     }
 
+    /// Lowers the policy's threshold, so that checkpoints begin well before `full` dirty bytes.
+    pub(super) fn limit_to(&mut self, full: usize) {
+        self.policy.dirty_bytes = self.policy.dirty_bytes.min(full / 4);
+    }
+
     pub(super) fn observe_applied(&mut self, index: u64, now: Instant) {
         if index != self.applied.0 {
             self.applied = (index, now);

@@ -178,6 +178,7 @@ impl Maintainer {
         store.check_corruption()?;
         store.require_read_ahead();
         store.tree.keep_reserve();
+        self.schedule.limit_to(store.max_dirty_bytes());
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
@@ -189,6 +190,10 @@ impl Maintainer {
         }
         if let Some(written) = written {
             output.taken = Some(self.complete_write(store, written, now)?);
+        }
+        // Writes that were admitted earlier still arrive, and only the swap frees memory for them.
+        while self.swapping && self.memory_pressure(store) == MemoryPressure::Overfull {
+            self.swap(store, self.slices.size(SliceKind::Swap))?;
         }
         self.slices.observe_applied(store.applied().index, now);
         self.schedule.observe_applied(store.applied().index, now);
@@ -209,9 +214,12 @@ impl Maintainer {
     /// instead ([`Store::expire_views`]). The pages count only beyond a limit of their own, because not every reader
     /// can be ended.
     fn memory_pressure(&self, store: &Store) -> MemoryPressure {
-        let full = self.schedule.policy().full() as u64;
-        let bytes = store.tree.checkpoint_memory_bytes().max(store.memory_bytes().saturating_sub(full));
-        self.load(usize::try_from(bytes).unwrap_or(usize::MAX))
+        let configured = self.schedule.policy().full();
+        let full = configured.min(store.max_dirty_bytes()).max(1);
+        let bytes =
+            store.tree.checkpoint_memory_bytes().max(store.memory_bytes().saturating_sub(full as u64));
+        // A policy has a minimum limit, which may still be too high for the address space.
+        self.load(usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(configured.div_ceil(full)))
     }
 
     /// Runs one slice of each kind that has work, until the time budget is used.

@@ -337,6 +337,20 @@ impl Store {
         self.tree.memory_bytes()
     }
 
+    /// The highest limit for dirty bytes that the reserved address space allows: a quarter of it. Deletions may take a
+    /// second quarter and views a third. A change that finds no address space is fatal.
+    #[doc(hidden)]
+    pub fn max_dirty_bytes(&self) -> usize {
+        self.tree.arena_bytes() / 4
+    }
+
+    /// Whether the views of readers pin their whole share of the reserved address space.
+    #[doc(hidden)]
+    pub fn views_fill_address_space(&self) -> bool {
+        let share = self.max_dirty_bytes() as u64;
+        self.memory_bytes() >= share && self.tree.reader_memory_bytes() >= share
+    }
+
     /// The older views that readers still hold, oldest first. Their pages cannot be reused. The engine has no clock, so
     /// the caller measures a view's age by polling.
     pub fn held_views(&self) -> impl Iterator<Item = HeldView> {

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use engine::{Options, OsFile, Store, SystemBucket};
+use engine::{
+    CheckpointPolicy, Maintainer, MaintenanceInput, MemoryPressure, Options, OsFile, Store, SystemBucket,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Set for the child process: its additional address space, and the file.
@@ -36,10 +38,48 @@ fn child() {
     assert_eq!(store.reader().view().system_range(SystemBucket::Members).unwrap().len(), 20_000);
 }
 
+/// Writes until the maintainer reports full memory, while no background write ever ends.
+#[test]
+fn overloaded_child() {
+    let Ok(what) = std::env::var(CHILD) else { return };
+    let (more, path) = what.split_once(' ').unwrap();
+    let (limit, maximum) = (reserved() + more.parse::<u64>().unwrap(), getrlimit(Resource::As).maximum);
+    setrlimit(Resource::As, Rlimit { current: Some(limit), maximum }).unwrap();
+    let mut store =
+        Store::open(Arc::new(OsFile::open(Path::new(path)).unwrap()), Options::default()).unwrap();
+    let (policy, now) =
+        (CheckpointPolicy { dirty_bytes: 256 << 20, ..Default::default() }, std::time::Instant::now());
+    let (mut maintainer, mut writes) = (Maintainer::new(policy, None, now), Vec::new());
+    loop {
+        let mut write = store.begin();
+        write.put(b"key", &vec![1; 1 << 20], 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        let output = maintainer.step(&mut store, MaintenanceInput::default(), &mut || now).unwrap();
+        writes.extend(output.write);
+        if output.memory == MemoryPressure::Overfull {
+            return assert!(store.memory_bytes() <= limit / 8 / 2 + (2 << 20), "{}", store.memory_bytes());
+        }
+    }
+}
+
+#[test]
+fn backpressure_begins_before_the_address_space_for_changes_runs_out() {
+    for mebibytes in [300, 1500] {
+        let dir = tempfile::tempdir().unwrap();
+        let output = run_child("overloaded_child", &dir.path().join("db"), mebibytes << 20);
+        assert!(output.status.success(), "{mebibytes} MiB: {output:?}");
+    }
+}
+
 fn run(path: &Path, more: u64) -> Output {
+    run_child("child", path, more)
+}
+
+fn run_child(test: &str, path: &Path, more: u64) -> Output {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "address_space::child", "--nocapture"])
+        .args(["--exact", &format!("address_space::{test}"), "--nocapture"])
         .env(CHILD, format!("{more} {}", path.display()));
     command.output().unwrap()
 }

@@ -13,7 +13,7 @@ use replication::{
 
 use super::failures::io_error;
 use super::progress::{LastStep, Progress};
-use super::shared::{Memory, Shared};
+use super::shared::{Memory, NoSpaceCause, Shared};
 use super::ticket::{Outcome, Ticket};
 use super::{Error, Options, Response};
 use crate::apply::{self, ApplyResult, Caller, StateMachine};
@@ -106,7 +106,6 @@ impl Machine {
             true if self.is_memory_exhausted() => Memory::Exhausted,
             true => Memory::Full,
         });
-        self.shared.set_database_full(self.memory_left_on_full_disk().is_some());
     }
 }
 
@@ -276,8 +275,18 @@ impl Maintain for Machine {
         self.state().maintainer().is_exhausted(self.state().store())
     }
 
+    /// The program's views cannot be ended, and a writer may hold them itself. So writes fail before the address space
+    /// runs out, as on a full disk.
     fn memory_left_on_full_disk(&self) -> Option<u64> {
-        self.state().maintainer().memory_left_on_full_disk(self.state().store())
+        let store = self.state().store();
+        let (left, cause) = match self.state().maintainer().memory_left_on_full_disk(store) {
+            _ if store.views_fill_address_space() => (Some(0), NoSpaceCause::AddressSpace),
+            Some(left) => (Some(left), NoSpaceCause::Database),
+            None => (None, NoSpaceCause::Log),
+        };
+        // The driver rejects writes by this result, so the cause must be from the same moment.
+        self.shared.set_no_space_cause(cause);
+        left
     }
 
     fn log_restarted(&mut self) {

@@ -41,6 +41,15 @@ pub(super) enum Memory {
     Exhausted,
 }
 
+/// What is full if the driver rejects a write for lack of space.
+#[derive(Clone, Copy)]
+pub(super) enum NoSpaceCause {
+    Log,
+    Database,
+    /// The program's views pin the address space for changes.
+    AddressSpace,
+}
+
 pub(super) struct Shared {
     pub(super) paths: Paths,
     pub(super) reader: engine::Reader,
@@ -49,7 +58,7 @@ pub(super) struct Shared {
     is_closing: AtomicBool,
     has_ended_sink: AtomicBool,
     memory: AtomicU8,
-    is_database_full: AtomicBool,
+    no_space_cause: AtomicU8,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
     pub(super) requested_defragmentations: AtomicU64,
@@ -79,7 +88,7 @@ impl Shared {
             is_closing: AtomicBool::new(false),
             has_ended_sink: AtomicBool::new(false),
             memory: AtomicU8::new(Memory::Available as u8),
-            is_database_full: AtomicBool::new(false),
+            no_space_cause: AtomicU8::new(NoSpaceCause::Log as u8),
             requested_checkpoints: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
             applies_early: AtomicBool::new(true),
@@ -165,18 +174,22 @@ impl Shared {
         }
     }
 
-    pub(super) fn set_database_full(&self, is_full: bool) {
-        if self.is_database_full.load(Ordering::Relaxed) != is_full {
-            self.is_database_full.store(is_full, Ordering::Relaxed);
+    pub(super) fn set_no_space_cause(&self, cause: NoSpaceCause) {
+        if self.no_space_cause.load(Ordering::Relaxed) != cause as u8 {
+            self.no_space_cause.store(cause as u8, Ordering::Relaxed);
         }
     }
 
     /// The error for a write that the driver has rejected for lack of space.
     pub(super) fn no_space(&self) -> Error {
-        let Paths { database, log, .. } = &self.paths;
-        Error::NoSpace {
-            path: if self.is_database_full.load(Ordering::Relaxed) { database } else { log }.clone(),
+        let (Paths { database, log, .. }, cause) = (&self.paths, self.no_space_cause.load(Ordering::Relaxed));
+        if cause == NoSpaceCause::AddressSpace as u8 {
+            return Error::Rejected(format!(
+                "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
+                database.display()
+            ));
         }
+        Error::NoSpace { path: if cause == NoSpaceCause::Database as u8 { database } else { log }.clone() }
     }
 
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {

@@ -155,21 +155,26 @@ impl Maintainer {
         self.background.is_hashing()
     }
 
+    /// The dirty bytes at which writes are rejected.
+    fn limit(&self, store: &Store) -> usize {
+        self.full_bytes.min(store.max_dirty_bytes())
+    }
+
     /// Whether so much dirty data is in memory that the member rejects writes.
     pub fn is_full(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes >= self.full_bytes
+        store.checkpoint_backlog().dirty_bytes >= self.limit(store)
     }
 
     /// Whether the member also rejects writes that free space.
     pub fn is_exhausted(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes / 2 >= self.full_bytes
+        store.checkpoint_backlog().dirty_bytes / 2 >= self.limit(store)
     }
 
     /// While the database's disk is full: the bytes that writes may still add. They must fit into the file beside its
     /// reserve, and into memory less an eighth for entries in flight.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
         let in_file = store.room_on_full_disk().or(self.is_out_of_space().then_some(u64::MAX))?;
-        let in_memory = (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes);
+        let in_memory = (self.limit(store) / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes);
         Some(in_file.min(in_memory as u64))
     }
 
@@ -178,7 +183,8 @@ impl Maintainer {
         self.engine.is_out_of_space()
     }
 
-    /// One iteration, of about a millisecond at most.
+    /// One iteration, of about a millisecond at most. Before the address space for changes runs out, it waits for the
+    /// writer thread, because committed entries cannot be rejected.
     pub(crate) fn turn(
         &mut self,
         store: &mut Store,
@@ -196,8 +202,9 @@ impl Maintainer {
             }
         }
         let now = (self.clock)();
+        let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         let given = MaintenanceInput {
-            written: self.writer.finished(),
+            written: if lacks_address_space { self.writer.wait() } else { self.writer.finished() },
             read,
             holds_compaction: self.background.is_hashing(),
             wants_checkpoint: self.log_corruption.is_some() || wants_checkpoint,
@@ -217,7 +224,7 @@ impl Maintainer {
             self.observer.event(Event::MemoryLoad);
         }
         // The rest of the views' limit is for the time until their readers have ended.
-        store.expire_views(self.full_bytes as u64 / 4 * 3);
+        store.expire_views(self.limit(store) as u64 / 4 * 3);
         self.report_full_disk(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
@@ -393,7 +400,8 @@ impl Maintainer {
                     tracing::debug!(%error, ?retry_in, "still no space to store the state");
                 }
             }
-            BackgroundWriteOutcome::Extents | BackgroundWriteOutcome::NoRoom => {}
+            BackgroundWriteOutcome::NoRoom => self.observer.checkpoint_without_space(),
+            BackgroundWriteOutcome::Extents => {}
         }
     }
 }
