@@ -51,6 +51,8 @@ pub(crate) struct Tree {
     pub(super) defragmenter: Option<Defragmenter>,
     /// Defragmentation slices only visit pages that were read ahead.
     pub(super) requires_read_ahead: bool,
+    /// The file grows ahead of the changes: see `reserve`.
+    pub(super) keeps_reserve: bool,
     /// Numbers the defragmentation rounds, so that read-ahead for an earlier round is ignored.
     pub(super) defragment_rounds: u64,
     /// The next checkpoint starts even if nothing has changed.
@@ -114,9 +116,16 @@ impl Tree {
             _ => read_map(&shared, durable.free_map, durable.pages)?,
         };
         let (roots, meta) = (durable.roots, durable.user);
-        let run_tables = RunTables::default();
-        let view =
-            Arc::new(View { shared: Arc::clone(&shared), epoch: 0, roots, meta, open: None, run_tables });
+        let (run_tables, is_expired) = (RunTables::default(), false.into());
+        let view = Arc::new(View {
+            shared: Arc::clone(&shared),
+            epoch: 0,
+            roots,
+            meta,
+            open: None,
+            run_tables,
+            is_expired,
+        });
         let pages = Epochs::new(writer, shared.arena().slots(), view, space);
 
         Ok(Tree {
@@ -136,6 +145,7 @@ impl Tree {
             swap: None,
             defragmenter: None,
             requires_read_ahead: false,
+            keeps_reserve: false,
             defragment_rounds: 0,
             checkpoint_wanted: false,
             other_meta,

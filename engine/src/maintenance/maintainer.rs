@@ -19,8 +19,10 @@ use std::time::{Duration, Instant};
 use super::auto_defragment::AutoDefragment;
 use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedule, Urgency};
 use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
+use super::disk_space::{self, GrowthSchedule};
 use super::pacer::CHECKPOINT_RATE;
 use super::slices::{SliceKind, SliceScheduler};
+use crate::btree::Shortage;
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
 
@@ -33,6 +35,7 @@ pub struct Maintainer {
     schedule: Schedule,
     slices: SliceScheduler,
     defragmenter: Defragmenter,
+    growth: GrowthSchedule,
     rate: Arc<AtomicU64>,
     /// When the verifications of pages last expired.
     expired: Instant,
@@ -62,7 +65,8 @@ pub struct MaintenanceInput {
 pub struct MaintenanceOutput {
     /// The outcome of the background write that was passed in.
     pub taken: Option<BackgroundWriteOutcome>,
-    /// The memory pressure before the slices, counting dirty pages and pages pinned by views.
+    /// The memory pressure before the slices, from the dirty pages, and from pages that views pin beyond their own
+    /// limit.
     pub memory: MemoryPressure,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,
@@ -88,12 +92,11 @@ pub enum BackgroundWriteOutcome {
         /// The previous attempt ran out of space.
         had_no_space: bool,
     },
-    /// The extents were written.
+    /// The extents were written, or the file has grown for later changes.
     Extents,
-    /// The extents did not fit, so a checkpoint follows to free space.
+    /// The file could not grow. If extents were waiting for that, a checkpoint follows to free space.
     NoRoom,
-    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes while memory and WAL have
-    /// space.
+    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes that free space.
     NoSpace {
         /// The cause.
         error: Error,
@@ -122,6 +125,7 @@ impl Maintainer {
             schedule: Schedule::new(policy, now),
             slices: SliceScheduler::new(now),
             defragmenter: Defragmenter::new(auto),
+            growth: GrowthSchedule::new(now),
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
             expired: now,
             writing: false,
@@ -173,6 +177,8 @@ impl Maintainer {
         let mut output = MaintenanceOutput::default();
         store.check_corruption()?;
         store.require_read_ahead();
+        store.tree.keep_reserve();
+        self.schedule.limit_to(store.max_dirty_bytes());
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
@@ -185,19 +191,35 @@ impl Maintainer {
         if let Some(written) = written {
             output.taken = Some(self.complete_write(store, written, now)?);
         }
+        // Writes that were admitted earlier still arrive, and only the swap frees memory for them.
+        while self.swapping && self.memory_pressure(store) == MemoryPressure::Overfull {
+            self.swap(store, self.slices.size(SliceKind::Swap))?;
+        }
         self.slices.observe_applied(store.applied().index, now);
         self.schedule.observe_applied(store.applied().index, now);
         output.defragmenting = self.defragmenter.poll(store, now);
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
-        // Pages pinned by views use memory too, although a checkpoint cannot free them.
-        output.memory = self.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX));
+        output.memory = self.memory_pressure(store);
         self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
         }
         output.read = self.next_read_ahead(store);
         output.write = self.begin_writing(store, now, wants_checkpoint);
+        store.tree.request_growth();
         Ok(output)
+    }
+
+    /// No checkpoint frees the pages that views pin, so rejecting writes would not help. Their readers are ended
+    /// instead ([`Store::expire_views`]). The pages count only beyond a limit of their own, because not every reader
+    /// can be ended.
+    fn memory_pressure(&self, store: &Store) -> MemoryPressure {
+        let configured = self.schedule.policy().full();
+        let full = configured.min(store.max_dirty_bytes()).max(1);
+        let bytes =
+            store.tree.checkpoint_memory_bytes().max(store.memory_bytes().saturating_sub(full as u64));
+        // A policy has a minimum limit, which may still be too high for the address space.
+        self.load(usize::try_from(bytes).unwrap_or(usize::MAX).saturating_mul(configured.div_ceil(full)))
     }
 
     /// Runs one slice of each kind that has work, until the time budget is used.
@@ -237,6 +259,8 @@ impl Maintainer {
                 store.compaction_pending()
                     && !store.compaction_awaits_read_ahead()
                     && (!store.compaction_is_repacking() || self.may_repack(store))
+                    // If the checkpoint does not fit, only compaction can make it smaller.
+                    && (self.is_out_of_space() || !disk_space::pauses_compaction(store))
             }
             SliceKind::Defragment => self.may_repack(store) && self.defragmenter.wants_slice(store, now),
             // Under load, free memory is needed again before the next checkpoint.
@@ -289,6 +313,7 @@ impl Maintainer {
         if !more {
             self.swapping = false;
             self.release = true;
+            self.growth.checkpoint_completed();
             self.defragmenter.checkpoint_completed();
         }
         Ok(more)
@@ -310,6 +335,8 @@ impl Maintainer {
         now: Instant,
     ) -> Result<BackgroundWriteOutcome, Error> {
         self.writing = false;
+        let growth = self.growth.end();
+        store.tree.take_back_borrowed();
         match written {
             Ok(BackgroundWriteDone::Checkpoint(done)) => {
                 store.swap_begin(*done);
@@ -320,13 +347,18 @@ impl Maintainer {
                 store.end_extents(done)?;
                 // The published view still pins the memory of the written extents.
                 store.publish();
+                if growth.is_some_and(|before| before != Shortage::None) {
+                    self.schedule.retry_now(now);
+                }
                 Ok(BackgroundWriteOutcome::Extents)
             }
             Ok(BackgroundWriteDone::NoRoom) => {
-                self.schedule.extents_found_no_space();
+                if growth.is_none() {
+                    self.schedule.extents_found_no_space();
+                }
                 Ok(BackgroundWriteOutcome::NoRoom)
             }
-            Err(error @ (Error::NoSpace { .. } | Error::Limit { .. })) => {
+            Err(error) if error.is_lack_of_space() => {
                 let (retry_in, is_first) = self.schedule.found_no_space(now);
                 Ok(BackgroundWriteOutcome::NoSpace { error, retry_in, is_first })
             }
@@ -343,17 +375,22 @@ impl Maintainer {
         if self.writing || self.swapping {
             return None;
         }
-        let urgency = if wants_checkpoint { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
+        let is_urgent = wants_checkpoint || disk_space::needs_checkpoint(store);
+        let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let mut backlog = store.checkpoint_backlog();
         // The end of a compaction that removes nothing changes neither a page nor the applied index.
         backlog.entries = backlog.entries.max(u64::from(!store.is_checkpointed()));
-        if self.schedule.is_due(now, backlog, urgency) {
-            return self.begin_checkpoint(store, now);
+        if self.schedule.is_due(now, backlog, urgency)
+            && let Some(checkpoint) = self.begin_checkpoint(store, now)
+        {
+            return Some(checkpoint);
         }
         let repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
         let extents =
             self.schedule.extents_are_due(backlog, repacking).then(|| store.begin_extents(EXTENTS_BYTES));
-        let writing = extents.flatten().map(BackgroundWrite::Extents);
+        let is_defragmenting = self.is_defragmenting();
+        let extents = extents.flatten().or_else(|| self.growth.begin(store, now, is_defragmenting));
+        let writing = extents.map(BackgroundWrite::Extents);
         self.writing = writing.is_some();
         writing
     }

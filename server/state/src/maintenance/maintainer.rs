@@ -59,6 +59,8 @@ pub struct Maintainer {
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
     compacted_records: u64,
+    /// The last iteration found that the database cannot grow.
+    is_disk_full: bool,
     /// Replaces the threads in a simulation.
     #[cfg(feature = "testing")]
     pub inline: super::inline::Inline,
@@ -102,6 +104,7 @@ impl Maintainer {
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
             compacted_records: 0,
+            is_disk_full: false,
             #[cfg(feature = "testing")]
             inline: Default::default(),
         })
@@ -152,23 +155,36 @@ impl Maintainer {
         self.background.is_hashing()
     }
 
+    /// The dirty bytes at which writes are rejected.
+    fn limit(&self, store: &Store) -> usize {
+        self.full_bytes.min(store.max_dirty_bytes())
+    }
+
     /// Whether so much dirty data is in memory that the member rejects writes.
     pub fn is_full(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes >= self.full_bytes
+        store.checkpoint_backlog().dirty_bytes >= self.limit(store)
     }
 
     /// Whether the member also rejects writes that free space.
     pub fn is_exhausted(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes / 2 >= self.full_bytes
+        store.checkpoint_backlog().dirty_bytes / 2 >= self.limit(store)
     }
 
-    /// While checkpoints fail for lack of space: the bytes until memory is full, less an eighth for entries in flight.
+    /// While the database's disk is full: the bytes that writes may still add. They must fit into the file beside its
+    /// reserve, and into memory less an eighth for entries in flight.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
-        let left = || (self.full_bytes / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes) as u64;
-        self.engine.is_out_of_space().then(left)
+        let in_file = store.room_on_full_disk().or(self.is_out_of_space().then_some(u64::MAX))?;
+        let in_memory = (self.limit(store) / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes);
+        Some(in_file.min(in_memory as u64))
     }
 
-    /// One iteration, of about a millisecond at most.
+    /// Whether the last checkpoint found no space.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.engine.is_out_of_space()
+    }
+
+    /// One iteration, of about a millisecond at most. Before the address space for changes runs out, it waits for the
+    /// writer thread, because committed entries cannot be rejected.
     pub(crate) fn turn(
         &mut self,
         store: &mut Store,
@@ -186,8 +202,9 @@ impl Maintainer {
             }
         }
         let now = (self.clock)();
+        let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         let given = MaintenanceInput {
-            written: self.writer.finished(),
+            written: if lacks_address_space { self.writer.wait() } else { self.writer.finished() },
             read,
             holds_compaction: self.background.is_hashing(),
             wants_checkpoint: self.log_corruption.is_some() || wants_checkpoint,
@@ -206,6 +223,9 @@ impl Maintainer {
         if self.memory.set(turn.memory) {
             self.observer.event(Event::MemoryLoad);
         }
+        // The rest of the views' limit is for the time until their readers have ended.
+        store.expire_views(self.limit(store) as u64 / 4 * 3);
+        self.report_full_disk(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
         }
@@ -318,6 +338,21 @@ impl Maintainer {
         }
     }
 
+    fn report_full_disk(&mut self, store: &Store, sizes: &StoreSizes) {
+        let room_bytes = store.room_on_full_disk();
+        if std::mem::replace(&mut self.is_disk_full, room_bytes.is_some()) == room_bytes.is_some() {
+            return;
+        }
+        match room_bytes {
+            Some(room_bytes) => tracing::warn!(
+                file_bytes = sizes.file_bytes(),
+                room_bytes,
+                "the database cannot grow: when its room is used, only requests that free space are accepted; free space on its disk, or delete keys and compact"
+            ),
+            None => tracing::info!("there is space for the database again"),
+        }
+    }
+
     fn report_long_views(&mut self, store: &Store, now: Instant) {
         self.observer.held_by_views(store.held_bytes());
         for (view, age) in self.long_views.poll(store.held_views(), now) {
@@ -365,7 +400,8 @@ impl Maintainer {
                     tracing::debug!(%error, ?retry_in, "still no space to store the state");
                 }
             }
-            BackgroundWriteOutcome::Extents | BackgroundWriteOutcome::NoRoom => {}
+            BackgroundWriteOutcome::NoRoom => self.observer.checkpoint_without_space(),
+            BackgroundWriteOutcome::Extents => {}
         }
     }
 }
