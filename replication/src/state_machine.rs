@@ -101,7 +101,7 @@ pub struct Snapshot<S> {
 ///
 /// The driver calls the methods in log order, from one thread at a time. Raft waits for them, unless the state machine
 /// implements [`Apply::detach`]. At startup, committed entries are replayed on the thread that opens the log,
-/// without calls to `leadership_changed` or `run_maintenance`.
+/// without calls to `leadership_changed`, and unless the log is too long for memory, without `run_maintenance`.
 ///
 /// An entry holds one proposal, except in log format 1. All proposals of such an entry are applied before
 /// `publish_batch`, `run_maintenance` or a stop, so a stored state never contains part of an entry.

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::recovered::TornTail;
 use crate::recovery::reading::{ReadRequest, ReadSegment, read};
-use crate::recovery::{Keep, Recovery};
+use crate::recovery::{Keep, RecoveredState, Recovery};
 use crate::scan::{Frame, Successor, valid_frames};
 use crate::segment::lanes::ForeignSectors;
 use crate::segment::name::Name;
@@ -58,6 +58,18 @@ pub struct Summary {
 }
 
 impl Summary {
+    pub(crate) fn of(state: &RecoveredState) -> Summary {
+        Summary {
+            metadata: state.metadata.clone(),
+            start: state.start,
+            last_index: state.last.index,
+            hard_state: state.hard_state,
+            torn_tail: state.torn_tail.clone(),
+            oldest: state.newest.oldest,
+            terms: state.terms.clone(),
+        }
+    }
+
     /// The term at an index from `start` to `last_index`, or else `None`.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         (self.start.index..=self.last_index).contains(&index).then(|| self.terms.at(index))
@@ -153,15 +165,7 @@ pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) ->
     for files in [&mut spares, &mut unfinished, &mut others] {
         files.sort_unstable();
     }
-    let verdict = recovery.run(Keep::Terms).map(|state| Summary {
-        metadata: state.metadata,
-        start: state.start,
-        last_index: state.last.index,
-        hard_state: state.hard_state,
-        torn_tail: state.torn_tail,
-        oldest: state.newest.oldest,
-        terms: state.terms,
-    });
+    let verdict = recovery.run(Keep::Terms).map(|state| Summary::of(&state));
     Ok(WalkResult { spares, unfinished, others, verdict })
 }
 

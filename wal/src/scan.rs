@@ -75,7 +75,7 @@ pub(crate) fn scan(
     lanes: Arc<Lanes>,
     file_bytes: u64,
     successor: &Successor<'_>,
-    on_frame: &mut dyn FnMut(&Frame),
+    on_frame: &mut dyn FnMut(&mut Frame),
 ) -> Result<Scanned, Error> {
     let mut scanned = unscanned(path, header, lanes);
     if file_bytes > scanned.header.file_bytes {
@@ -105,9 +105,9 @@ pub(crate) fn scan(
             return Ok(scanned);
         }
         match scanned.frame_at(frame::start_at(scanned.end)) {
-            Ok(frame) => {
+            Ok(mut frame) => {
                 if !may_be_torn {
-                    on_frame(&frame);
+                    on_frame(&mut frame);
                     may_be_torn = scanned.may_be_overlapped(frame.position, &frame.header)
                         && scanned.lacks_stamp(&frame);
                 }
@@ -174,6 +174,11 @@ impl Scanned {
     /// Frees the contents. The segment can still be replayed, but not appended to.
     pub(crate) fn forget_lanes(&mut self) {
         self.lanes = Arc::new(Lanes::new(0));
+    }
+
+    /// Frees the contents, except the last block, which the next append rewrites.
+    pub(crate) fn forget_lanes_but_last_block(&mut self) {
+        self.lanes = Arc::new(self.lanes.copy_around(self.end.saturating_sub(BLOCK_LANES)..self.end));
     }
 
     fn accept(&mut self, frame: Frame) {

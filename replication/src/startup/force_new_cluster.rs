@@ -64,7 +64,7 @@ pub(crate) fn remove_other_members(
 }
 
 /// Decodes the membership change in an entry of either format, if it holds one.
-fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
+pub(super) fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
     match entry.kind {
         EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
         EntryKind::FormerMembership => format_v1::decode_change(&entry.data).map(Some),

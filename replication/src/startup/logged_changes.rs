@@ -23,7 +23,7 @@ pub struct LoggedChange {
 impl LogOpener {
     /// The changes after the applied position, in order. Reads and verifies the whole log, and changes no file.
     pub fn read_membership_changes(&self) -> Result<Vec<LoggedChange>, Error> {
-        if let Some(log) = &self.open {
+        if let Some(log) = self.open.as_ref().filter(|log| log.unread.is_none()) {
             return log.membership_changes(self.applied.index);
         }
         let mut found = BTreeMap::new();

@@ -2,6 +2,7 @@
 
 mod force_new_cluster;
 pub(crate) mod logged_changes;
+mod long_log;
 mod replay;
 
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub struct Log {
     pub(crate) identity: Identity,
     before: Position,
     entries: Vec<Entry>,
+    /// Describes the entries of a long log until they are read: see `long_log`.
+    unread: Option<wal::Summary>,
     hard_state: HardState,
     replayed: u64,
 }
@@ -76,6 +79,7 @@ impl LogOpener {
             markers,
             before: applied,
             entries: Vec::new(),
+            unread: None,
             hard_state: HardState::default(),
             replayed: 0,
         };
@@ -112,23 +116,40 @@ impl LogOpener {
 
     /// Reads and verifies the whole log.
     fn finish(self) -> Result<Log, Error> {
+        let is_long = self.is_long()?;
         let LogOpener { config, io, identity, applied, open } = self;
         if let Some(log) = open {
             return Ok(log);
         }
-        let (wal, recovered) = wal::Wal::open(&config.wal_dir, Arc::clone(&io), config.wal.clone())?;
-        Log::from_recovered(&config, &io, identity, wal, recovered, applied)
+        let (dir, options) = (&config.wal_dir, config.wal.clone());
+        let (wal, recovered, unread) = if is_long {
+            let (wal, recovered, summary) = wal::Wal::open_without_entries(dir, Arc::clone(&io), options)?;
+            (wal, recovered, Some(summary).filter(|summary| summary.last_index > summary.start.index))
+        } else {
+            let (wal, recovered) = wal::Wal::open(dir, Arc::clone(&io), options)?;
+            (wal, recovered, None)
+        };
+        Log::from_recovered(&config, &io, identity, wal, recovered, unread, applied)
+    }
+
+    /// Whether the log is still closed, and may have more entries than a running member keeps in memory.
+    fn is_long(&self) -> Result<bool, Error> {
+        Ok(self.open.is_none()
+            && wal::Wal::bytes_to_open(&self.config.wal_dir, &self.io)? > self.config.limits.lag_bytes)
     }
 
     /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the
     /// log against the state both before and after the replay. A log that is already open is left to the driver.
     ///
-    /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called.
+    /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called. The
+    /// exception is a log longer than [`Limits::lag_bytes`](crate::Limits::lag_bytes), which is verified first. The
+    /// state is then stored while the entries are applied.
     pub fn replay<S: ReplicatedState>(self, state: &mut S) -> Result<Log, Error> {
-        let LogOpener { config, io, identity, open, .. } = self;
-        if let Some(log) = open {
-            return Ok(log);
+        if self.open.is_some() || self.is_long()? {
+            let config = self.config.clone();
+            return self.finish()?.read_entries(&config, state);
         }
+        let LogOpener { config, io, identity, .. } = self;
         let applied = state.last_applied();
         let mut replay = Replay::new(state);
         let on_batch = &mut |batch| replay.on_batch(batch);
@@ -139,7 +160,7 @@ impl LogOpener {
             applied.index,
             on_batch,
         )?;
-        let log = Log::from_recovered(&config, &io, identity, wal, recovered, applied)?;
+        let log = Log::from_recovered(&config, &io, identity, wal, recovered, None, applied)?;
         log.check_state(applied)?;
         let replayed = replay.finish(|index| log.term_at(index))?;
         Ok(Log { replayed, ..log })
@@ -158,6 +179,7 @@ impl Log {
         identity: Identity,
         wal: wal::Wal,
         recovered: wal::Recovered,
+        unread: Option<wal::Summary>,
         applied: Position,
     ) -> Result<Log, Error> {
         if decode_identity(&recovered.metadata.0)? != identity {
@@ -174,11 +196,12 @@ impl Log {
             markers: Markers::read(config, io)?,
             before: Position { index: recovered.start.index, term: recovered.start.term },
             entries: recovered.entries.into_iter().map(from_wal).collect::<Result<_, Error>>()?,
+            unread,
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
         };
         // The process crashed right after it created the log.
-        if log.entries.is_empty() && hard_state.is_none() && applied == log.before {
+        if log.last_index() == log.before.index && hard_state.is_none() && applied == log.before {
             log.bootstrap(&config.bootstrap)?;
         }
         if log.markers.has(Marker::Installing(applied)) && log.term_at(applied.index) != Some(applied.term) {
@@ -192,7 +215,7 @@ impl Log {
         let HardState { term, vote, .. } = self.hard_state;
         let (term, vote) = if term < at.term { (at.term, 0) } else { (term, vote) };
         self.hard_state = HardState { term, vote, commit: at.index };
-        (self.before, self.entries) = (at, Vec::new());
+        (self.before, self.entries, self.unread) = (at, Vec::new(), None);
         let start = wal::Start { index: at.index, term: at.term };
         Ok(self.wal.reset(start, &[], hard_state_to_wal(self.hard_state))?)
     }
@@ -238,12 +261,19 @@ impl Log {
 
     /// Rejects a state that this log does not continue.
     fn check_state(&self, applied: Position) -> Result<(), Error> {
-        let last = self.entries.last().map_or(self.before.index, |entry| entry.index);
-        let range = LogRange { before: self.before, last, commit: self.hard_state.commit };
+        let range = LogRange { before: self.before, last: self.last_index(), commit: self.hard_state.commit };
         range.check_state(applied, |index| self.term_at(index).expect("the index is within the log"))
     }
 
+    fn last_index(&self) -> u64 {
+        let unread = self.unread.as_ref().map(|summary| summary.last_index);
+        unread.or(self.entries.last().map(|entry| entry.index)).unwrap_or(self.before.index)
+    }
+
     fn term_at(&self, index: u64) -> Option<u64> {
+        if let Some(summary) = &self.unread {
+            return summary.term_at(index);
+        }
         match index.checked_sub(self.before.index + 1) {
             None => (index == self.before.index).then_some(self.before.term),
             Some(offset) => self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term),

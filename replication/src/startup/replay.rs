@@ -147,17 +147,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
                 return true;
             }
         );
-        if entry.kind == EntryKind::FormerProposals {
-            let Ok(batch) = BatchV1::decode(entry.data) else { return false };
-            self.proposals += batch.len() as u64;
-            batch.for_each(|proposal| self.state.apply_proposal(at, proposal, None));
-        } else if entry.data.is_empty() {
-            self.state.apply_empty(at);
-        } else {
-            self.proposals += 1;
-            self.state.apply_proposal(at, entry.data, None);
-        }
-        true
+        apply_proposals(self.state, entry).map(|count| self.proposals += count).is_ok()
     }
 
     fn publish(&mut self) {
@@ -185,5 +175,23 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             self.publish();
         }
         Ok(self.proposals)
+    }
+}
+
+/// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no
+/// effect.
+pub(super) fn apply_proposals<S: ReplicatedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
+    let at = Position { index: entry.index, term: entry.term };
+    if entry.kind == EntryKind::FormerProposals {
+        let batch = BatchV1::decode(entry.data)?;
+        let count = batch.len() as u64;
+        batch.for_each(|proposal| state.apply_proposal(at, proposal, None));
+        Ok(count)
+    } else if entry.data.is_empty() {
+        state.apply_empty(at);
+        Ok(0)
+    } else {
+        state.apply_proposal(at, entry.data, None);
+        Ok(1)
     }
 }

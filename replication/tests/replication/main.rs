@@ -6,6 +6,7 @@ mod availability;
 mod corruption;
 mod driver;
 mod early_apply;
+mod long_log;
 mod member;
 mod peers;
 mod replay;

@@ -353,12 +353,13 @@ impl Maintain for Applier {
         maintenance
     }
 
+    /// A replay waits while this is true, and nothing is stored after a failure.
     fn is_memory_full(&self) -> bool {
-        self.machine.maintainer().is_full(self.store())
+        !self.failed.get() && self.machine.maintainer().is_full(self.store())
     }
 
     fn is_memory_exhausted(&self) -> bool {
-        self.machine.maintainer().is_exhausted(self.store())
+        !self.failed.get() && self.machine.maintainer().is_exhausted(self.store())
     }
 
     fn memory_left_on_full_disk(&self) -> Option<u64> {

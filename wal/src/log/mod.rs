@@ -15,6 +15,7 @@ mod extend;
 mod in_flight;
 mod open;
 mod reset;
+mod two_passes;
 
 use std::collections::VecDeque;
 use std::io;

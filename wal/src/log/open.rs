@@ -138,7 +138,7 @@ impl Wal {
         Self::with(state, dir, io, options)
     }
 
-    fn with(
+    pub(super) fn with(
         state: RecoveredState,
         dir: &Path,
         io: Arc<dyn Io>,
@@ -222,7 +222,7 @@ impl Wal {
 }
 
 /// A segment needs at least two blocks: one for the header and one for a frame.
-fn check_options(options: &Options) {
+pub(super) fn check_options(options: &Options) {
     assert!(
         options.segment_bytes.is_multiple_of(BLOCK as u64) && options.segment_bytes >= 2 * BLOCK as u64,
         "segment_bytes is a multiple of 4096, at least 8192"

@@ -89,6 +89,21 @@ pub(crate) enum Keep {
     Terms,
 }
 
+impl Keep {
+    /// Drops what is not kept as soon as a frame is verified. The terms need only the first entry of each, and the
+    /// last.
+    fn reduce(self, frame: &mut Frame) {
+        if self == Keep::Terms {
+            let last = frame.entries.last().map(|last| Position { index: last.index, term: last.term });
+            let entry = |Position { index, term }| Entry { index, term, kind: 0, data: Default::default() };
+            let mut kept: Vec<Entry> = runs(&frame.entries).chain(last).map(entry).collect();
+            kept.dedup_by_key(|entry| entry.index);
+            kept.shrink_to_fit();
+            frame.entries = kept;
+        }
+    }
+}
+
 /// Reads a directory, and never writes. With `Access::Write` it syncs the newest segment before reading it.
 pub(crate) struct Recovery<'a> {
     pub(crate) dir: &'a Path,
@@ -110,7 +125,7 @@ impl Recovery<'_> {
     pub(crate) fn run(&self, keep: Keep) -> Result<RecoveredState, Error> {
         let all_headers = self.all_headers()?;
         let jobs = self.jobs(&all_headers, None);
-        thread::scope(|scope| self.replay_all(&all_headers, ReadAhead::start(self, &jobs, scope), keep))
+        thread::scope(|scope| self.replay_all(&all_headers, ReadAhead::start(self, &jobs, scope, keep), keep))
     }
 
     /// Like `run` with all entries, but also delivers valid frames from the first needed one on. The checks and their
@@ -127,6 +142,11 @@ impl Recovery<'_> {
     /// Reads only the segment headers.
     pub(crate) fn metadata(&self) -> Result<Metadata, Error> {
         Ok(self.all_headers()?.newest().metadata.clone())
+    }
+
+    /// The length of the started segments, from their headers.
+    pub(crate) fn started_bytes(&self) -> Result<u64, Error> {
+        Ok(self.all_headers()?.headers.iter().map(|header| header.file_bytes).sum())
     }
 
     fn all_headers(&self) -> Result<Headers, Error> {
@@ -193,9 +213,12 @@ impl Recovery<'_> {
             let id = newest.header.id;
             headers = &headers[..headers.len() - 1];
             blank = Some(Blank { id, usable: false, recycled: true });
-            newest = self.unstarted(id, headers.last())?;
+            newest = self.unstarted(id, headers.last(), keep)?;
         } else {
             blank = all_headers.blank.map(|id| self.blank(&mut ahead, id, &newest)).transpose()?;
+        }
+        if keep == Keep::Terms {
+            newest.forget_lanes_but_last_block();
         }
         let blank_id = blank.as_ref().map(|blank| blank.id);
 
@@ -224,10 +247,10 @@ impl Recovery<'_> {
     }
 
     /// Scans the segment before `id`, which has a header but was not started.
-    fn unstarted(&self, id: u64, before: Option<&SegmentHeader>) -> Result<Scanned, Error> {
+    fn unstarted(&self, id: u64, before: Option<&SegmentHeader>, keep: Keep) -> Result<Scanned, Error> {
         let header = before.filter(|before| before.id + 1 == id);
         let header = header.ok_or_else(|| self.no_segment_at_all(Some(id)))?;
-        self.segment(header, &Successor::Preallocated(id), &mut |_| {})
+        self.segment(header, &Successor::Preallocated(id), &mut |frame| keep.reduce(frame))
     }
 
     /// Lists the ids in ascending order.
@@ -296,7 +319,7 @@ impl Recovery<'_> {
         &self,
         header: &SegmentHeader,
         successor: &Successor<'_>,
-        on_frame: &mut dyn FnMut(&Frame),
+        on_frame: &mut dyn FnMut(&mut Frame),
     ) -> Result<Scanned, Error> {
         let newest = !matches!(successor, Successor::Started(_));
         let mut request = self.request(header, newest);

@@ -14,8 +14,8 @@ use mutants::fault;
 
 use crate::batch::{Entry, HardState, Position};
 use crate::error::Error;
-use crate::recovery::Recovery;
 use crate::recovery::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES, read};
+use crate::recovery::{Keep, Recovery};
 use crate::scan::{Frame, Scanned, Successor};
 use crate::segment::header::SegmentHeader;
 
@@ -85,7 +85,7 @@ impl Job<'_> {
         }
     }
 
-    fn run(&self, recovery: &Recovery<'_>, on_frame: &mut dyn FnMut(&Frame)) -> JobResult {
+    fn run(&self, recovery: &Recovery<'_>, on_frame: &mut dyn FnMut(&mut Frame)) -> JobResult {
         match self {
             Self::Segment(header, successor) => {
                 JobResult::Segment(recovery.segment(header, successor, on_frame))
@@ -101,6 +101,7 @@ pub(crate) struct ReadAhead<'a> {
     /// Results in job order. The reader thread runs at most one job ahead.
     results: Option<Receiver<(u64, JobResult)>>,
     finished: BTreeMap<u64, JobResult>,
+    keep: Keep,
 }
 
 impl<'a> ReadAhead<'a> {
@@ -109,13 +110,14 @@ impl<'a> ReadAhead<'a> {
         recovery: &'scope Recovery<'scope>,
         jobs: &'scope [Job<'scope>],
         scope: &'scope Scope<'scope, '_>,
+        keep: Keep,
     ) -> ReadAhead<'scope> {
-        let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new() };
+        let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new(), keep };
         if !are_small(jobs) {
             let (sender, receiver) = sync_channel(0);
             let work = move || {
                 for job in jobs {
-                    if sender.send((job.id(), job.run(recovery, &mut |_| {}))).is_err() {
+                    if sender.send((job.id(), job.run(recovery, &mut |frame| keep.reduce(frame)))).is_err() {
                         return;
                     }
                 }
@@ -134,7 +136,7 @@ impl<'a> ReadAhead<'a> {
         scope: &'scope Scope<'scope, '_>,
         on_batch: &mut dyn FnMut(RecoveredBatch),
     ) -> ReadAhead<'scope> {
-        let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new() };
+        let mut ahead = ReadAhead { recovery, results: None, finished: BTreeMap::new(), keep: Keep::Entries };
         let mut emitter = BatchEmitter { held_back: None, has_gap: false, on_batch };
         let (sender, receiver) = channel();
         let work = move || {
@@ -178,7 +180,7 @@ impl<'a> ReadAhead<'a> {
     ) -> Result<Scanned, Error> {
         match self.take(header.id) {
             Some(JobResult::Segment(scanned)) => scanned,
-            _ => self.recovery.segment(header, successor, &mut |_| {}),
+            _ => self.recovery.segment(header, successor, &mut |frame| self.keep.reduce(frame)),
         }
     }
 

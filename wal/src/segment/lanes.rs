@@ -49,7 +49,7 @@ pub(crate) struct Lanes {
 }
 
 /// One part of the file. A vector stays empty if all its elements would be zero or foreign.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Part {
     bytes: Vec<u8>,
     marks: Vec<Mark>,
@@ -79,6 +79,14 @@ impl Lanes {
         let first = at * PART_SECTORS;
         let sectors = PART_SECTORS.min(self.sectors - first);
         self.set(at, Part::of(segment, first as u64, sectors, content, foreign));
+    }
+
+    /// A copy that has only the parts with these positions. The others read as zeros.
+    pub(crate) fn copy_around(&self, positions: Range<u64>) -> Lanes {
+        let kept = positions.start as usize / PART_LANES..=positions.end as usize / PART_LANES;
+        let copy = |at| if kept.contains(&at) { self.part(at).clone() } else { Part::default() };
+        let parts = (0..self.parts()).map(|at| copy(at).into()).collect();
+        Lanes { sectors: self.sectors, parts, missed: AtomicBool::new(false) }
     }
 
     fn lane_bytes(&self) -> u64 {

@@ -267,12 +267,13 @@ impl Maintain for Machine {
         self.state_mut().maintainer_mut().log_durable(index);
     }
 
+    /// A replay waits while this is true, and nothing is stored after a failure.
     fn is_memory_full(&self) -> bool {
-        self.state().maintainer().is_full(self.state().store())
+        !self.is_poisoned() && self.state().maintainer().is_full(self.state().store())
     }
 
     fn is_memory_exhausted(&self) -> bool {
-        self.state().maintainer().is_exhausted(self.state().store())
+        !self.is_poisoned() && self.state().maintainer().is_exhausted(self.state().store())
     }
 
     /// The program's views cannot be ended, and a writer may hold them itself. So writes fail before the address space

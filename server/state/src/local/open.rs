@@ -151,7 +151,7 @@ fn replication_config(
         // No follower needs applied entries.
         catch_up_entries: 0,
         catch_up_bytes: 0,
-        ..Limits::default()
+        ..Limits::for_memory(crate::memory::bytes())
     };
     Ok(config)
 }

@@ -1,0 +1,197 @@
+//! Reads a verified log that may not fit into memory.
+//!
+//! The entries pass through a window of limited size. An entry that leaves the window is applied first, unless the
+//! state has it, and the state is stored as in a running member. The driver gets the entries that are in the window at
+//! the end. The window exceeds its size only for uncommitted entries, or if the disk is too full to store the state.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::Log;
+use super::force_new_cluster::decode_change_in;
+use super::replay::apply_proposals;
+use crate::config::Config;
+use crate::entry::{Entry, Position, from_wal};
+use crate::error::Error;
+use crate::membership::{Membership, MembershipChange, MembershipKind};
+use crate::state_machine::{Progress, ReplicatedState};
+
+/// The memory of an entry besides its data.
+const ENTRY_BYTES: u64 = 128;
+
+/// How often maintenance runs while the state's memory is full.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A checkpoint may still fit when the database cannot grow, so one or two writes without space prove nothing.
+const MAX_FAILED_WRITES: u32 = 4;
+
+struct Window<'a, S> {
+    state: &'a mut S,
+    config: &'a Config,
+    commit: u64,
+    /// The position before the first entry.
+    before: Position,
+    entries: VecDeque<Entry>,
+    bytes: u64,
+    /// The state's position when the log was opened.
+    initial: Position,
+    proposals: u64,
+    unpublished_bytes: u64,
+    can_apply: bool,
+}
+
+impl Log {
+    /// Reads the entries, if the log was opened without them.
+    pub(super) fn read_entries<S: ReplicatedState>(
+        mut self,
+        config: &Config,
+        state: &mut S,
+    ) -> Result<Log, Error> {
+        if self.unread.is_none() {
+            return Ok(self);
+        }
+        let initial = state.last_applied();
+        self.check_state(initial)?;
+        // Followers may still need some applied entries.
+        let index = initial.index.saturating_sub(config.limits.catch_up_entries).max(self.before.index);
+        let before = Position { index, term: self.term_at(index).expect("the log reaches the state") };
+        let mut window = Window {
+            state,
+            config,
+            commit: self.hard_state.commit,
+            before,
+            entries: VecDeque::new(),
+            bytes: 0,
+            initial,
+            proposals: 0,
+            unpublished_bytes: 0,
+            can_apply: true,
+        };
+        let (summary, mut result) = (self.unread.take().expect("it was checked above"), Ok(()));
+        self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
+            if result.is_ok() {
+                result = from_wal(entry).and_then(|entry| window.push(entry));
+            }
+        })?;
+        result?;
+        if window.unpublished_bytes > 0 {
+            window.publish();
+        }
+        Ok(Log { before: window.before, entries: window.entries.into(), replayed: window.proposals, ..self })
+    }
+}
+
+fn memory_of(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + ENTRY_BYTES
+}
+
+impl<S: ReplicatedState> Window<'_, S> {
+    fn push(&mut self, entry: Entry) -> Result<(), Error> {
+        self.bytes += memory_of(&entry);
+        self.entries.push_back(entry);
+        let last = self.commit.max(self.initial.index);
+        while self.bytes > self.config.limits.lag_bytes / 2
+            && self.can_apply
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last)
+        {
+            self.bytes -= memory_of(&entry);
+            self.before = Position { index: entry.index, term: entry.term };
+            if entry.index > self.initial.index {
+                self.apply(entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: Entry) -> Result<(), Error> {
+        self.unpublished_bytes += memory_of(&entry);
+        if let Some(change) = decode_change_in(&entry)? {
+            // Like the driver, which begins a batch with each change.
+            self.publish();
+            let mut membership = Membership::decode(&self.state.stored_conf_state())?;
+            if self.state.is_valid_conf_change(&change) {
+                membership = after_change(membership, &change);
+            }
+            self.state.apply_conf_change(self.before, change, membership.encode(), None);
+            self.publish();
+            return Ok(());
+        }
+        self.proposals += apply_proposals(self.state, entry)?;
+        if self.unpublished_bytes >= self.config.limits.committed_bytes_per_turn
+            || self.state.is_memory_full()
+        {
+            self.publish();
+            self.can_apply = self.wait_for_memory();
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self) {
+        self.unpublished_bytes = 0;
+        let Position { index, term } = self.state.last_applied();
+        self.state.publish_batch(Progress { commit: self.commit, applied: index, term });
+    }
+
+    /// Runs maintenance until the state has memory again. Returns false if the disk is too full for that.
+    fn wait_for_memory(&mut self) -> bool {
+        self.state.log_durable(self.commit);
+        let mut failures = 0;
+        while failures < MAX_FAILED_WRITES {
+            // The log keeps its segments until the driver's first checkpoint, because they are still being read.
+            let maintenance = self.state.run_maintenance();
+            if !self.state.is_memory_full() {
+                return true;
+            }
+            failures += u32::from(maintenance.short_of_space);
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        false
+    }
+}
+
+/// What raft makes of a change. One that leaves no voter has no effect.
+fn after_change(before: Membership, change: &MembershipChange) -> Membership {
+    let (mut after, id) = (before.clone(), change.member_id);
+    after.voters.retain(|voter| *voter != id);
+    after.learners.retain(|learner| *learner != id);
+    match change.kind {
+        MembershipKind::AddVoter => after.voters.push(id),
+        MembershipKind::AddLearner => after.learners.push(id),
+        MembershipKind::Remove => {}
+        MembershipKind::Update => return before,
+    }
+    after.voters.sort_unstable();
+    after.learners.sort_unstable();
+    if id == 0 || after.voters.is_empty() { before } else { after }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{InitialState, Node, NodeConfig};
+
+    #[test]
+    fn changes_have_the_same_effect_as_in_raft() {
+        use MembershipKind::{AddLearner, AddVoter, Remove, Update};
+        let config = NodeConfig {
+            id: 1,
+            election_ticks: 10,
+            seed: 1,
+            uncommitted_bytes: 1 << 20,
+            committed_bytes: 1 << 20,
+        };
+        let memberships = [(vec![], vec![]), (vec![1], vec![]), (vec![2], vec![1]), (vec![1, 3], vec![2])];
+        for (voters, learners) in memberships {
+            let membership = Membership { voters, learners };
+            for (kind, member_id) in [AddVoter, AddLearner, Remove, Update]
+                .into_iter()
+                .flat_map(|kind| (0..5).map(move |id| (kind, id)))
+            {
+                let change = MembershipChange { id: 0, kind, member_id, context: Default::default() };
+                let state = InitialState { membership: membership.clone(), ..InitialState::default() };
+                let expected = Node::new(&config, state).unwrap().apply_membership(&change).clone();
+                assert_eq!(after_change(membership.clone(), &change), expected, "{membership:?} {change:?}");
+            }
+        }
+    }
+}

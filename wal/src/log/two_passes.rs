@@ -1,0 +1,78 @@
+//! Opens a log that may not fit into memory. The first pass verifies it, and the second delivers its entries one by
+//! one. Each holds the contents of one segment at a time.
+
+use std::mem;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::Wal;
+use super::open::check_options;
+use crate::batch::Entry;
+use crate::error::Error;
+use crate::inspect::Summary;
+use crate::io::{Access, Io};
+use crate::options::Options;
+use crate::recovered::Recovered;
+use crate::recovery::{Keep, Recovery};
+use crate::scan::{Frame, Successor};
+
+impl Wal {
+    /// An upper bound of the bytes of entries that [`Wal::open`] returns. Reads only the segment headers.
+    #[doc(hidden)]
+    pub fn bytes_to_open(dir: &Path, io: &Arc<dyn Io>) -> Result<u64, Error> {
+        Recovery { dir, io, access: Access::Read }.started_bytes()
+    }
+
+    /// Like [`Wal::open`], with the same checks, but [`Recovered`] has no entries: see [`Wal::read_entries`].
+    #[doc(hidden)]
+    pub fn open_without_entries(
+        dir: &Path,
+        io: Arc<dyn Io>,
+        options: Options,
+    ) -> Result<(Self, Recovered, Summary), Error> {
+        check_options(&options);
+        let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Terms)?;
+        let summary = Summary::of(&state);
+        Self::with(state, dir, io, options).map(|(wal, recovered)| (wal, recovered, summary))
+    }
+
+    /// Passes each entry after the index `after` to `on_entry`, once and in order. `summary` is from opening this log
+    /// in `dir`, and nothing may have been appended or released since.
+    #[doc(hidden)]
+    pub fn read_entries(
+        &self,
+        dir: &Path,
+        summary: &Summary,
+        after: u64,
+        on_entry: &mut dyn FnMut(Entry),
+    ) -> Result<(), Error> {
+        let recovery = Recovery { dir, io: &self.io, access: Access::Read };
+        let mut headers = Vec::new();
+        for segment in self.segments.iter().skip_while(|segment| segment.highest <= after) {
+            headers.extend(recovery.read_header(segment.id, Some(segment.id + 1))?);
+        }
+        let mut next = after.max(summary.start.index) + 1;
+        // An entry that a later frame replaces has another term, or is the same entry.
+        let mut deliver = |frame: &mut Frame| {
+            for entry in mem::take(&mut frame.entries) {
+                if entry.index == next && summary.term_at(next) == Some(entry.term) {
+                    next += 1;
+                    on_entry(entry);
+                }
+            }
+        };
+        for (at, header) in headers.iter().enumerate() {
+            let successor = headers.get(at + 1).map_or(Successor::Nothing, Successor::Started);
+            // The scan holds back the frames that may be torn.
+            recovery.segment(header, &successor, &mut deliver)?.frames.iter_mut().for_each(&mut deliver);
+        }
+        if next <= summary.last_index {
+            return Err(Error::Foreign {
+                path: dir.to_path_buf(),
+                expected: format!("the entries up to {}, as when the log was opened", summary.last_index),
+                found: format!("no entry {next}"),
+            });
+        }
+        Ok(())
+    }
+}
