@@ -7,6 +7,7 @@ mod corruption;
 mod divergence;
 mod driver;
 mod early_apply;
+mod long_log;
 mod member;
 mod peers;
 mod replay;
