@@ -133,7 +133,8 @@ impl LogOpener {
     }
 
     /// Whether the log is still closed, and may have more entries than a running member keeps in memory.
-    fn is_long(&self) -> Result<bool, Error> {
+    #[doc(hidden)]
+    pub fn is_long(&self) -> Result<bool, Error> {
         Ok(self.open.is_none()
             && wal::Wal::bytes_to_open(&self.config.wal_dir, &self.io)? > self.config.limits.lag_bytes)
     }

@@ -115,6 +115,10 @@ pub(super) fn assemble(
             handles.members.allow_outdated_etcd();
         }
         hosting.register(|resources| resources.background_thread = machine.take_background_thread());
+        // The replay of a long log writes checkpoints.
+        if opener.is_long().map_err(|error| add_paths(error, &data_dir))? {
+            data_dir.raise_format()?;
+        }
         let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         links.follow(&handles.members);
         links.check()?;

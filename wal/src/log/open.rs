@@ -224,7 +224,7 @@ impl Wal {
     }
 }
 
-fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
+pub(super) fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
     io.await_earlier_writes(dir).map_err(|source| failed_io("wait for earlier writes to", dir, source))
 }
 

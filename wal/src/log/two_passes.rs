@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Wal;
-use super::open::check_options;
+use super::open::{await_earlier_writes, check_options};
 use crate::batch::Entry;
 use crate::error::Error;
 use crate::inspect::Summary;
@@ -31,6 +31,7 @@ impl Wal {
         options: Options,
     ) -> Result<(Self, Recovered, Summary), Error> {
         check_options(&options);
+        await_earlier_writes(dir, &*io)?;
         let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Terms)?;
         let summary = Summary::of(&state);
         Self::with(state, dir, io, options).map(|(wal, recovered)| (wal, recovered, summary))

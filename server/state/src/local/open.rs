@@ -119,7 +119,9 @@ fn open_files(
         opener = storage::reject_foreign_database(&store, opener, data_dir).map_err(failed)?;
     }
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
-    if has_state && (has_peer_file || !membership::is_sole(&members, id)) {
+    // The replay of a long log writes checkpoints, so a later check would come too late.
+    let is_long = opener.is_long().map_err(|error| paths.of_log(error))?;
+    if has_state && (has_peer_file || is_long || !membership::is_sole(&members, id)) {
         membership::check_sole(paths, members, &read_changes(&opener)?, id)?;
     }
     Ok((config, store, opener))
@@ -176,6 +178,11 @@ fn start(
 ) -> Result<Driver<Machine>, Error> {
     let (paths, id) = (&shared.paths, opener.identity().member_id);
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
+    // The replay of a long log writes checkpoints.
+    if opener.is_long().map_err(failed)? {
+        alarms::reject_corrupt(shared)?;
+        data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+    }
     let log = opener.replay(&mut machine);
     shared.check()?;
     let (log, store) = (log.map_err(failed)?, machine.state().store());
