@@ -38,6 +38,8 @@ struct Window<'a, S> {
     proposals: u64,
     unpublished_bytes: u64,
     can_apply: bool,
+    /// The stored state has the entries before this index.
+    release_before: Option<u64>,
 }
 
 impl Log {
@@ -66,6 +68,7 @@ impl Log {
             proposals: 0,
             unpublished_bytes: 0,
             can_apply: true,
+            release_before: None,
         };
         let (summary, mut result) = (self.unread.take().expect("it was checked above"), Ok(()));
         self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
@@ -76,6 +79,10 @@ impl Log {
         result?;
         if window.unpublished_bytes > 0 {
             window.publish();
+        }
+        // The driver's first checkpoint may need the space of these segments.
+        if let Some(index) = window.release_before {
+            self.wal.release_before(index.min(window.before.index + 1))?;
         }
         Ok(Log { before: window.before, entries: window.entries.into(), replayed: window.proposals, ..self })
     }
@@ -137,8 +144,9 @@ impl<S: ReplicatedState> Window<'_, S> {
         self.state.log_durable(self.commit);
         let mut failures = 0;
         while failures < MAX_FAILED_WRITES {
-            // The log keeps its segments until the driver's first checkpoint, because they are still being read.
             let maintenance = self.state.run_maintenance();
+            // The segments are released later, because they are still being read.
+            self.release_before = self.release_before.max(maintenance.release_before);
             if !self.state.is_memory_full() {
                 return true;
             }

@@ -132,11 +132,13 @@ impl LogOpener {
         Log::from_recovered(&config, &io, identity, wal, recovered, unread, applied)
     }
 
-    /// Whether the log is still closed, and may have more entries than a running member keeps in memory.
+    /// Whether the log may have more entries than a running member keeps in memory, so that `replay` stores the state.
     #[doc(hidden)]
     pub fn is_long(&self) -> Result<bool, Error> {
-        Ok(self.open.is_none()
-            && wal::Wal::bytes_to_open(&self.config.wal_dir, &self.io)? > self.config.limits.lag_bytes)
+        Ok(match &self.open {
+            Some(log) => log.unread.is_some(),
+            None => wal::Wal::bytes_to_open(&self.config.wal_dir, &self.io)? > self.config.limits.lag_bytes,
+        })
     }
 
     /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replication::{Config, LogOpener, NoPeers, Position};
+use replication::{Config, Error, LogOpener, NoPeers, Position};
 
 use crate::support::{self, Callers, Journal, Recorder};
 
@@ -70,6 +70,25 @@ fn the_driver_gets_only_the_newest_entries_and_each_is_applied_once() {
         assert!(applied == whole.applied[stored..], "{stored}");
         assert_eq!(state.conf_state, conf_state);
     }
+}
+
+#[test]
+fn entries_that_the_replay_has_stored_are_released_without_another_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    write_log(dir.path());
+    let mut state = Recorder::default();
+    state.is_stored = true;
+    let empty = state.at;
+    let open = || LogOpener::begin(&config(dir.path(), 2), support::io(), empty);
+    let log = open().unwrap().replay(&mut state).unwrap();
+    state.is_stored = false;
+    let driver = replication::start_with(config(dir.path(), 2), log, state, Box::new(NoPeers)).unwrap();
+    let callers = Callers::new();
+    callers.propose(&driver, 0, "records the release");
+    callers.applied();
+    driver.stop().unwrap();
+    let error = open().and_then(LogOpener::verify).err();
+    assert!(matches!(error, Some(Error::StateBehindLog { .. })), "{error:?}");
 }
 
 #[test]

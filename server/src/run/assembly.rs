@@ -84,7 +84,7 @@ pub(super) fn assemble(
     metrics: Arc<Metrics>,
     hosting: &Hosting,
 ) -> Result<(Assembled, PreparedLoops)> {
-    let Opened { data_dir, io, replication, store, opener, first } = opened;
+    let Opened { data_dir, io, replication, store, mut opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let _directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
@@ -117,6 +117,7 @@ pub(super) fn assemble(
         hosting.register(|resources| resources.background_thread = machine.take_background_thread());
         // The replay of a long log writes checkpoints.
         if opener.is_long().map_err(|error| add_paths(error, &data_dir))? {
+            opener = opener.verify().map_err(|error| add_paths(error, &data_dir))?;
             data_dir.raise_format()?;
         }
         let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;

@@ -171,7 +171,7 @@ fn replication_config(
 /// Replays the log and starts the driver, which applies the rest.
 fn start(
     config: replication::Config,
-    opener: LogOpener,
+    mut opener: LogOpener,
     mut machine: Machine,
     shared: &Shared,
     data_dir: &DataDir,
@@ -180,7 +180,7 @@ fn start(
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
     // The replay of a long log writes checkpoints.
     if opener.is_long().map_err(failed)? {
-        alarms::reject_corrupt(shared)?;
+        opener = opener.verify().map_err(failed)?;
         data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(&mut machine);
