@@ -41,6 +41,11 @@ pub(super) fn open(
     let is_restart = has_log(config);
     let is_forced = config.cluster.force_new && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
+    // Before anything can write a checkpoint, or find corruption and begin a repair that later deletes the files.
+    let marker = data_dir.wal_dir().join(replication::DIVERGED_MARKER);
+    if !is_forced && marker.exists() {
+        return Err(replication::Error::MarkedDiverged { marker }.into());
+    }
     let io = data_dir.log_io(Arc::new(state::wal_method::os_io()));
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));

@@ -253,6 +253,20 @@ async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_member_with_another_history_is_not_repaired() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    wait_for_peer_file(&cluster[2]).await?;
+    cluster[2].kill()?;
+    corrupt_at(&database(&cluster[2]), 0, 8192)?;
+    File::create(cluster[2].data_dir().join("member/wal/diverged"))?;
+    cluster[2].start()?;
+    assert_eq!(cluster[2].exited().await?.code(), Some(1));
+    cluster[2].logs("from another history").await?;
+    assert!(!cluster[2].data_dir().join("member/damaged").exists());
+    Ok(())
+}
+
+#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn beside_etcd_a_member_repairs_itself_also_on_a_small_disk() -> Result<()> {
     let mut cluster = Plan::mix(&[&etcd()?, &etcd()?, server_binary()]).start().await?;
