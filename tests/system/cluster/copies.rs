@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan};
-use test_support::server_binary;
+use test_support::{MetricsPage, server_binary, until};
 
 /// Replaces `to`.
 pub(super) fn copy_directory(from: &Path, to: &Path) -> Result<()> {
@@ -40,6 +40,12 @@ async fn a_copy_of_another_members_directory_is_refused_and_a_member_that_has_mo
 
     cluster[1].start()?;
     cluster[1].ready().await?;
+    // Until then, the leader would accept the copy.
+    until("the leader has reached m1 at its URL", async || {
+        let page = MetricsPage::get(cluster[0].endpoint())?;
+        Ok(page.sum(&["etcd_network_active_peers", &format!("Remote=\"{id:x}\"")]) == 1.0)
+    })
+    .await?;
     let running = format!("member {id:x} already runs at {}", cluster[1].peer_url());
     let own_url = format!("--initial-advertise-peer-urls={}", cluster[copy].peer_url());
     // Without the flag, only the peers can tell.

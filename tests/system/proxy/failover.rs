@@ -75,6 +75,7 @@ async fn a_watch_that_requires_a_leader_waits_for_an_endpoint_that_restarts() ->
     request.metadata_mut().insert("hasleader", "true".parse()?);
     let mut responses = setup.client.watch().watch(request).await?.into_inner();
     assert!(responses.message().await?.unwrap().created);
+    setup.server.kill()?;
     setup.server.restart()?;
     eventually("a put", async || Ok(setup.client.put("k", "").await?)).await?;
     let response = tokio::time::timeout(test_support::TIMEOUT, responses.message()).await??.unwrap();

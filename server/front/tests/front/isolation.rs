@@ -88,6 +88,7 @@ async fn unread_responses_delay_no_other_call_of_their_connection() {
         let adjust = |options: &mut Options| {
             options.connection_buffer = 256 << 10;
             options.unsent_bytes = if memory_is_short { 3 << 20 } else { usize::MAX };
+            options.head_timeout = test_support::TIMEOUT;
         };
         let server = Server::with(adjust, Protocols::EVERYTHING);
         let mut client = shared_connection(&server).await;
