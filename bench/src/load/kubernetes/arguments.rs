@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     /// How long Events are kept.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     pub(crate) event_ttl: Duration,
-    /// The compaction interval. Each compaction goes up to the revision of the previous interval.
+    /// The compaction interval. Each compaction covers the whole store, up to the revision of the previous interval.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
     pub(crate) compact_every: Duration,
     /// The number of objects per list page.

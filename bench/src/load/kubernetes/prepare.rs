@@ -37,7 +37,8 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
         return Ok(());
     }
     Err(rejected(format!(
-        "{} keys exist already, from Kubernetes or from a load that was killed; give another prefix, or delete them",
+        "{} keys exist already. If they are Kubernetes' own, use a test cluster: under any prefix, this load compacts the \
+         history of the whole store. If a killed load has left them, delete them",
         there.count
     )))
 }
