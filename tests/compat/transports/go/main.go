@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 )
 
 func must[T any](value T, err error) T {
@@ -26,7 +27,10 @@ func main() {
 	log.SetFlags(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:], Logger: zap.NewNop()}))
+	// A fixed window. Before 1.49, grpc-go can fail a call with "unexpected EOF" if it opens the stream while it enlarges
+	// its windows (grpc-go issue 5358), whatever the server is.
+	options := []grpc.DialOption{grpc.WithInitialWindowSize(65535)}
+	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:], Logger: zap.NewNop(), DialOptions: options}))
 	defer client.Close()
 
 	lease := must(client.Grant(ctx, 600)).ID
