@@ -97,7 +97,17 @@ impl Dialer {
         let connected = match tls {
             None => {
                 preface.record(PrefaceState::Received);
-                endpoint.connect().await
+                match address.place {
+                    Target::Socket(_) => endpoint.connect().await,
+                    // tonic's own connector finds fewer host names than Go does.
+                    place @ Target::Host(_) => {
+                        let connect = move |_| {
+                            let place = place.clone();
+                            async move { place.connect().await.map(TokioIo::new) }
+                        };
+                        endpoint.connect_with_connector(tower::service_fn(connect)).await
+                    }
+                }
             }
             Some(config) => {
                 let name =
