@@ -213,8 +213,10 @@ impl Leases {
             _ => {
                 let is_certain =
                     matches!(failure, Failure::Status { code, .. } if !INDETERMINATE_CODES.contains(code));
-                if *kind == GRANT && !is_certain {
+                // The lease may or may not exist now, so no later response about it can be judged.
+                if matches!(*kind, GRANT | REVOKE) && !is_certain {
                     self.orphans.push(*id);
+                    *lease = None;
                 }
                 OpResult::Failed(failure.clone())
             }
