@@ -118,9 +118,22 @@ def check_build(programs, work):
 
     with tarfile.open(archive) as tar:
         names = [one["annotations"]["io.containerd.image.name"] for one in json.load(tar.extractfile("index.json"))["manifests"]]
-    assert re.fullmatch(r"localhost/graven/etcd:3\.\d+\.\d+-graven\.[\d.]+", names[0]) and names[1:] == [names[0] + "-root"]
+    assert re.fullmatch(r"localhost/graven/etcd:3\.\d+\.\d+-graven\.[\d.]+", names[0])
+    assert names[1:] == [names[0].replace("-graven.", "-graven.root."), names[0] + "-root"]
+    check_order(names[1].split(":")[1])
     output_of("skopeo", "inspect", "--config", f"docker-archive:{archive}:{names[1]}")
-    return archive, *(name.split(":")[1] for name in names)
+    return archive, *(name.split(":")[1] for name in names[:2])
+
+
+def check_order(root_tag):
+    """kubeadm ranks tags as semantic versions. It compares the parts after the hyphen, and text is above any number."""
+    def rank(tag):
+        return [(0, int(part)) if part.isdigit() else (1, part) for part in tag.split("-", 1)[1].split(".")]
+
+    version = re.search(r"graven\D+(\d+\.\d+\.\d+)", root_tag)[1]
+    later = [root_tag.replace(version, one) for one in ["0.2.0", "0.2.9", "0.2.10", "0.10.0", "1.0.0"]]
+    tags = ["3.7.1-graven.0.2.0-root", *later]
+    assert all(rank(old) < rank(new) for old, new in itertools.pairwise(tags)), tags
 
 
 def check_contents(image, tag):

@@ -18,8 +18,14 @@ CONFIG = {
     "WorkingDir": rootfs.DATA_DIR,
 }
 
-# The user for each suffix of the tag. kubeadm's pod names no user, and only root can read its files.
-USERS = {"": f"{rootfs.USER_ID}:{rootfs.USER_ID}", "-root": "0:0"}
+
+def users(tag: str) -> dict[str, str]:
+    """The user of each tag. kubeadm's pod names no user, and only root can read its files.
+
+    kubeadm compares tags as semantic versions, in which "10-root" is text and below "9-root". So "root" comes before the
+    numbers, which also ranks the tag above all that end in "-root". That form remains for those who use it.
+    """
+    return {tag: f"{rootfs.USER_ID}:{rootfs.USER_ID}", tag.replace("-graven.", "-graven.root."): "0:0", f"{tag}-root": "0:0"}
 
 
 def digest(content: bytes) -> str:
@@ -54,8 +60,8 @@ def build(name: str, tag: str, version: str, layers: dict[str, bytes], time: int
     # Docker's own format has one architecture.
     docker_arch = machines.NATIVE_ARCH if machines.NATIVE_ARCH in layers else min(layers)
     tags, for_docker = [], []
-    for suffix, user in USERS.items():
-        images, full_name = [], f"{name}:{tag}{suffix}"
+    for own_tag, user in users(tag).items():
+        images, full_name = [], f"{name}:{own_tag}"
         for arch, tar in sorted(layers.items()):
             platform = {"os": "linux", "architecture": arch}
             config = add_blob("config.v1+json", as_json(platform | {
@@ -69,7 +75,7 @@ def build(name: str, tag: str, version: str, layers: dict[str, bytes], time: int
             if arch == docker_arch:
                 for_docker.append({"Config": path_of(config), "RepoTags": [full_name], "Layers": [path_of(compressed[arch])]})
         target = images[0] if len(images) == 1 else add_blob("index.v1+json", document("index", manifests=images))
-        names = {"org.opencontainers.image.ref.name": tag + suffix, "io.containerd.image.name": full_name}
+        names = {"org.opencontainers.image.ref.name": own_tag, "io.containerd.image.name": full_name}
         tags.append(target | {"annotations": names})
     files |= {"index.json": document("index", manifests=tags), "manifest.json": as_json(for_docker)}
     return rootfs.as_tar({path: {"mode": 0o644} for path in files}, files, time)
