@@ -18,7 +18,7 @@ pub(crate) const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of concurrent client snapshots. Each has a thread.
 pub(crate) const MAX_SNAPSHOTS: usize = 64;
 
-/// A snapshot is aborted if its client reads nothing for this long.
+/// While no further snapshot can begin, one is aborted if its client reads nothing for this long.
 pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The default of `--quota-backend-bytes`.

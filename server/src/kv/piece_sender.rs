@@ -17,10 +17,8 @@ const MAX_PIECES: usize = 3;
 /// The memory that one sender uses.
 pub(crate) const SENDER_BYTES: usize = MAX_PIECES * PIECE_BYTES;
 
-/// How often a client's progress is checked within the shorter timeout.
+/// How often a client's progress is checked within the timeout.
 const CHECKS: u32 = 10;
-/// The timeout is this many times longer while no request waits for memory. It still applies, because of the view.
-const IDLE_FACTOR: u32 = 6;
 
 const NOT_READ: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: the client has stopped reading the response");
@@ -82,7 +80,7 @@ impl PieceSender {
     }
 
     /// Runs `write`, and waits until the connection has taken every piece. Ends the call if `write` fails, if the
-    /// client takes no piece for `timeout`, or if the view that `write` reads has expired.
+    /// client takes no piece for `timeout` and another request waits for memory, or if the view that `write` reads has expired.
     pub(crate) async fn run(
         mut self,
         timeout: Duration,
@@ -195,10 +193,10 @@ impl Channel {
         }
     }
 
-    /// Resolves when the client has stopped reading or has left. The writer cannot check that itself, because it may be
+    /// Resolves when the client has left, or has stopped reading while memory is short. The writer cannot check that itself, because it may be
     /// waiting for the memory that such clients hold.
     async fn stalled(&self, timeout: Duration) -> Status {
-        let (mut taken, mut idle_checks) = (0, 0);
+        let (mut taken, mut idle_checks) = (0, 0_u32);
         loop {
             tokio::time::sleep(timeout / CHECKS).await;
             let state = self.lock();
@@ -206,8 +204,8 @@ impl Channel {
                 return status.clone();
             }
             let is_idle = std::mem::replace(&mut taken, state.taken) == taken && !state.pieces.is_empty();
-            idle_checks = if is_idle { idle_checks + 1 } else { 0 };
-            if idle_checks >= CHECKS * if self.budget.waiting() > 0 { 1 } else { IDLE_FACTOR } {
+            idle_checks = if is_idle { idle_checks.saturating_add(1) } else { 0 };
+            if idle_checks >= CHECKS && self.budget.waiting() > 0 {
                 tracing::warn!("ending a read whose client does not read the response");
                 return NOT_READ;
             }
@@ -262,6 +260,16 @@ mod tests {
         assert_eq!(message.unwrap(), vec![7; LENGTH]);
         assert_eq!(budget.used_bytes(), 0);
         assert_eq!(unread.collect().await, Err(NOT_READ));
+    }
+
+    #[tokio::test]
+    async fn a_client_may_pause_for_any_time_while_no_request_waits() {
+        let (sending, frame) = send(&Arc::default(), Duration::from_millis(10));
+        let read_late = async {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            frame.collect().await
+        };
+        assert_eq!(tokio::join!(sending, read_late).1.unwrap(), vec![7; LENGTH]);
     }
 
     #[tokio::test]

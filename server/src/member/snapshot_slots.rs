@@ -19,6 +19,11 @@ impl SnapshotSlots {
         let started = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         started.is_ok().then(|| SnapshotPermit(self.clone()))
     }
+
+    /// Whether a further snapshot would be rejected.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= MAX_SNAPSHOTS
+    }
 }
 
 impl Drop for SnapshotPermit {

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The file is never stored as a whole. A thread reads one view as fast as the client consumes the chunks, and the view
-//! pins its pages until then. So the stream is aborted if the client reads nothing for a minute, or if the view
-//! expires because older views pin too much.
+//! pins its pages until then. So the stream is aborted if the view expires because older views pin too much, or if
+//! the client has read nothing for a minute and no further snapshot can begin.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -29,6 +29,7 @@ use crate::Member;
 use crate::kv::READ_TOO_SLOWLY;
 use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT, VIEW_CHECK_INTERVAL};
 use crate::logging::events;
+use crate::member::SnapshotSlots;
 
 /// Bytes of the file in each message, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -48,6 +49,7 @@ struct Sending {
     sent: usize,
     consumed: usize,
     changed: Instant,
+    slots: SnapshotSlots,
 }
 
 enum Chunk {
@@ -94,7 +96,8 @@ impl Handler<SnapshotRequest> for SnapshotStream {
         let (view, waiting) = (self.member.reader.view(), Arc::new(()));
         match self.begin(view.clone(), Arc::downgrade(&waiting)) {
             Ok(chunks) => {
-                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed: out.now() };
+                let (changed, slots) = (out.now(), self.member.snapshots.clone());
+                let sending = Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed, slots };
                 self.sending = Some((sending, view));
             }
             Err(status) => return out.finish(status),
@@ -121,7 +124,7 @@ impl Sending {
         if waiting == 0 || consumed != self.consumed {
             (self.consumed, self.changed) = (consumed, out.now());
         }
-        if out.now() - self.changed >= SNAPSHOT_IDLE_TIMEOUT {
+        if out.now() - self.changed >= SNAPSHOT_IDLE_TIMEOUT && self.slots.is_full() {
             let message = format!(
                 "etcdserver: snapshot given up: nothing of it was taken for {SNAPSHOT_IDLE_TIMEOUT:?}"
             );
@@ -240,8 +243,13 @@ mod tests {
         fn new() -> Fixture {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
-            let sending = Sending { chunks, _waiting: Arc::default(), sent: 0, consumed: 0, changed: now };
+            let (_waiting, slots) = Default::default();
+            let sending = Sending { chunks, _waiting, sent: 0, consumed: 0, changed: now, slots };
             Fixture { out, sending, client: FakeStreamClient::new(1), now }
+        }
+
+        fn take_all_slots(&self) -> impl Sized + use<> {
+            std::iter::from_fn(|| self.sending.slots.begin()).collect::<Vec<_>>()
         }
 
         fn make(&self) {
@@ -260,6 +268,7 @@ mod tests {
     #[test]
     fn s28_a_slow_client_is_served_while_it_reads() {
         let mut fixture = Fixture::new();
+        let _others = fixture.take_all_slots();
         for _ in 0..10 {
             fixture.make();
             assert_eq!(fixture.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_secs(1)), None);
@@ -271,8 +280,18 @@ mod tests {
     }
 
     #[test]
-    fn s28_an_idle_client_times_out_after_a_minute() {
+    fn an_idle_client_stays_while_another_snapshot_can_begin() {
         let mut fixture = Fixture::new();
+        fixture.make();
+        fixture.make();
+        assert_eq!(fixture.after(Duration::ZERO), None);
+        assert_eq!(fixture.after(100 * SNAPSHOT_IDLE_TIMEOUT), None);
+    }
+
+    #[test]
+    fn s28_an_idle_client_times_out_after_a_minute_if_no_slot_is_free() {
+        let mut fixture = Fixture::new();
+        let _others = fixture.take_all_slots();
         fixture.make();
         fixture.make();
         assert_eq!(fixture.after(Duration::ZERO), None);
@@ -285,6 +304,7 @@ mod tests {
     #[test]
     fn a_slow_first_pass_does_not_count_as_idle() {
         let mut fixture = Fixture::new();
+        let _others = fixture.take_all_slots();
         assert_eq!(fixture.after(10 * SNAPSHOT_IDLE_TIMEOUT), None);
         drop(fixture.out);
         let client = &mut fixture.client;

@@ -8,16 +8,16 @@ from typing import NamedTuple, Self
 
 from programs import TIMEOUT
 
-DATA, HEADERS, PRIORITY, RESET, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE = range(9)
+DATA, HEADERS, PRIORITY, RESET, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE = range(9)
 END_STREAM = ACK = 1
-END_HEADERS = 4
+END_HEADERS, HAS_PRIORITY = 4, 32
 CANCEL = 8
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DEFAULT_WINDOW, LARGE_WINDOW = 65535, 1 << 30
 MAX_FRAME = 16384
 
 PUT, RANGE, RANGE_STREAM = (f"/etcdserverpb.KV/{name}" for name in ("Put", "Range", "RangeStream"))
-WATCH = "/etcdserverpb.Watch/Watch"
+WATCH, SNAPSHOT = "/etcdserverpb.Watch/Watch", "/etcdserverpb.Maintenance/Snapshot"
 
 
 class Refused(Exception):
@@ -133,11 +133,11 @@ class Client:
         self.next_stream += 2
         return self.next_stream - 2
 
-    def head(self, path: str) -> Frame:
-        """The frame that opens the next stream."""
+    def head(self, path: str, changes: dict[str, str] | None = None) -> Frame:
+        """The frame that opens the next stream. An empty value in `changes` leaves a field out."""
         fields = {":method": "POST", ":scheme": "https" if self.port.tls else "http", ":path": path,
-                  ":authority": "localhost", "content-type": "application/grpc", "te": "trailers"}
-        block = "".join(f"\0{chr(len(name))}{name}{chr(len(value))}{value}" for name, value in fields.items())
+                  ":authority": "localhost", "content-type": "application/grpc", "te": "trailers"} | (changes or {})
+        block = "".join(f"\0{chr(len(name))}{name}{chr(len(value))}{value}" for name, value in fields.items() if value)
         return Frame(HEADERS, END_HEADERS, self.skip_stream(), block.encode())
 
     def write(self, stream: int, data: bytes, flags: int = 0) -> None:

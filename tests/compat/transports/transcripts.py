@@ -236,6 +236,66 @@ def late_frames_of_closed_streams(port: Port) -> None:
         client.get()
 
 
+def after_frame(port: Port, frame: Callable[[int], Frame]) -> None:
+    """A watch goes on after the frame, which is made from the watch's stream."""
+    with Client(port) as client:
+        watch = client.watch(key := own_key(port, "forbidden"))
+        client.send(frame(watch))
+        client.put(key, b"last")
+        client.expect(watch, b"last")
+
+
+@case(etcd_refuses=(TLS,))
+def an_invalid_push_setting(port: Port) -> None:
+    after_frame(port, lambda _: Frame(h2.SETTINGS, 0, 0, struct.pack(">HI", 2, 2)))
+
+
+@case(etcd_refuses=(TLS,))
+def an_invalid_frame_size_setting(port: Port) -> None:
+    after_frame(port, lambda _: Frame(h2.SETTINGS, 0, 0, struct.pack(">HI", 5, 1 << 24)))
+
+
+@case(etcd_refuses=(TLS,))
+def a_push_from_the_client(port: Port) -> None:
+    after_frame(port, lambda stream: Frame(h2.PUSH_PROMISE, h2.END_HEADERS, stream, (2).to_bytes(4)))
+
+
+@case(etcd_refuses=(TLS,))
+def a_stream_depends_on_itself(port: Port) -> None:
+    after_frame(port, lambda stream: Frame(h2.PRIORITY, 0, stream, stream.to_bytes(4) + b"\0"))
+
+
+@case(etcd_refuses=(TLS,))
+def a_connection_window_above_the_maximum(port: Port) -> None:
+    after_frame(port, lambda _: Frame(h2.WINDOW_UPDATE, 0, 0, ((1 << 31) - 1).to_bytes(4)))
+
+
+@case(etcd_refuses=(TLS,))
+def a_stream_window_above_the_maximum(port: Port) -> None:
+    after_frame(port, lambda stream: Frame(h2.WINDOW_UPDATE, 0, stream, ((1 << 31) - 1).to_bytes(4)))
+
+
+def get_with(client: Client, head: Frame) -> None:
+    client.send(head, Frame(h2.DATA, h2.END_STREAM, head.stream, h2.prefixed(field(1, b"none"))))
+    client.finish(head.stream)
+    require(client.received[head.stream][-1].kind == h2.HEADERS and client.payloads(head.stream)[0][:1] == b"\0", "no response")
+
+
+@case(etcd_refuses=(TLS,))
+def a_request_depends_on_itself(port: Port) -> None:
+    with Client(port) as client:
+        head = client.head(h2.RANGE)
+        get_with(client, head._replace(flags=head.flags | h2.HAS_PRIORITY, payload=head.stream.to_bytes(4) + b"\0" + head.payload))
+
+
+@case(etcd_refuses=(TLS,))
+def forbidden_headers(port: Port) -> None:
+    with Client(port) as client:
+        for name, value in [(":scheme", ""), ("te", "gzip"), ("keep-alive", "1"), ("proxy-connection", "close"),
+                            ("transfer-encoding", "chunked"), ("upgrade", "h2c"), ("content-length", "1")]:
+            get_with(client, client.head(h2.RANGE, {name: value}))
+
+
 def beside_unread(port: Port, path: str, keys: int, count: int) -> None:
     """Together the responses exceed the 64 MiB at which a connection that is not read starts no more calls."""
     request = field(1, b"large 00") + field(2, b"large %02d" % keys)
@@ -271,6 +331,24 @@ def a_client_stops_reading_its_socket(port: Port) -> None:
             writer.put(key, value)
         time.sleep(PAUSE)
         client.expect(stream, b"last")
+
+
+@case((PLAIN, TLS), waits=True)
+def a_pause_in_a_large_range(port: Port) -> None:
+    with Client(port) as client:
+        stream = client.start(h2.RANGE, field(1, b"large 00") + field(2, b"large 10"))
+        time.sleep(PAUSE)
+        require(len(client.finish(stream)) > 10 * len(LARGE_VALUE), "the response is incomplete")
+
+
+@case((PLAIN, TLS), waits=True)
+def a_pause_in_a_snapshot(port: Port) -> None:
+    with Client(port) as client:
+        stream = client.start(h2.SNAPSHOT, b"")
+        time.sleep(PAUSE)
+        client.open_window(stream)
+        client.read_until(lambda: client.has_ended(stream))
+        require(sum(map(len, client.payloads(stream))) > LARGE_KEYS * len(LARGE_VALUE), "the snapshot is incomplete")
 
 
 @case(waits=True)

@@ -91,6 +91,8 @@ impl Connection {
         // On such a port etcd serves gRPC through Go's net/http, to which the keepalive flags do not apply.
         if origin.secure && origin.serves.http {
             protocol.disable_keepalive_enforcement();
+        } else {
+            protocol.be_as_lenient_as_grpc_go();
         }
         Connection {
             mailbox: event_loop.register(&origin),

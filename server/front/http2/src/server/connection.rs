@@ -57,6 +57,8 @@ pub struct Connection {
     pub(super) floods: FloodLimits,
     /// `None` if only the flood limits apply.
     pub(super) pings: Option<PingPolicy>,
+    /// Whether it accepts the harmless violations of RFC 9113 that grpc-go accepts.
+    pub(super) is_lenient: bool,
     /// When the last frame arrived.
     pub(super) now: Instant,
     /// When the keepalive ping was sent, until the next frame arrives.
@@ -127,6 +129,7 @@ impl Connection {
             drained: VecDeque::new(),
             floods: FloodLimits::new(now),
             pings: Some(PingPolicy::new(config.keepalive_min_time)),
+            is_lenient: false,
             now,
             pinged: None,
         }
@@ -137,6 +140,14 @@ impl Connection {
     pub fn disable_keepalive_enforcement(&mut self) {
         self.pings = None;
         self.config.keepalive_timeout = Duration::MAX;
+    }
+
+    /// Accepts what RFC 9113 forbids and grpc-go ignores: invalid settings that a server does not use, pushes, streams
+    /// that depend on themselves, windows above the maximum, HTTP/1.1's headers, a wrong `content-length`, no
+    /// `:scheme`, and an acknowledgment as the first SETTINGS.
+    #[doc(hidden)]
+    pub fn be_as_lenient_as_grpc_go(&mut self) {
+        self.is_lenient = true;
     }
 
     /// Whether the client's preface and settings have arrived, and the connection has not failed.

@@ -20,6 +20,8 @@ struct Summary {
     has_regular_field: bool,
     is_connect: bool,
     is_malformed: bool,
+    /// A field that RFC 9113 forbids, and that can be ignored.
+    has_forbidden_field: bool,
     content_length: Option<u64>,
 }
 
@@ -59,16 +61,22 @@ impl Fields {
     }
 
     pub(super) fn is_valid_request(&self) -> bool {
+        let has_scheme = self.summary.is_connect || self.summary.pseudo_headers & SCHEME != 0;
+        self.is_usable_request() && has_scheme && !self.summary.has_forbidden_field
+    }
+
+    /// Whether the request is valid apart from its scheme and the fields that can be ignored.
+    pub(super) fn is_usable_request(&self) -> bool {
         let Summary { pseudo_headers, is_connect, is_malformed, .. } = self.summary;
         let is_complete = match is_connect {
             true => pseudo_headers == METHOD | AUTHORITY,
-            false => pseudo_headers & !AUTHORITY == METHOD | SCHEME | PATH,
+            false => pseudo_headers & !(AUTHORITY | SCHEME) == METHOD | PATH,
         };
         is_complete && !is_malformed
     }
 
     pub(super) fn is_valid_trailers(&self) -> bool {
-        self.summary.pseudo_headers == 0 && !self.summary.is_malformed
+        self.summary.pseudo_headers == 0 && !self.summary.is_malformed && !self.summary.has_forbidden_field
     }
 }
 
@@ -79,17 +87,18 @@ impl Summary {
             return self.accepts_pseudo_header(name, value);
         }
         self.has_regular_field = true;
-        match name {
-            b"content-type" | b"user-agent" | b"grpc-timeout" => true,
+        let is_allowed = match name {
+            b"content-type" | b"user-agent" | b"grpc-timeout" => return true,
+            b"" | b"connection" => return false,
             b"te" => value == b"trailers",
-            b"" | b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade" => {
-                false
-            }
+            b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade" => false,
             b"content-length" => parse_length(value).is_some_and(|length| {
                 self.content_length.replace(length).is_none_or(|first| first == length)
             }),
-            _ => name.iter().all(|byte| IS_NAME_BYTE[usize::from(*byte)]),
-        }
+            _ => return name.iter().all(|byte| IS_NAME_BYTE[usize::from(*byte)]),
+        };
+        self.has_forbidden_field |= !is_allowed;
+        true
     }
 
     #[inline]

@@ -12,6 +12,8 @@ use crate::frame::{
 
 /// A change of the initial window visits all streams. It counts as one control frame per this many.
 const STREAMS_PER_CONTROL_FRAME: u32 = 64;
+/// Sums with a window of this size do not overflow.
+const MAX_LENIENT_WINDOW: i64 = i64::MAX / 2;
 
 impl Connection {
     /// Handles the first frame of `input`, or the preface, and removes it. Returns `None` if it is incomplete: the caller
@@ -44,7 +46,7 @@ impl Connection {
             .map_err(|_| ConnectionError::frame_size("a frame is too long"))?;
         let Some(frame) = taken else { return Ok(None) };
         if matches!(self.phase, Phase::FirstSettings) {
-            if frame.kind != kind::SETTINGS || frame.has(flag::ACK) {
+            if frame.kind != kind::SETTINGS || frame.has(flag::ACK) && !self.is_lenient {
                 return Err(ConnectionError::protocol("the first frame is not SETTINGS"));
             }
             self.phase = Phase::Established;
@@ -60,7 +62,7 @@ impl Connection {
             kind::SETTINGS => self.on_settings(&frame),
             kind::PRIORITY => self.on_priority(&frame),
             kind::GOAWAY => self.on_goaway(&frame),
-            kind::PUSH_PROMISE => Err(ConnectionError::protocol("a client cannot push")),
+            kind::PUSH_PROMISE if !self.is_lenient => Err(ConnectionError::protocol("a client cannot push")),
             _ => self.ignore_frame(),
         };
         event.map(Some)
@@ -76,12 +78,13 @@ impl Connection {
 
     fn on_window_update(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {
         let increment = i64::from(u32::from_be_bytes(fixed_payload(frame)?) & 0x7fff_ffff);
+        let max_window = self.max_send_window();
         if frame.stream == 0 {
             if increment == 0 {
                 return Err(ConnectionError::protocol("WINDOW_UPDATE without an increment"));
             }
             self.send_window += increment;
-            if self.send_window > MAX_WINDOW {
+            if self.send_window > max_window {
                 return Err(ConnectionError::flow_control("the connection's window is too large"));
             }
             return self.ignore_frame();
@@ -91,12 +94,16 @@ impl Connection {
             if increment == 0 {
                 return self.stream_error(frame.stream, code::PROTOCOL_ERROR);
             }
-            if stream.send_window > MAX_WINDOW {
+            if stream.send_window > max_window {
                 return self.stream_error(frame.stream, code::FLOW_CONTROL_ERROR);
             }
             self.schedule_stream(key.slot());
         }
         self.ignore_frame()
+    }
+
+    fn max_send_window(&self) -> i64 {
+        if self.is_lenient { MAX_LENIENT_WINDOW } else { MAX_WINDOW }
     }
 
     fn on_reset(&mut self, frame: &Frame<'_>) -> Result<Event<'static>, ConnectionError> {
@@ -134,7 +141,7 @@ impl Connection {
         for (name, value) in settings {
             match name {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit_table(value),
-                setting::ENABLE_PUSH if value > 1 => {
+                setting::ENABLE_PUSH if value > 1 && !self.is_lenient => {
                     return Err(ConnectionError::protocol("invalid SETTINGS_ENABLE_PUSH"));
                 }
                 setting::INITIAL_WINDOW_SIZE if i64::from(value) > MAX_WINDOW => {
@@ -142,7 +149,7 @@ impl Connection {
                 }
                 setting::INITIAL_WINDOW_SIZE => initial_window = value.into(),
                 // The server keeps to the smallest size, so that streams take short turns.
-                setting::MAX_FRAME_SIZE if !FRAME_SIZES.contains(&value) => {
+                setting::MAX_FRAME_SIZE if !FRAME_SIZES.contains(&value) && !self.is_lenient => {
                     return Err(ConnectionError::protocol("invalid SETTINGS_MAX_FRAME_SIZE"));
                 }
                 _ => {}
@@ -159,13 +166,14 @@ impl Connection {
             return Ok(());
         }
         self.floods.control_frames(self.streams.slots() / STREAMS_PER_CONTROL_FRAME, self.now)?;
+        let max_window = self.max_send_window();
         for slot in 0..self.streams.slots() {
             let (key, stream) = self.streams.at(slot);
             if key.id() == 0 {
                 continue;
             }
             stream.send_window += change;
-            if stream.send_window > MAX_WINDOW {
+            if stream.send_window > max_window {
                 return Err(ConnectionError::flow_control("a stream's window is too large"));
             }
             self.schedule_stream(slot);
@@ -178,7 +186,8 @@ impl Connection {
         if frame.stream == 0 {
             return Err(ConnectionError::protocol("PRIORITY without a stream"));
         }
-        if dependency(&fixed_payload(frame)?) != frame.stream || self.is_idle(frame.stream) {
+        if dependency(&fixed_payload(frame)?) != frame.stream || self.is_lenient || self.is_idle(frame.stream)
+        {
             return self.ignore_frame();
         }
         self.stream_error(frame.stream, code::PROTOCOL_ERROR)

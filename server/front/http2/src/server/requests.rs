@@ -68,7 +68,7 @@ impl Connection {
             let priority;
             (priority, block) =
                 block.split_first_chunk().ok_or(ConnectionError::frame_size("HEADERS is too short"))?;
-            start.depends_on_itself = dependency(priority) == frame.stream;
+            start.depends_on_itself = dependency(priority) == frame.stream && !self.is_lenient;
         }
         if !frame.has(flag::END_HEADERS) {
             self.partial_block = Some(Box::new((start, block.to_vec())));
@@ -138,8 +138,9 @@ impl Connection {
             self.finish(stream, Some(Headers::Fields(&[(b":status", b"431")])));
             return Ok(Event::Handled);
         }
-        let length = fields.content_length();
-        if !fields.is_valid_request() || end_stream && length.is_some_and(|length| length > 0) {
+        let length = fields.content_length().filter(|_| !self.is_lenient);
+        let is_valid = if self.is_lenient { fields.is_usable_request() } else { fields.is_valid_request() };
+        if !is_valid || end_stream && length.is_some_and(|length| length > 0) {
             return self.stream_error(id, code::PROTOCOL_ERROR);
         }
         if !changed_table && length.is_none() {
