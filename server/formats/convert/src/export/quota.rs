@@ -30,6 +30,8 @@ const PAGE_FACTOR: u64 = 2;
 /// bytes.
 const SPARE_DIVISOR: u64 = 20;
 const SPARE_BYTES: u64 = 256 << 10;
+/// The advised quota exceeds the minimum by this fraction.
+const GROWTH_DIVISOR: u64 = 4;
 /// The file in `member/` with the `--quota-backend-bytes` of the member's last start, if the flag was set.
 const QUOTA_FILE: &str = "quota-bytes";
 
@@ -54,9 +56,11 @@ pub(super) fn check(needed: u64, given: Option<i64>, data_dir: &Path) -> Result<
     let flag = given.or_else(recorded).filter(|bytes| *bytes != 0).unwrap_or(DEFAULT_QUOTA_BYTES);
     // A negative quota is none.
     let Some(quota) = u64::try_from(flag).ok().filter(|quota| *quota < needed) else { return Ok(()) };
+    let advised = (needed + needed / GROWTH_DIVISOR).next_multiple_of(1 << 20);
     let reason = format!(
-        "etcd needs a quota of {} for this data, and would reject writes with NOSPACE at its quota of {}. Give \
-         --quota-backend-bytes={needed} or more to this command and to etcd, or delete keys and compact first",
+        "etcd needs a quota of {} for this data, but has {} and would reject writes with NOSPACE. Run this command \
+         again with --quota-backend-bytes={advised} and start etcd with the same flag. That leaves room for the data \
+         to grow; the minimum is {needed}. To keep the quota, delete keys and compact first",
         byte_size(needed),
         byte_size(quota)
     );

@@ -128,7 +128,11 @@ fn the_data_must_fit_the_quota_of_the_last_start_or_the_given_one() {
     let member = Stopped::new(5, &[OWN], |store| put_values(store, 1000), &[]);
     record_quota(&files::member(member.0.path()), Some(3_000_000)).unwrap();
     let error = member.rejection(&member.export());
-    assert!(error.contains("at its quota of 3.0 MB. Give --quota-backend-bytes=4"), "{error}");
+    assert!(error.contains("but has 3.0 MB") && error.contains("the minimum is 4"), "{error}");
+    assert!(
+        error.contains("again with --quota-backend-bytes=6291456 and start etcd with the same flag"),
+        "{error}"
+    );
     assert!(member.rejection(&member.export().with_quota(4_000_000)).contains("NOSPACE"));
     let to = member.0.path().join("new");
     let create = |export: Export| export.create_directory(&to, Release::NEWEST, Cluster::AsIs);
