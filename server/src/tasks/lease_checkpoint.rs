@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use peers::Request;
+use state::kv::Operation;
 use state::lease::{CheckpointMode, checkpoint_interval};
 
-use super::next_leader_tick;
 use super::versions::PeerKinds;
 use crate::Member;
 
@@ -18,7 +19,11 @@ const CHECKPOINT_BYTES: usize = 32;
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
     let (mut last, mut before) = (member.lessor.now(), None);
     loop {
-        next_leader_tick(member, checkpoint_interval(0)).await;
+        member.sleep(checkpoint_interval(0)).await;
+        if !member.status.is_leader() {
+            clear_checkpoints_under_etcd(member, peer_kinds).await;
+            continue;
+        }
         let (Some(term), Some(wanted)) = (member.lessor.term(), checkpoints_wanted(member, peer_kinds))
         else {
             continue;
@@ -29,6 +34,24 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
         }
         (last, before) = (now, Some(wanted));
         update_checkpoints(member, wanted, term).await;
+    }
+}
+
+/// On a follower, clears the checkpoints that an etcd leader has inherited, because it never clears them itself. A
+/// Graven leader leaves them if it crashes before it notices an etcd member.
+async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
+    if member.members.options().lease_checkpoint_gate
+        || peer_kinds.is_graven(member.status.leader()) != Some(false)
+    {
+        return;
+    }
+    for ids in member.lessor.with_checkpoints().chunks(batch_size(member)) {
+        let checkpoints = ids.iter().map(|&id| LeaseCheckpoint { id, remaining_ttl: 0 }).collect();
+        let request = LeaseCheckpointRequest { checkpoints };
+        let cleared = member.propose_and_wait(Operation::LeaseCheckpoint, &request, None);
+        if let Err(status) = member.with_timeout(cleared).await {
+            return tracing::debug!(error = %status.message, "failed to clear lease checkpoints");
+        }
     }
 }
 
@@ -53,12 +76,15 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
     });
 }
 
+fn batch_size(member: &Member) -> usize {
+    (member.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS)
+}
+
 async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) {
-    let batch_size = (member.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS);
     // In the order of the store, and the same in every run.
     let mut outdated = member.lessor.outdated(wanted);
     outdated.sort_unstable();
-    for ids in outdated.chunks(batch_size) {
+    for ids in outdated.chunks(batch_size(member)) {
         // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
         let outcome = member.checkpoint(member.lessor.begin_checkpoints(ids, wanted), term).await;
         member.lessor.end_checkpoints(ids);

@@ -163,6 +163,10 @@ impl Deadlines {
         self.leases.iter().filter(|(_, lease)| lease.due(mode, now).is_some()).map(|(&id, _)| id).collect()
     }
 
+    pub(super) fn with_checkpoints(&self) -> Vec<i64> {
+        self.leases.iter().filter(|(_, lease)| lease.checkpoint.seconds > 0).map(|(&id, _)| id).collect()
+    }
+
     /// Returns the checkpoint to propose for a lease. Until `end_checkpoint`, renewals assume that it exists.
     pub(super) fn begin_checkpoint(
         &mut self,

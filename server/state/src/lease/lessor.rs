@@ -149,6 +149,12 @@ impl Lessor {
         self.state().deadlines.outdated(mode, now)
     }
 
+    /// The leases that have a checkpoint. Followers know them too.
+    #[doc(hidden)]
+    pub fn with_checkpoints(&self) -> Vec<i64> {
+        self.state().deadlines.with_checkpoints()
+    }
+
     /// Returns checkpoints for those `ids` that still need one. Propose them before any later renewal clears one.
     pub fn begin_checkpoints(&self, ids: &[i64], mode: CheckpointMode) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
