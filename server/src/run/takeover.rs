@@ -10,21 +10,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use convert::{Directories, Release, Takeover, reported_version_file};
 use files::{Contents, OsDisk};
 use front::loops::Loops;
+use replication::Identity;
 use tracing::{info, warn};
 
-use super::bootstrap::{self, peer_queries};
+use super::bootstrap::{self, InitialPeers, Origin, peer_queries};
 use super::hosting::Hosting;
 use super::listener_tls::ListenerTls;
 use super::sockets::{self, Sockets};
-use crate::config::{self, Config};
+use crate::config::{self, Config, MemberSource};
 use crate::services::ConversionProbes;
 use crate::version::ETCD_VERSION;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The peers of a joining member may be starting too. They are asked for this long, with this pause.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// Undoes an interrupted conversion, and converts etcd's directory if the flag is set. Returns the configuration with
 /// the version to report.
@@ -66,7 +70,12 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
     let mut takeover = if hosting.is_embedded() { takeover.without_signal_handler() } else { takeover };
     let (identity, total_bytes) = (takeover.identity(), takeover.database_bytes());
     let others = takeover.state().members.iter().filter(|member| member.id != identity.member_id);
-    let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    let mut urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    if takeover.is_joining() {
+        let first = peers_of_joiner(config, client, identity, urls)?;
+        urls = first.peer_urls_of_others();
+        takeover = takeover.with_first_peers(first.encode()?);
+    }
     bootstrap::reject_outdated(&config.cluster, client, &urls, 2 * config.cluster.election)?;
     if takeover.release().is_none() {
         if let Some(release) = release_of_peers(client, &urls, 2 * config.cluster.election) {
@@ -76,6 +85,9 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
             assumed_version = %takeover.reported_release(),
             "etcd's files have no cluster version; --reported-version replaces the assumed one"
         );
+    }
+    if takeover.has_lost_database() {
+        warn!("etcd's database is missing or empty; applying its whole log");
     }
     if takeover.has_v2_keys() {
         warn!("etcd has keys of the v2 API, which are not taken over; they remain only in member/replaced");
@@ -111,6 +123,39 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
     })?;
     info!(took = ?started.elapsed(), etcd_files = list(&replaced), "took over etcd's data");
     Ok(())
+}
+
+/// Asks the members that the directory or `--initial-cluster` names for the member list.
+fn peers_of_joiner(
+    config: &Config,
+    client: &peers::Client,
+    identity: Identity,
+    mut urls: Vec<String>,
+) -> Result<InitialPeers> {
+    if let MemberSource::Listed(Ok(listed)) = &config.cluster.bootstrap.source {
+        let others = listed.0.iter().filter(|member| member.name != config.name);
+        urls.extend(others.flat_map(|member| member.peer_urls.clone()));
+    }
+    let Identity { cluster_id, member_id } = identity;
+    let unfinished = format!("member {member_id:x} has not finished joining");
+    ensure!(!urls.is_empty(), "{unfinished}: name its peers in --initial-cluster");
+    info!(?urls, "this member has not finished joining; asking its peers for the member list");
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    loop {
+        let replies = peer_queries::remotes(client, &urls, 2 * config.cluster.election);
+        let mut remotes = replies.into_iter().filter_map(|reply| reply.response.ok());
+        if let Some(remote) =
+            remotes.find(|one| one.cluster_id == cluster_id && one.member(member_id).is_some())
+        {
+            return Ok(InitialPeers { identity, origin: Origin::Joiner, members: remote.members });
+        }
+        let urls = urls.join(",");
+        ensure!(
+            Instant::now() < deadline,
+            "{unfinished}, and none of {urls} lists it: start them, or add it again"
+        );
+        std::thread::sleep(JOIN_PAUSE);
+    }
 }
 
 /// The cluster version, if a peer responds and knows it.

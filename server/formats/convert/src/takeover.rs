@@ -43,22 +43,26 @@ const REPORTED_VERSION: &str = "reported-version";
 pub struct Takeover {
     dirs: Directories,
     directory: Directory,
-    database: Database,
+    /// `None` if the log has the whole state.
+    database: Option<Database>,
     state: RaftState,
     membership: Membership,
     release: Option<Release>,
     /// The version that the member reports afterwards.
     reported: Release,
     handles_signals: bool,
+    /// The text of `member/first-peers`.
+    first_peers: Option<String>,
 }
 
 impl Takeover {
     /// Reads etcd's log and the head of its database. Changes nothing.
     pub fn open(dirs: &Directories) -> Result<Takeover, Error> {
-        let directory = Directory::open(dirs.data_dir(), dirs.wal_dir())?;
-        let state = directory.raft_state()?;
-        let database = Database::open(directory.database())?;
-        let mut membership = database.membership()?;
+        let directory = Directory::open_for_replay(dirs.data_dir(), dirs.wal_dir())?;
+        let state = directory.raft_state_of_any_member()?;
+        let database =
+            (!directory.has_lost_database()).then(|| Database::open(directory.database())).transpose()?;
+        let mut membership = database.as_ref().map(Database::membership).transpose()?.unwrap_or_default();
         // Old versions of etcd keep the members correct only in the snapshot file and the log.
         membership.members = state.members.iter().map(record_of).collect();
         membership.removed.extend(&state.removed);
@@ -82,6 +86,7 @@ impl Takeover {
             release,
             reported: release.unwrap_or(lowest.clamp(Release::OLDEST, Release::NEWEST)),
             handles_signals: true,
+            first_peers: None,
         })
     }
 
@@ -120,6 +125,25 @@ impl Takeover {
         Takeover { reported: self.release.unwrap_or(release.clamp(Release::OLDEST, Release::NEWEST)), ..self }
     }
 
+    /// Whether the member has not yet applied the entry that adds it. It then needs [`Takeover::with_first_peers`].
+    #[doc(hidden)]
+    pub fn is_joining(&self) -> bool {
+        self.directory.is_joining()
+    }
+
+    /// Sets the text of the file from which a joining member learns its peers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_first_peers(self, text: String) -> Takeover {
+        Takeover { first_peers: Some(text), ..self }
+    }
+
+    /// Whether etcd's database is missing or empty, so that the member applies the whole log.
+    #[doc(hidden)]
+    pub fn has_lost_database(&self) -> bool {
+        self.database.is_none()
+    }
+
     /// Whether the database has applied entries that a crash has kept from reaching the log.
     #[doc(hidden)]
     pub fn is_ahead_of_log(&self) -> bool {
@@ -134,7 +158,7 @@ impl Takeover {
 
     /// The length of etcd's database, with its free pages.
     pub fn database_bytes(&self) -> u64 {
-        self.database.file_bytes()
+        self.database.as_ref().map_or(0, Database::file_bytes)
     }
 
     /// The last write of etcd's log, if it was torn. It was never acknowledged, and is dropped.
@@ -144,13 +168,18 @@ impl Takeover {
 
     /// Converts the directory. `progress` gets the number of bytes of the database that have been read. Returns the
     /// directories in which etcd's files are kept.
-    pub fn run(self, segment_bytes: u64, progress: &dyn Fn(u64)) -> Result<Vec<PathBuf>, Error> {
+    pub fn run(mut self, segment_bytes: u64, progress: &dyn Fn(u64)) -> Result<Vec<PathBuf>, Error> {
+        if self.is_joining() && self.first_peers.is_none() {
+            return Err(Error::unusable(self.dirs.data_dir(), "its member has not finished joining"));
+        }
         self.check_space(segment_bytes)?;
+        self.directory.lock()?;
         let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
         self.write_files(&swap.new_member_dir().join("db"), &swap.new_wal_dir(), segment_bytes, progress)?;
         swap.write(files::MARKER, &files::new_marker())?;
         swap.write(GUARD, GUARD_TEXT)?;
         swap.write(REPORTED_VERSION, &format!("{}\n", self.reported))?;
+        self.first_peers.iter().try_for_each(|text| swap.write(files::FIRST_PEERS, text))?;
         swap.commit("etcd")
     }
 
@@ -163,7 +192,8 @@ impl Takeover {
             RequiredSpace { database_bytes: store_bytes + SPARE_BYTES, log_bytes }.check(&self.dirs)
         };
         // The exact estimate reads the whole file, so it is made only if space may be short.
-        check(2 * self.database.file_bytes()).or_else(|_| check(self.database.store_bytes()?))
+        check(2 * self.database_bytes())
+            .or_else(|_| check(self.database.as_ref().map_or(Ok(0), Database::store_bytes)?))
     }
 
     /// Building the database is bound by the CPU. Meanwhile a second thread keeps the disk busy: it writes the log, and
@@ -201,7 +231,7 @@ impl Takeover {
         let file = OsFile::new(file.map_err(Error::io("open", path))?).named(path);
         let file = if self.handles_signals { file } else { file.without_signal_handler() };
         let mut store = Store::open(Arc::new(file), engine::Options::default()).map_err(Error::at(path))?;
-        self.database.restore_into(&mut store, progress)?;
+        self.database.iter().try_for_each(|database| database.restore_into(&mut store, progress))?;
         let etcd::Position { index, term } = self.state.applied;
         if index == 0 {
             // All entries are in the log, and the first ones add the members.

@@ -13,6 +13,8 @@ use crate::snapshot::Position;
 #[derive(Default)]
 pub(crate) struct Database {
     pub(crate) path: PathBuf,
+    /// The file is missing or empty.
+    pub(crate) is_lost: bool,
     /// etcd 3.4 records no term.
     pub(crate) applied: Position,
     pub(crate) cluster_version: Option<String>,

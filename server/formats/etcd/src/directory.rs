@@ -1,11 +1,12 @@
 //! Reads a stopped etcd member's data directory.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::ops::Bound;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 
 use crate::Error;
@@ -25,7 +26,8 @@ pub struct Directory {
     log: Log,
     base: BaseState,
     is_ahead_of_log: bool,
-    _lock: File,
+    /// `None` until [`Directory::lock`] if there is no database file.
+    lock: Option<File>,
 }
 
 /// The cluster's state at one index, which the log continues: that of a snapshot file or of the database.
@@ -60,6 +62,12 @@ impl BaseState {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LostDatabase {
+    Rejected,
+    Replayed,
+}
+
 /// How to treat the cluster's other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
@@ -81,16 +89,31 @@ pub struct State {
 impl Directory {
     /// Reads a data directory's log, from `wal_dir` if it is stored separately.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
+        Directory::read(data_dir, wal_dir, LostDatabase::Rejected)
+    }
+
+    /// Also accepts a missing or empty database if the log begins with the first entry, as etcd does. Call
+    /// [`Directory::lock`] before changing any file.
+    #[doc(hidden)]
+    pub fn open_for_replay(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
+        Directory::read(data_dir, wal_dir, LostDatabase::Replayed)
+    }
+
+    fn read(data_dir: &Path, wal_dir: Option<&Path>, lost: LostDatabase) -> Result<Directory, Error> {
         let member = data_dir.join("member");
         let snap_dir = member.join("snap");
         let database = snap_dir.join("db");
         let wal_dir = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
-        if !database.exists() || !wal_dir.is_dir() {
+        let exists = database.symlink_metadata().is_ok();
+        if !exists && lost == LostDatabase::Rejected || !wal_dir.is_dir() {
             let reason = "it is no data directory of etcd's: member/snap/db or the log is missing";
             return Err(Error::foreign(data_dir, reason));
         }
-        let lock = lock(&database)?;
-        let database = Database::read(database)?;
+        let lock = if exists { Some(lock(&database)?) } else { check_unused(&wal_dir).map(|()| None)? };
+        let database = match lost == LostDatabase::Replayed && is_empty(&database) {
+            true => Database { path: database, is_lost: true, ..Database::default() },
+            false => Database::read(database)?,
+        };
         let mut log = Log::read(&wal_dir, database.applied.index)?;
         let database = or_received(database, &snap_dir, log.newest_snapshot())?;
         let is_ahead_of_log = is_ahead(&database, &log) && log.has_open_end()?;
@@ -98,14 +121,16 @@ impl Directory {
             log.restart_at(database.applied);
         }
         let base = BaseState::read(&snap_dir, &database, &log)?;
-        let directory = Directory { database, log, base, is_ahead_of_log, _lock: lock };
+        let directory = Directory { database, log, base, is_ahead_of_log, lock };
         directory.check()?;
         Ok(directory)
     }
 
     fn check(&self) -> Result<(), Error> {
         let (Log { before, last, .. }, applied, base) = (&self.log, self.applied(), self.base.index);
-        let reason = if applied < base.max(*before) {
+        let reason = if self.database.is_lost && self.log.newest_snapshot().index.max(*before) > 0 {
+            "it is missing or empty, and the log begins with a snapshot: replace this member".to_owned()
+        } else if applied < base.max(*before) {
             format!("it ends with entry {applied}, before the snapshot of entry {}", base.max(*before))
         } else if base < *before {
             format!(
@@ -118,6 +143,29 @@ impl Directory {
             return Ok(());
         };
         Err(Error::foreign(self.database(), reason))
+    }
+
+    /// Whether the database is missing or empty, so that the log has the whole state.
+    #[doc(hidden)]
+    pub fn has_lost_database(&self) -> bool {
+        self.database.is_lost
+    }
+
+    /// Keeps etcd from starting on a directory without a database. Like etcd, it creates an empty file to lock.
+    #[doc(hidden)]
+    pub fn lock(&mut self) -> Result<(), Error> {
+        if self.lock.is_some() {
+            return Ok(());
+        }
+        let path = self.database.path.with_file_name("db");
+        let create = || {
+            path.parent().map(fs::create_dir_all).transpose()?;
+            File::options().append(true).create(true).mode(0o600).open(&path)
+        };
+        create().map_err(Error::io("create", &path))?;
+        self.lock = Some(lock(&path)?);
+        // Otherwise etcd has started since the log was read.
+        if is_empty(&path) { Ok(()) } else { Err(Error::InUse(path)) }
     }
 
     /// The directory's cluster and member ids.
@@ -182,6 +230,26 @@ impl Directory {
 
     /// Reads what the member needs besides its database to go on in its cluster.
     pub fn raft_state(&self) -> Result<RaftState, Error> {
+        let state = self.raft_state_of_any_member()?;
+        if self.is_joining() {
+            let id = self.log.identity.member_id;
+            let reason = format!("member {id:x} has not finished joining: run etcd until it has caught up");
+            return Err(Error::foreign(self.database(), reason));
+        }
+        Ok(state)
+    }
+
+    /// Whether the member has not yet applied the entry that adds it. Its files may name none of its peers.
+    #[doc(hidden)]
+    pub fn is_joining(&self) -> bool {
+        // A founder that has applied nothing is added by the first entries.
+        let index = if self.applied() == 0 { self.log.hard_state.commit } else { self.applied() };
+        !self.members_at(index).known.contains_key(&self.log.identity.member_id)
+    }
+
+    /// Like [`Directory::raft_state`], but also for a member that is joining.
+    #[doc(hidden)]
+    pub fn raft_state_of_any_member(&self) -> Result<RaftState, Error> {
         let (id, index) = (self.log.identity.member_id, self.applied());
         self.log.check_entries(self.base.index, self.log.last)?;
         let term_at = |index| {
@@ -191,14 +259,8 @@ impl Directory {
         let applied = Position { index, term: term_at(index)? };
         let hard_state = self.log.hard_state.covering(index, term_at(self.log.last)?);
         let members = self.members_at(index);
-        if members.is_removed(id) {
+        if members.is_removed(id) || index == 0 && self.members_at(hard_state.commit).is_removed(id) {
             return Err(Error::Removed(id));
-        }
-        // A founder that has applied nothing is added by the first entries.
-        let is_founder = index == 0 && self.members_at(hard_state.commit).known.contains_key(&id);
-        if !members.known.contains_key(&id) && !is_founder {
-            let reason = format!("member {id:x} has not finished joining: run etcd until it has caught up");
-            return Err(Error::foreign(self.database(), reason));
         }
         let entries = self.log.entries(index)?;
         if !entries.iter().map(|entry| entry.at.index).eq(index + 1..=self.log.last) {
@@ -280,6 +342,21 @@ fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<Memb
         return Err(Error::Others(names.collect::<Vec<_>>().join(", ")));
     }
     Ok(Member { is_learner: false, ..member.clone() })
+}
+
+fn is_empty(database: &Path) -> bool {
+    !database.metadata().is_ok_and(|file| file.len() > 0)
+}
+
+/// A running etcd whose database was deleted still has a lock on the files of its log.
+fn check_unused(wal_dir: &Path) -> Result<(), Error> {
+    for entry in fs::read_dir(wal_dir).map_err(Error::io("list", wal_dir))?.flatten() {
+        let is_locked = |file| fcntl_lock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::AGAIN);
+        if File::open(entry.path()).is_ok_and(is_locked) {
+            return Err(Error::InUse(entry.path()));
+        }
+    }
+    Ok(())
 }
 
 /// bbolt locks the file while a member has it open.

@@ -68,8 +68,12 @@ pub fn database(data_dir: &Path) -> PathBuf {
 
 /// The member's initial peers, used until its database has the membership.
 pub fn first_peers(data_dir: &Path) -> PathBuf {
-    data_dir.join("member/first-peers")
+    member(data_dir).join(FIRST_PEERS)
 }
+
+/// The name of that file in `member/`.
+#[doc(hidden)]
+pub const FIRST_PEERS: &str = "first-peers";
 
 /// The values of `--max-learners` with which the member applied etcd's entries.
 pub fn learner_limits(data_dir: &Path) -> PathBuf {

@@ -67,12 +67,15 @@ impl InitialPeers {
         if self.members.len() <= 1 {
             return InitialPeers::forget(path);
         }
+        files::write_atomic_on(disk, path, 0o600, self.encode()?.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    pub(in crate::run) fn encode(&self) -> Result<String> {
         let Identity { cluster_id, member_id } = self.identity;
         let members = self.members.iter().map(|member| serde_json::from_slice(&encode_member(member)));
         let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
-        let text = serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?;
-        files::write_atomic_on(disk, path, 0o600, text.as_bytes())
-            .with_context(|| format!("cannot write {}", path.display()))
+        Ok(serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?)
     }
 
     pub(in crate::run) fn forget(path: &Path) -> Result<()> {
@@ -111,7 +114,7 @@ impl InitialPeers {
         }
     }
 
-    pub(super) fn peer_urls_of_others(&self) -> Vec<String> {
+    pub(in crate::run) fn peer_urls_of_others(&self) -> Vec<String> {
         let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
         others.flat_map(|member| member.peer_urls.clone()).collect()
     }
