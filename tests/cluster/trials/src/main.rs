@@ -42,6 +42,8 @@ enum Trial {
     Takeover(takeover::rolling::Options),
     /// Takes over directories in particular states, and rejects bad ones
     TakeoverCases(takeover::cases::Options),
+    /// Takes over a member after a random history of etcd, and gives it back
+    TakeoverHistories(takeover::histories::Options),
     /// Kills the takeover and the way back at random points
     TakeoverKills(takeover::kills::Options),
     /// Measures a takeover against a copy of etcd's database
@@ -70,6 +72,7 @@ impl Trial {
             Self::Migration(options) => migration::run(options, rng).await,
             Self::Takeover(options) => takeover::rolling::run(options, rng).await,
             Self::TakeoverCases(options) => takeover::cases::run(options, rng).await,
+            Self::TakeoverHistories(options) => takeover::histories::run(options, rng).await,
             Self::TakeoverKills(options) => takeover::kills::run(options, rng).await,
             Self::TakeoverSpeed(options) => takeover::speed::run(options, rng).await,
             Self::Upgrade(options) => upgrade::run(options, rng).await,

@@ -60,7 +60,7 @@ pub(crate) async fn enable(client: &Client) -> anyhow::Result<Vec<Client>> {
     .await
 }
 
-pub(super) async fn disable(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn disable(client: &Client) -> anyhow::Result<()> {
     eventually("auth is disabled", async || {
         as_root(client).await?.auth().auth_disable(AuthDisableRequest {}).await?;
         Ok(())
@@ -74,7 +74,7 @@ pub(super) async fn wait_until_caught_up(client: &Client) -> anyhow::Result<()> 
 }
 
 /// Makes a random change to a user or role other than root. Returns whether it was accepted.
-pub(super) async fn change(root: &Client, rng: &mut SeededRng) -> bool {
+pub(crate) async fn change(root: &Client, rng: &mut SeededRng) -> bool {
     let [user, role] = [(); 2].map(|()| rng.pick(&NAMES[1..]).to_string());
     let (key, range_end) = *rng.pick(&RANGES);
     let (key, range_end) = (key.into(), range_end.into());

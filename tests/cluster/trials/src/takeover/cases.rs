@@ -11,7 +11,10 @@ use etcd::{Directory, RaftState};
 use test_support::{Port, http};
 use tests::SeededRng;
 
-use super::{Programs, QUICK_ELECTION, TOOK_OVER, rejections, round_trips, serving, set_variable};
+use super::{
+    Programs, QUICK_ELECTION, Reachable, TOOK_OVER, begin_to_join, rejections, round_trips, serving,
+    set_variable,
+};
 use crate::program::close_checked;
 
 #[derive(clap::Args)]
@@ -39,6 +42,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     round_trips::after_events(programs, rng).await.context("directories on which etcd starts")?;
     round_trips::near_the_quota(programs).await.context("the quota")?;
     round_trips::with_a_lease(programs).await.context("a lease with a checkpoint")?;
+    round_trips::with_an_inherited_checkpoint(programs).await.context("an inherited checkpoint")?;
+    version_from_peers(programs).await.context("the version from the peers")?;
     uncommitted_tail(programs).await.context("an uncommitted tail")?;
     learner_with_received_snapshot(programs).await.context("a learner with a received snapshot")
 }
@@ -230,6 +235,31 @@ async fn versions(programs: &Programs) -> anyhow::Result<()> {
     ensure!(refused.to_string().contains("does not start in a cluster of version 3.7"), "{refused}");
     programs.export(member, &["--etcd-version=3.7"]).await?;
     println!("the cluster version stays {release} until --reported-version raises it");
+    close_checked(cluster)
+}
+
+/// A new member that has received nothing has no cluster version, and nothing that shows the version of its etcd.
+async fn version_from_peers(programs: &Programs) -> anyhow::Result<()> {
+    let mut cluster = programs.prepare(1, |plan| plan.flags(&QUICK_ELECTION))?;
+    cluster.start().await?;
+    let release = cluster[0].client().status().await?.version[..3].to_owned();
+    has_version(&cluster[0], &release).await?;
+    let new = cluster.add(&programs.etcd.path, Role::Learner).await?;
+    let member = &mut cluster[new];
+    set_variable(member);
+    begin_to_join(member, Reachable::No).await?;
+    programs.start_graven(member)?;
+    member.ready().await?;
+    let log = member.log();
+    ensure!(
+        log.contains(&format!(r#""assumed-version":"{release}""#)),
+        "VIOLATION: {release} is not assumed"
+    );
+    has_version(member, &release).await?;
+    cluster.promote(new).await?;
+    cluster.put("after", "1").await?;
+    cluster.converged().await?;
+    println!("a member that has not finished joining learns its peers, and the cluster version from them");
     close_checked(cluster)
 }
 

@@ -1,6 +1,7 @@
 //! Takeover of etcd's directories in place, and the way back. See `docs/reference/TAKEOVER.md`.
 
 pub(crate) mod cases;
+pub(crate) mod histories;
 pub(crate) mod kills;
 mod rejections;
 pub(crate) mod rolling;
@@ -88,6 +89,29 @@ async fn serving(member: &Member) -> anyhow::Result<()> {
     eventually(&what, async || Ok(client.get("nothing").await?)).await?;
     ensure!(!member.log().contains(REPAIRED), "{} has discarded its files as corrupt", member.name());
     Ok(())
+}
+
+/// Whether the leader can send entries to a new member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reachable {
+    Yes,
+    No,
+}
+
+/// Starts a new member, and kills it as soon as it has a log.
+async fn begin_to_join(member: &mut Member, reachable: Reachable) -> anyhow::Result<()> {
+    let elsewhere = test_support::Port::reserve()?;
+    if reachable == Reachable::No {
+        member.set_flag(&format!("--listen-peer-urls=http://{}", elsewhere.address()));
+    }
+    member.start()?;
+    eventually("the new member has a log", async || {
+        ensure!(member.data_dir().join("member/wal").exists(), "not yet");
+        Ok(())
+    })
+    .await?;
+    member.set_flag(&format!("--listen-peer-urls={}", member.peer_url()));
+    member.kill()
 }
 
 /// Writes about this many bytes, as objects of Kubernetes's sizes that are each written twice on average.

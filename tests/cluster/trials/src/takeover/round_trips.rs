@@ -46,7 +46,7 @@ pub(super) async fn after_events(programs: &Programs, rng: &mut SeededRng) -> an
         programs.start_etcd(member)?;
         serving(member).await?;
         if matches!(event, Event::V2Key) {
-            put_v2_key(member)?;
+            put_v2_key(&member.endpoint())?;
             member.unset_flag("--enable-v2");
         }
         fill(member, 1 + rng.below(2 << 20), rng).await?;
@@ -54,11 +54,7 @@ pub(super) async fn after_events(programs: &Programs, rng: &mut SeededRng) -> an
         member.kill()?;
         match event {
             Event::TornWrite => tear_log(&member.data_dir(), rng)?,
-            Event::LostSnapshotFiles => {
-                for file in files(&member.data_dir().join("member/snap"), "snap")? {
-                    if rng.one_in(2) { fs::remove_file(file) } else { fs::write(file, "") }?;
-                }
-            }
+            Event::LostSnapshotFiles => lose_snapshot_files(&member.data_dir(), rng)?,
             Event::V2Key => {}
         }
         programs.start_graven(member)?;
@@ -81,8 +77,15 @@ fn files(dir: &Path, extension: &str) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
 }
 
+pub(super) fn lose_snapshot_files(data_dir: &Path, rng: &mut SeededRng) -> anyhow::Result<()> {
+    for file in files(&data_dir.join("member/snap"), "snap")? {
+        if rng.one_in(2) { fs::remove_file(file) } else { fs::write(file, "") }?;
+    }
+    Ok(())
+}
+
 /// Replaces the preallocated space of the last file by the beginning of a large record.
-fn tear_log(data_dir: &Path, rng: &mut SeededRng) -> anyhow::Result<()> {
+pub(super) fn tear_log(data_dir: &Path, rng: &mut SeededRng) -> anyhow::Result<()> {
     let last = files(&data_dir.join("member/wal"), "wal")?.into_iter().max().context("no log")?;
     let (file, mut end, mut word) = (File::options().read(true).write(true).open(last)?, 0, [0; 8]);
     while file.read_exact_at(&mut word, end).is_ok() && word != [0; 8] {
@@ -94,11 +97,11 @@ fn tear_log(data_dir: &Path, rng: &mut SeededRng) -> anyhow::Result<()> {
     Ok(file.write_all_at(&record[..1 + rng.below(record.len())], end)?)
 }
 
-fn put_v2_key(member: &Member) -> anyhow::Result<()> {
-    let (mut stream, mut response) = (TcpStream::connect(member.endpoint())?, String::new());
+pub(super) fn put_v2_key(endpoint: &str) -> anyhow::Result<()> {
+    let (mut stream, mut response) = (TcpStream::connect(endpoint)?, String::new());
     stream.write_all(b"PUT /v2/keys/old?value=1 HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     stream.read_to_string(&mut response)?;
-    ensure!(response.starts_with("HTTP/1.1 201"), "{response}");
+    ensure!(response.starts_with("HTTP/1.1 20"), "{response}");
     Ok(())
 }
 
@@ -141,20 +144,8 @@ pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
         member.set_flag(&format!("--reported-version={}", programs.etcd.version().context("it is etcd")?));
     }
     cluster.start().await?;
-    let client = cluster[0].client();
-    eventually("a lease", async || {
-        let granted = client.lease().lease_grant(LeaseGrantRequest { id: LEASE, ttl: TTL }).await;
-        ensure!(remaining_ttl(&cluster[0]).await? > 0, "{granted:?}");
-        Ok(())
-    })
-    .await?;
-    // The puts keep the members busy, because an idle member saves its database.
-    eventually("the lease has a checkpoint", async || {
-        client.put("busy", "1").await?;
-        ensure!(remaining_ttl(&cluster[0]).await? < MAX_CHECKPOINT - 2, "not yet");
-        Ok(())
-    })
-    .await?;
+    grant_lease(&cluster[0]).await?;
+    wait_for_checkpoint(&cluster[0]).await?;
     let leader = cluster.leader().await?;
     for turn in 1..=3 {
         let member = &mut cluster[(leader + turn) % 3];
@@ -167,16 +158,60 @@ pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
     cluster.put("after", "1").await?;
     for n in 0..3 {
         cluster.move_leader(n).await?;
-        eventually("a renewal grants the whole TTL", async || {
-            cluster[n].client().keep_alive(LEASE).await?;
-            let left = remaining_ttl(&cluster[n]).await?;
-            ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
-            Ok(())
-        })
-        .await?;
+        renews_whole_ttl(&cluster[n]).await?;
     }
     println!("a killed new member goes back, and each etcd renews a lease that had a checkpoint");
     close_checked(cluster)
+}
+
+/// An etcd becomes the leader with a checkpoint, as it may if Graven's leader crashes just after etcd's return. The
+/// feature gate makes the first leader write checkpoints beside etcd for as long as the trial needs.
+pub(super) async fn with_an_inherited_checkpoint(programs: &Programs) -> anyhow::Result<()> {
+    let mut cluster = programs.prepare(3, |plan| plan.flags(&["--election-timeout=5000"]))?;
+    for member in &mut cluster[..2] {
+        member.program.clone_from(&programs.graven.path);
+        member.set_flag(&format!("--reported-version={}", programs.etcd.version().context("it is etcd")?));
+    }
+    cluster[0].set_flag("--feature-gates=LeaseCheckpoint=true");
+    cluster.start().await?;
+    cluster.move_leader(0).await?;
+    grant_lease(&cluster[0]).await?;
+    wait_for_checkpoint(&cluster[0]).await?;
+    cluster.move_leader(2).await?;
+    cluster[0].kill()?;
+    renews_whole_ttl(&cluster[2]).await?;
+    println!("a follower clears the checkpoint that an etcd leader has inherited");
+    close_checked(cluster)
+}
+
+pub(super) async fn grant_lease(member: &Member) -> anyhow::Result<()> {
+    eventually("a lease", async || {
+        let granted = member.client().lease().lease_grant(LeaseGrantRequest { id: LEASE, ttl: TTL }).await;
+        ensure!(remaining_ttl(member).await? > 0, "{granted:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// The puts keep the members busy, because an idle member saves its database.
+pub(super) async fn wait_for_checkpoint(member: &Member) -> anyhow::Result<()> {
+    let client = member.client();
+    eventually("the lease has a checkpoint", async || {
+        client.put("busy", "1").await?;
+        ensure!(remaining_ttl(member).await? < MAX_CHECKPOINT - 2, "not yet");
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn renews_whole_ttl(member: &Member) -> anyhow::Result<()> {
+    eventually("a renewal grants the whole TTL", async || {
+        member.client().keep_alive(LEASE).await?;
+        let left = remaining_ttl(member).await?;
+        ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
+        Ok(())
+    })
+    .await
 }
 
 async fn remaining_ttl(member: &Member) -> anyhow::Result<i64> {
