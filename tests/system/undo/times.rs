@@ -94,3 +94,40 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     assert!(!output.status.success() && message.contains(&format!("between {} and", good - 1)), "{message}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> anyhow::Result<()> {
+    let (store, mut cluster) =
+        (crate::backup::BackupStore::new(), cluster_tests::Plan::of(3).proxied().prepare()?);
+    let (writer, other, flags) = (0, 1, store.flags());
+    flags
+        .iter()
+        .map(String::as_str)
+        .chain(["--backup-max-lag=400ms"])
+        .for_each(|flag| cluster[writer].set_flag(flag));
+    cluster.start().await?;
+    let endpoint = cluster[other].endpoint();
+    let plan = |more: &[&str]| {
+        let mut undo = Command::new(binary("gravenctl"));
+        undo.env_clear().args(["--endpoints", &endpoint]).args(TIMEOUTS).args(["undo", "/a/"]);
+        let output = undo.args(more).output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let from_backup = |target: &str| test_support::poll(|| plan(&[target, &flags[0], &flags[1]])).unwrap();
+    cluster.move_leader(writer).await?;
+    from_backup(&format!("--to-revision={}", cluster.put("/a/limit", "old").await?));
+
+    cluster.move_leader(other).await?;
+    cluster.network().isolate(&[writer]);
+    let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
+    let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| plan.contains(&good));
+    let time = test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
+    let mistake = cluster.put("/a/limit", "mistake").await?;
+    cluster.network().heal();
+    cluster.converged().await?;
+    cluster.move_leader(writer).await?;
+    from_backup(&format!("--to-revision={mistake}"));
+    let shown = from_backup(&time);
+    assert!(shown.contains(&good), "{shown}");
+    Ok(())
+}

@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::gravenpb::RevisionTimesRequest;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::mvccpb::KeyValue;
-use backup::Target;
+use backup::{Target, Time};
 use engine::{OsFile, Store, View};
 use snapshot::Compacted;
 
@@ -62,8 +63,18 @@ impl Source {
                 _ => progress.line(|| "reading the backup".to_owned()),
             }
             let mut store = scratch_store()?;
-            let restored = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?;
-            (store, restored.revision, Origin::Backup { history })
+            let mut revision = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?.revision;
+            // The member's times are of its own history, and by its own clock.
+            if let Target::Time(time) = target
+                && is_strict
+                && !flags.bool("ignore-clock-jumps")
+                && let Some(later) = later_revision(prefix, time, revision, flags.bool("yes"))?
+            {
+                store = scratch_store()?;
+                let plan = archive.plan(Target::Revision(later)).map_err(Exit::error)?;
+                revision = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?.revision;
+            }
+            (store, revision, Origin::Backup { history })
         } else if flags.is_changed("snapshot") {
             let revision = revision_of(prefix, target, flags.bool("yes"))?;
             progress.line(|| "reading the snapshot".to_owned());
@@ -140,12 +151,40 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
         Target::Time(time) => time,
     };
     let bounds = prefix.revisions_at(time)?;
-    let (earliest, latest) = (bounds.at_least, bounds.at_most);
-    if earliest == 0 {
+    if bounds.at_least == 0 {
         return Err(Exit::error(format_args!(
             "the member's record of times begins after {time}: use --to-revision, another member, or --backup-url"
         )));
     }
+    review_range(time, bounds.at_least, bounds.at_most, is_applying)?;
+    Ok(Some(bounds.at_least))
+}
+
+/// The revision that the cluster certainly had at `time`, if it is above the backup's. A backup has the times at which
+/// its writer applied the changes, which are late if that member was behind.
+fn later_revision(
+    prefix: &Prefix<'_>,
+    time: Time,
+    of_backup: i64,
+    is_applying: bool,
+) -> Result<Option<i64>, Exit> {
+    let has_time = prefix
+        .times(RevisionTimesRequest::default())?
+        .is_some_and(|own| own.now_ms >= time.0.div_euclid(1000));
+    let bounds = has_time.then(|| prefix.revisions_at(time)).transpose()?;
+    let Some(bounds) = bounds.filter(|bounds| bounds.at_least > 0) else {
+        note(&format!(
+            "the member has no record of {time}; using revision {of_backup}, which the backup's writer had applied by \
+             then. If that member was behind, this undoes earlier changes too"
+        ));
+        return Ok(None);
+    };
+    review_range(time, bounds.at_least.max(of_backup), bounds.at_most, is_applying)?;
+    Ok((bounds.at_least > of_backup).then_some(bounds.at_least))
+}
+
+/// Says that the earliest of several possible revisions is used.
+fn review_range(time: Time, earliest: i64, latest: i64, is_applying: bool) -> Result<(), Exit> {
     // The revision range spans the time in which the member was down or behind, so it must not be applied without review.
     if earliest < latest && is_applying {
         return Err(Exit::error(format_args!(
@@ -158,7 +197,7 @@ fn revision_of(prefix: &Prefix<'_>, target: Target, is_applying: bool) -> Result
              Another member may have exact times. To choose a revision, see `changes --since {earliest}`"
         ));
     }
-    Ok(Some(earliest))
+    Ok(())
 }
 
 /// In an unlinked file that only this user can read.
