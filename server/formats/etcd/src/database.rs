@@ -13,7 +13,7 @@ use crate::snapshot::Position;
 #[derive(Default)]
 pub(crate) struct Database {
     pub(crate) path: PathBuf,
-    /// The file is missing or empty.
+    /// The file is missing or empty, or etcd was killed before it created the bucket of keys.
     pub(crate) is_lost: bool,
     /// etcd 3.4 records no term.
     pub(crate) applied: Position,
@@ -31,6 +31,7 @@ impl Database {
         let failed = |source| Error::Database { path: path.clone(), source };
         let reader = Reader::open(File::open(&path).map_err(Error::io("open", &path))?).map_err(failed)?;
         let mut database = Database { path: path.clone(), ..Database::default() };
+        database.is_lost = reader.bucket(b"key").map_err(failed)?.is_none();
         for name in ["meta", "cluster", "members", "members_removed"] {
             let Some(bucket) = reader.bucket(name.as_bytes()).map_err(failed)? else { continue };
             let mut cursor = reader.cursor(bucket).map_err(failed)?;
@@ -43,6 +44,7 @@ impl Database {
                 }
             }
         }
+        database.is_lost &= database.applied.index == 0;
         Ok(database)
     }
 

@@ -146,6 +146,7 @@ impl History<'_> {
         eventually("a v2 key", async || put_v2_key(&port.address().to_string())).await?;
         self.stop(n).await?;
         self.cluster[n].unset_flag("--enable-v2");
+        self.has_v2_key = true;
         self.cluster[n].set_flag(&listen);
         Ok(())
     }
@@ -235,8 +236,9 @@ impl History<'_> {
 
     pub(super) async fn upgrade_member(&mut self, n: usize) -> anyhow::Result<()> {
         self.wait_for_cluster_version().await?;
-        if self.etcd().is_etcd("3.6") && self.options.etcds[0].is_etcd("3.5") {
-            // etcd 3.7 panics if it replays the v2 requests that 3.5 writes for itself, so they must be in a snapshot.
+        if self.has_v2_key || self.etcd().is_etcd("3.6") && self.options.etcds[0].is_etcd("3.5") {
+            // etcd 3.6 panics if it replays a client's v2 request, and 3.7 also on those that 3.5 writes for itself.
+            // So they must be in a snapshot.
             self.cluster[n].terminate().await?;
             self.cluster[n].set_flag("--snapshot-count=3");
             self.start_all().await?;

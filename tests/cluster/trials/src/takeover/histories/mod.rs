@@ -44,6 +44,7 @@ struct History<'h> {
     current: Vec<usize>,
     /// The position in `Options::etcds` of the cluster's version.
     version: usize,
+    has_v2_key: bool,
 }
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
@@ -80,7 +81,8 @@ impl<'h> History<'h> {
         // The client's certificate names root, so it needs no login while auth is enabled.
         let programs = Programs { etcd, graven: options.graven.clone() };
         let cluster = programs.prepare(size, |plan| plan.client_tls().flags(&flags))?;
-        let mut history = Self { options, cluster, rng, current: (0..size).collect(), version };
+        let mut history =
+            Self { options, cluster, rng, current: (0..size).collect(), version, has_v2_key: false };
         history.start_all().await?;
         grant_lease(&history.cluster[0]).await?;
         Ok(history)
@@ -107,12 +109,18 @@ impl<'h> History<'h> {
         Ok(())
     }
 
-    /// Also promotes a learner, which serves no reads.
     async fn start_all(&mut self) -> anyhow::Result<()> {
+        self.start_all_after(self.current[0]).await
+    }
+
+    /// Fails at once if `first` exits. The others may have no quorum without it.
+    async fn start_all_after(&mut self, first: usize) -> anyhow::Result<()> {
         self.spawn_all()?;
+        self.cluster[first].ready().await?;
         for n in &self.current {
             self.cluster[*n].ready().await?;
         }
+        // A learner serves no reads.
         for n in &self.current {
             self.cluster.promote(*n).await?;
             serving(&self.cluster[*n]).await?;
@@ -143,7 +151,7 @@ impl<'h> History<'h> {
             fs::rename(dir, dir.with_extension("original"))?;
             succeeds(Command::new("cp").arg("-a").arg(dir.with_extension("original")).arg(dir))?;
         }
-        let contents = match self.start_all().await {
+        let contents = match self.start_all_after(subject).await {
             Ok(()) => Some(Contents::of(self, subject, revision).await?),
             Err(_) if self.cluster[subject].exit_status().is_some() => None,
             Err(error) => return Err(error.context("etcd on the copy")),
@@ -202,7 +210,7 @@ impl<'h> History<'h> {
     async fn is_taken_over_or_unchanged(&mut self, subject: usize) -> anyhow::Result<()> {
         let before = dir_contents(&self.cluster[subject].data_dir());
         self.cluster[subject].program.clone_from(&self.options.graven.path);
-        let (started, member) = (self.start_all().await, &self.cluster[subject]);
+        let (started, member) = (self.start_all_after(subject).await, &self.cluster[subject]);
         match member.exit_status() {
             None => {
                 started?;
