@@ -120,7 +120,8 @@ async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> an
     cluster.move_leader(other).await?;
     cluster.network().isolate(&[writer]);
     let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
-    let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| plan.contains(&good));
+    // A plan that changes nothing prints no command.
+    let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| !plan.contains("--to-revision"));
     let time = test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
     let mistake = cluster.put("/a/limit", "mistake").await?;
     cluster.network().heal();
