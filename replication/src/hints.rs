@@ -8,6 +8,7 @@
 //! | `Heartbeat` | `index` | the index of the first entry of the leader's term |
 //! | `Heartbeat` | `log_term` | the fingerprint of the entry at the leader's commit index (`raft_core/divergence.rs`) |
 //! | `Append` | `reject_hint` | the fingerprint of the entry at `index` |
+//! | `PreVote` | `context` | the sender has lost its leader, and gives way to a better candidate (`node/election.rs`) |
 //! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
 //! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
 
@@ -16,11 +17,13 @@ use bytes::Bytes;
 use crate::storage::space::UNLIMITED;
 use crate::transport::Message;
 use crate::transport::MessageKind::{
-    Append, AppendResponse, Heartbeat, HeartbeatResponse, ReadResponse, VoteResponse,
+    Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote, ReadResponse, VoteResponse,
 };
 
 /// These fill the longest context that a peer accepts.
 const IDS_PER_MESSAGE: usize = 32;
+
+const EARLY_PRE_VOTE: &[u8] = b"LeaderLost";
 
 impl Message {
     fn carries_room(&self) -> bool {
@@ -80,6 +83,14 @@ impl Message {
     /// The fingerprint of the entry before those of an append, if the message has it.
     pub(crate) fn previous_fingerprint(&self) -> Option<u64> {
         (self.reject_hint != 0).then_some(self.reject_hint)
+    }
+
+    pub(crate) fn early_pre_vote() -> Message {
+        Message { context: Bytes::from_static(EARLY_PRE_VOTE), ..Message::empty(PreVote) }
+    }
+
+    pub(crate) fn is_early_pre_vote(&self) -> bool {
+        self.kind == PreVote && self.context == EARLY_PRE_VOTE
     }
 
     pub(crate) fn set_reader_term(&mut self, term: u64) {

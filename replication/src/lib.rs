@@ -19,6 +19,7 @@
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
+//! | replacing a lost leader | `node/election.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | bootstrap and replay | `startup/` |

@@ -6,6 +6,7 @@
 //! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
 //! every input with one drawn from its seed.
 
+mod election;
 mod etcd_lines;
 mod history;
 mod inbound;
@@ -25,8 +26,12 @@ use std::mem;
 use bytes::Bytes;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
-use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{
+    CAMPAIGN_ELECTION, Error as RaftError, Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus,
+    StateRole,
+};
 
+use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
@@ -39,6 +44,7 @@ use crate::node::ready::{HardState, hard_state};
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::state_machine::{Leadership, RejectReason};
+use crate::transport::Message;
 
 /// Append messages in flight to one follower, as in etcd.
 const MAX_INFLIGHT_MESSAGES: usize = 512;
@@ -48,7 +54,8 @@ const MAX_INFLIGHT_MESSAGES: usize = 512;
 pub struct NodeConfig {
     /// Member ID; never 0.
     pub id: u64,
-    /// The election timeout `e` in ticks, at least 2. The actual timeout is drawn from [e, 5e/3).
+    /// The election timeout `e` in ticks, at least 2. A follower asks for pre-votes after `e` ticks of silence.
+    /// Without a leader, the timeout is drawn from [e, 5e/3).
     pub election_ticks: usize,
     /// Must differ for every start of every member.
     pub seed: u64,
@@ -132,6 +139,9 @@ pub struct Node {
     retention: Retention,
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
+    loss: Option<LeaderLoss>,
+    /// Messages that are not raft's, and need not wait for the disk.
+    messages: Vec<Message>,
     recovery: Option<Recovery>,
     staged: Vec<RaftEntry>,
     staged_bytes: usize,
@@ -196,6 +206,8 @@ impl Node {
             followers: BTreeMap::new(),
             retention: Retention::default(),
             leader_unreachable: false,
+            loss: None,
+            messages: Vec::new(),
             recovery: None,
             staged: Vec::new(),
             staged_bytes: 0,
@@ -215,6 +227,7 @@ impl Node {
             self.raw.tick();
         }
         self.after_input();
+        self.tick_election();
         self.reads.tick();
         self.outbox.tick();
         self.tick_followers();
@@ -417,7 +430,8 @@ impl Node {
         let raft = &mut self.raw.raft;
         let is_leader = raft.state == StateRole::Leader;
         let timeout = self.jitter.timeout(raft.term, raft.state as u8, raft.leader_id);
-        raft.set_randomized_election_timeout(timeout);
+        let delay = if raft.leader_id == 0 { 0 } else { FALLBACK_TICKS };
+        raft.set_randomized_election_timeout((timeout + delay).min(2 * raft.election_timeout() - 1));
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             logger::leader_changed(self.id, self.leadership.leader, leadership);
@@ -428,6 +442,7 @@ impl Node {
             self.leadership_since = self.ticks;
             self.leadership_reported = false;
             self.leader_unreachable = false;
+            self.loss = None;
             self.followers.clear();
             self.reads.leadership_changed(leadership);
         }

@@ -22,6 +22,9 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
+        if !self.admit_to_election(&message) {
+            return Ok(());
+        }
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
         if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
             message.commit = 0;
@@ -38,7 +41,11 @@ impl Node {
             MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
             _ => {
-                let stepped = self.raw.step(message_to_raft(message).expect("raft has every other kind"));
+                let message = message_to_raft(message).expect("raft has every other kind");
+                let stepped = match kind {
+                    MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
+                    _ => self.raw.step(message),
+                };
                 self.after_input();
                 stepped.map_err(|_| DropReason::OutOfPlace)?;
             }
@@ -72,6 +79,9 @@ impl Node {
             return Err(DropReason::OutOfPlace);
         }
         let stepped = self.raw.step(snapshot_to_raft((from, term), self.id, at, &membership));
+        if term == self.term() {
+            self.loss = None;
+        }
         if self.raw.snap().is_some() {
             self.membership = membership;
         }

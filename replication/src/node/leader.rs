@@ -60,6 +60,7 @@ impl Node {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
         self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
         self.raw.report_unreachable(member);
+        self.on_voter_unreachable(member);
     }
 
     /// Reports the result of a snapshot that an output of `term` requested.

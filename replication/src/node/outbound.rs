@@ -15,6 +15,7 @@ impl Node {
     pub fn has_ready(&self) -> bool {
         !self.leadership_reported
             || self.reads.has_output()
+            || !self.messages.is_empty()
             || self.can_start_read_index()
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.messages.is_empty())
             || self.raw.has_ready()
@@ -98,6 +99,7 @@ impl Node {
             };
             output.send_after = messages.extract_if(.., needs_durability).collect();
         }
+        messages.append(&mut self.messages);
         messages.append(&mut self.reads.take_messages());
         if let Some(recovery) = &mut self.recovery {
             messages.append(&mut recovery.messages);
@@ -114,6 +116,7 @@ impl Node {
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raw.on_persist_ready(number);
+        self.advance_early_election();
     }
 
     /// Reports that the state machine has applied all entries up to `index`.

@@ -48,6 +48,16 @@ impl<R: Send + 'static> PeerInbox<R> {
         });
     }
 
+    /// Reports that the process of `member` seems to have ended. If it is the leader, the voters that all get this
+    /// report elect another one at once. A wrong report can cause an election, but nothing worse.
+    pub fn gone(&self, member: u64) {
+        self.sink.fill(Wake::Worker, &mut |inbox| {
+            if !inbox.gone.contains(&member) {
+                inbox.gone.push(member);
+            }
+        });
+    }
+
     /// Reports the result of [`send_snapshot`](crate::Transport::send_snapshot), with the same `to` and `term`.
     pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
         self.sink.fill(Wake::Worker, &mut |inbox| inbox.deliveries.push((to, term, delivery)));
@@ -89,6 +99,7 @@ pub(crate) struct Inbox {
     pub(crate) messages: Vec<Message>,
     pub(crate) bytes: usize,
     pub(crate) unreachable: Vec<u64>,
+    pub(crate) gone: Vec<u64>,
     /// Receiver, term and result of each snapshot sent.
     pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
     /// A snapshot was put into the [`SnapshotSlot`].
@@ -99,6 +110,7 @@ impl Inbox {
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.unreachable.is_empty()
+            && self.gone.is_empty()
             && self.deliveries.is_empty()
             && !self.has_snapshot
     }

@@ -43,6 +43,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         for member in inbox.unreachable.drain(..) {
             self.node.unreachable(member);
         }
+        // A member that cannot write its vote must not make the others wait for it.
+        for member in inbox.gone.drain(..).filter(|_| !self.storage.is_blocked()) {
+            self.node.gone(member);
+        }
         for (to, term, delivery) in inbox.deliveries.drain(..) {
             self.node.snapshot_ended(to, term, delivery);
         }

@@ -58,7 +58,11 @@ fn message(rng: &mut ChaCha8Rng, node: &Node, id: u64) -> Message {
         commit: number(rng, node.commit()),
         reject: rng.random_ratio(1, 3),
         reject_hint: number(rng, node.last_index()),
-        context: if rng.random_ratio(1, 5) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() },
+        context: match rng.random_range(0..5) {
+            0 => Bytes::from_static(b"CampaignTransfer"),
+            1 => Message::early_pre_vote().context,
+            _ => Bytes::new(),
+        },
         ..Message::empty(kind)
     }
 }
@@ -109,6 +113,7 @@ fn no_peer_message_causes_a_panic() {
                 }
                 3 => node.transfer_leader(rng.random_range(1..5)),
                 4 => node.read_index(rng.random()),
+                5 if rng.random() => node.gone(rng.random_range(1..5)),
                 5 => node.unreachable(rng.random_range(1..5)),
                 6 if rng.random_ratio(1, 4) => {
                     snapshot(&mut rng, &mut node);

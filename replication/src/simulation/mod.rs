@@ -3,6 +3,7 @@
 //! Each step verifies the invariants in `Checks`, and returns an error if one is violated.
 
 mod canaries;
+mod elections;
 mod invalid_messages;
 mod scenarios;
 
@@ -218,6 +219,7 @@ impl Cluster {
             980..982 => drop(self.partitioned.insert(self.members[at].id)),
             982..985 => self.partitioned.clear(),
             985..990 => self.store_state(at),
+            991..995 => self.report_gone(at),
             990 if self.rng.random_ratio(1, 4) => (0..self.members.len()).for_each(|at| self.crash(at)),
             _ => {}
         }
@@ -231,6 +233,13 @@ impl Cluster {
             node.tick();
             let expired = member.pending.take_expired(|sent| sent.tick + 40 <= member.ticks);
             self.reject(expired.into_iter().map(|sent| sent.ticket).collect(), RejectReason::LeaderChanged);
+        }
+    }
+
+    /// Tells a member that its leader is gone, whether that is true or not.
+    fn report_gone(&mut self, at: usize) {
+        if let Some(node) = &mut self.members[at].node {
+            node.gone(node.leadership().leader);
         }
     }
 

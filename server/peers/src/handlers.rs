@@ -17,6 +17,10 @@ pub trait Raft: Send + Sync {
     /// Reports that messages to `member` were lost, possibly inside [`Peers::send`](crate::Peers::send). Must not block.
     fn unreachable(&self, member: u64);
 
+    /// Reports that the process of `member` seems to have ended: its connections were closed, and it accepts no new
+    /// one. Repeated while that lasts. Must not block.
+    fn gone(&self, _member: u64) {}
+
     /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading
     /// fails instead of returning EOF. The sender gets the result.
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()>;

@@ -78,6 +78,11 @@ impl Membership {
         self.member(id).or_else(|| self.unknown_peers.iter().find(|peer| peer.id == id).cloned())
     }
 
+    /// Whether the stream from some member has been open since before `then`.
+    pub(crate) fn has_stream_since(&self, then: Instant) -> bool {
+        self.members.values().any(|peer| peer.active_since().is_some_and(|since| since < then))
+    }
+
     pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.removed.contains(&id)
     }

@@ -100,7 +100,13 @@ impl World {
                 self.host(member).jumped.fetch_add(lasts, Ordering::Relaxed);
                 self.oracle.now += lasts;
             }
-            Kind::Isolation => self.cut_links(until, |from, to| from == member || to == member),
+            Kind::Isolation => {
+                self.cut_links(until, |from, to| from == member || to == member);
+                // A firewall that rejects packets makes a living member look gone.
+                if rng.random() {
+                    self.report_gone(member);
+                }
+            }
             Kind::Cuts => self.cut_links(until, |_, _| rng.random_ratio(1, 3)),
             Kind::MoveLeader if runs => self.process(member).stepper.proposer.transfer_leader(random_member),
             Kind::Replacement if can_spare => self.replace(member),
@@ -124,6 +130,9 @@ impl World {
     pub(super) fn carry_out_crash(&mut self, member: u64) {
         let Some(fault) = self.hosts.get_mut(&member).and_then(|host| host.next_crash.take()) else { return };
         if fault.kind == Kind::Crash {
+            if fault.seed % 4 != 0 {
+                self.report_gone(member);
+            }
             return self.crash(member, fault.lasts);
         }
         for member in self.hosts.keys().copied().collect::<Vec<_>>() {

@@ -72,6 +72,7 @@ const SITUATIONS: &[&str] = &[
     "responses before the member's own write",
     "checkpoints checked",
     "votes checked",
+    "peers reported gone",
     "acknowledgments checked",
     "fault StalledDisk",
     "fault StuckApply",

@@ -46,6 +46,24 @@ impl World {
         }
     }
 
+    /// Closes the connections of `member`, as the end of its process does. The others notice after its last message.
+    pub(super) fn report_gone(&mut self, member: u64) {
+        for at in self.running().into_iter().filter(|at| *at != member) {
+            let last =
+                self.network.arrival.get(&(member, at)).map_or(0, |last| last.saturating_sub(self.now));
+            let delay = last + self.rng.random_range(0..2 * self.settings.latency);
+            self.after(delay, Event::Gone(at, member));
+        }
+    }
+
+    pub(super) fn deliver_gone(&mut self, at: u64, member: u64) {
+        if let Some(process) = self.hosts.get(&at).and_then(|host| host.process.as_ref()) {
+            process.stepper.peers.gone(member);
+            self.wake(at);
+            self.count("peers reported gone");
+        }
+    }
+
     /// The member that now listens at this member's address.
     pub(super) fn listener_at(&self, member: u64) -> u64 {
         self.hosts.values().find(|host| host.predecessor == member).map_or(member, |host| host.id)

@@ -219,6 +219,12 @@ impl Scenario {
         self.world.crash(member, FOREVER);
     }
 
+    /// Like `kill`, but the other members see its connections end, as after `kill -9`.
+    pub(super) fn kill_process(&mut self, member: u64) {
+        self.world.report_gone(member);
+        self.kill(member);
+    }
+
     /// Starts a member that is down, and waits until its process runs. It may not have a leader yet.
     #[track_caller]
     pub(super) fn start(&mut self, member: u64) {

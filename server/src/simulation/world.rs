@@ -30,6 +30,8 @@ pub(super) enum Event {
     /// Carries out the member's `next_crash`.
     Crash(u64),
     Message(Message),
+    /// The transport of the first member reports the second one as gone.
+    Gone(u64, u64),
     Snapshot {
         from: u64,
         to: u64,
@@ -137,6 +139,7 @@ impl World {
                     self.trace_line(format_args!("{from} > {to}: {kind:?} term {term} index {index}+{count} commit {commit} reject {reject}"));
                     self.deliver(message);
                 }
+                Event::Gone(at, member) => self.deliver_gone(at, member),
                 Event::Snapshot { from, to, term, snapshot } => {
                     self.deliver_snapshot(from, to, term, &snapshot)
                 }

@@ -96,6 +96,10 @@ impl peers::Raft for RaftTransport {
         self.driver().unreachable(member);
     }
 
+    fn gone(&self, member: u64) {
+        self.driver().gone(member);
+    }
+
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let (driver, own) = self.0.member.wait();
         events::snapshot::receiving(head.from, head.at.index);

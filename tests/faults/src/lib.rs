@@ -6,6 +6,7 @@
 mod backup;
 mod driver;
 mod engine;
+mod failover;
 mod historical;
 mod replay;
 mod wal;
@@ -13,6 +14,7 @@ mod wal;
 pub use backup::BackupFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;
+pub use failover::FailoverFault;
 pub use historical::{MUTANTS, Mutant};
 #[cfg(feature = "planting")]
 pub use planting::{plant, plant_fault, planted_fault};
@@ -56,6 +58,7 @@ macro_rules! fault_sets {
 fault_sets!(
     Historical(Mutant),
     Engine(EngineFault),
+    Failover(FailoverFault),
     Replay(ReplayFault),
     Wal(WalFault),
     Backup(BackupFault),

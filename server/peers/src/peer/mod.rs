@@ -61,6 +61,10 @@ struct State {
     /// The process that writes each open stream from the peer, if it has identified itself.
     processes: [Option<String>; 2],
     active_since: Option<Instant>,
+    /// The streams from the peer that are open, when one last ended, and the dials that were refused since.
+    open_readers: usize,
+    reader_ended: Option<Instant>,
+    refused_dials: usize,
     version: Option<String>,
     tasks: Vec<AbortHandle>,
     stopped: bool,
@@ -198,6 +202,25 @@ impl Peer {
 
     pub(crate) fn active_since(&self) -> Option<Instant> {
         lock(&self.state).active_since
+    }
+
+    pub(crate) fn reader_opened(&self) {
+        lock(&self.state).open_readers += 1;
+    }
+
+    pub(crate) fn reader_ended(&self) {
+        let mut state = lock(&self.state);
+        state.open_readers = state.open_readers.saturating_sub(1);
+        (state.reader_ended, state.refused_dials) = (Some(Instant::now()), 0);
+    }
+
+    /// Records a refused dial. Returns since when the peer's streams have been closed, if no stream is open in either
+    /// direction and there was a refusal for each URL.
+    pub(crate) fn dial_refused(&self) -> Option<Instant> {
+        let mut state = lock(&self.state);
+        state.refused_dials += 1;
+        let is_closed = state.open_readers == 0 && state.writers.iter().all(Option::is_none);
+        state.reader_ended.filter(|_| is_closed && state.refused_dials >= state.urls.len())
     }
 
     pub(crate) fn version(&self) -> Option<String> {

@@ -1,7 +1,11 @@
 //! Requests one of a peer's streams, reads it, and reconnects when it ends.
+//!
+//! Rule gone-peer: a peer is reported as gone if its streams in both directions have ended, a new dial is refused, and
+//! the stream from another member has stayed open. A proxy in front of the peer ends only the streams that this member
+//! has dialed, and a proxy for all members ends the streams of all, so the restart of neither looks like that.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use replication::Message;
 use tokio::time::timeout;
@@ -16,22 +20,38 @@ use crate::rejection::Rejection;
 use crate::shared::{self, Shared};
 use crate::stream_reader::StreamReader;
 use crate::url::Url;
-use crate::{admission, headers};
+use crate::{admission, headers, lock};
 
 /// As in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// After a working stream has ended, this many dials wait only a tenth of the interval.
+const QUICK_DIALS: u32 = 3;
+
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
     let mut reader = Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false };
+    let mut quick_dials = 0;
     loop {
         match peer.at_url(|url| reader.open(url)).await {
-            Ok(stream) => reader.read_stream(stream).await,
-            Err(error) => shared::log::unreachable(&shared, &peer, &error),
+            Ok(stream) => {
+                let opened = Instant::now();
+                peer.reader_opened();
+                reader.read_stream(stream).await;
+                peer.reader_ended();
+                quick_dials = if opened.elapsed() >= RETRY_INTERVAL { QUICK_DIALS } else { 0 };
+            }
+            Err(error) => {
+                reader.report_if_gone(&error);
+                shared::log::unreachable(&shared, &peer, &error);
+            }
         }
         // Always back off a little, or two members whose streams keep failing would wake each other in a tight loop.
         tokio::time::sleep(RETRY_INTERVAL / 10).await;
-        let _ = timeout(RETRY_INTERVAL, peer.stream_requested.notified()).await;
+        match quick_dials.checked_sub(1) {
+            Some(left) => quick_dials = left,
+            None => _ = timeout(RETRY_INTERVAL, peer.stream_requested.notified()).await,
+        }
     }
 }
 
@@ -45,6 +65,16 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    fn report_if_gone(&self, error: &Error) {
+        // A proxy without its backend closes the connection, or responds with one of these codes.
+        let is_refused =
+            matches!(error, Error::Dial { .. } | Error::Broken(_) | Error::Refused { status: 502 | 503, .. });
+        let closed_since = is_refused.then(|| self.peer.dial_refused()).flatten();
+        if closed_since.is_some_and(|since| lock(&self.shared.membership).has_stream_since(since)) {
+            self.raft.gone(self.peer.id);
+        }
+    }
+
     async fn open(&self, url: Url) -> Result<StreamReader, Error> {
         let Reader { shared, peer, .. } = self;
         let options = &shared.options;

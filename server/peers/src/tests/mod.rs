@@ -2,6 +2,7 @@
 
 mod duplicates;
 mod frames;
+mod gone;
 mod mutual_tls;
 mod rejections;
 mod snapshots;
@@ -36,11 +37,12 @@ struct Member {
     metrics: Metrics,
     messages: Receiver<Message>,
     unreachable: Receiver<u64>,
+    gone: Receiver<u64>,
     snapshots: Receiver<Stored>,
     on_delivery: OnDelivery,
 }
 
-struct Recorder(Sender<Message>, Sender<u64>, Sender<Stored>, OnDelivery);
+struct Recorder(Sender<Message>, Sender<u64>, Sender<Stored>, OnDelivery, Sender<u64>);
 
 impl Raft for Recorder {
     fn deliver(&self, messages: Vec<Message>) -> usize {
@@ -52,6 +54,10 @@ impl Raft for Recorder {
 
     fn unreachable(&self, member: u64) {
         let _ = self.1.send(member);
+    }
+
+    fn gone(&self, member: u64) {
+        let _ = self.4.send(member);
     }
 
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
@@ -89,10 +95,10 @@ impl Member {
         let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
-        let on_delivery = OnDelivery::default();
-        let recorder = Arc::new(Recorder(deliver, report, store, Arc::clone(&on_delivery)));
+        let (on_delivery, (report_gone, gone)) = (OnDelivery::default(), channel());
+        let recorder = Arc::new(Recorder(deliver, report, store, Arc::clone(&on_delivery), report_gone));
         peers.serve(vec![Listener { socket, serves: Protocols::HTTP, security }], recorder.clone(), recorder);
-        Member { peers, url, metrics, messages, unreachable, snapshots, on_delivery }
+        Member { peers, url, metrics, messages, unreachable, gone, snapshots, on_delivery }
     }
 
     fn add_peer(&self, id: u64, url: &str) {

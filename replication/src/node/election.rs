@@ -1,0 +1,165 @@
+//! Replaces a lost leader without waiting for raft's randomized timer.
+//!
+//! | rule | what it says |
+//! |---|---|
+//! | lost-leader | A follower has lost its leader when the transport reports it gone, or after an election timeout of silence. The leader's next message ends that. |
+//! | early-pre-vote | A voter that has lost the leader asks for pre-votes at once, and again every tick. |
+//! | vote-only-if-lost | A voter that still has the leader ignores the request. |
+//! | best-log-first | A voter with a better log, or an equal log and a lower ID, responds with its own request. A voter that grants a request waits for that candidate. |
+//! | all-or-wait | A candidate campaigns when all reachable voters have granted, or a quorum has and `WAIT_TICKS` have passed. |
+//!
+//! The member stays a follower of its leader until it campaigns, so a bad link changes neither its term nor its status.
+//! Only the survivor with the best log can get all grants, so the votes are not split. The election itself is raft's,
+//! and raft's timer remains as a fallback, so none of these rules is needed for safety.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mutants::fault;
+
+use super::{CAMPAIGN_ELECTION, Node, RaftError, RaftMessage, StateRole};
+use crate::transport::{Message, MessageKind};
+
+/// How long a candidate waits for a better one, and how long a grant counts. Followers tick at different moments, so
+/// they notice a silent leader up to one tick apart.
+const WAIT_TICKS: u64 = 2;
+
+/// A follower's timer in raft fires this much later than it otherwise would, after the early election.
+pub(super) const FALLBACK_TICKS: usize = WAIT_TICKS as usize + 1;
+
+/// The state of a follower that has lost its leader. Times are in ticks.
+#[derive(Default)]
+pub(super) struct LeaderLoss {
+    since: u64,
+    last_request: Option<u64>,
+    /// When each voter last granted a pre-vote.
+    grants: BTreeMap<u64, u64>,
+    unreachable: BTreeSet<u64>,
+    /// Until then it waits for a candidate to which it has granted a pre-vote.
+    waits_until: u64,
+}
+
+impl Node {
+    /// Reports that the process of `member` has ended, as far as the transport can tell.
+    pub(crate) fn gone(&mut self, member: u64) {
+        if member == self.leadership.leader {
+            self.lose_leader();
+        }
+        self.unreachable(member);
+    }
+
+    /// Rule lost-leader.
+    fn lose_leader(&mut self) {
+        let follows = self.raw.raft.state == StateRole::Follower && self.leadership.leader != 0;
+        if follows && self.loss.is_none() && !self.is_recovering() {
+            self.loss = Some(LeaderLoss { since: self.ticks, ..LeaderLoss::default() });
+            self.leader_unreachable = true;
+        }
+    }
+
+    pub(super) fn tick_election(&mut self) {
+        if self.raw.raft.election_elapsed >= self.raw.raft.election_timeout() {
+            self.lose_leader();
+        }
+        self.advance_early_election();
+    }
+
+    pub(super) fn on_voter_unreachable(&mut self, member: u64) {
+        self.loss.iter_mut().for_each(|loss| _ = loss.unreachable.insert(member));
+        self.advance_early_election();
+    }
+
+    /// Raft has the same conditions for a campaign.
+    fn may_campaign(&self) -> bool {
+        self.raw.raft.promotable()
+            && self.durable_index() == self.last_index()
+            && !self.has_unapplied_change()
+    }
+
+    /// Asks for pre-votes or campaigns, if it is time for that.
+    pub(super) fn advance_early_election(&mut self) {
+        let now = self.ticks;
+        let Some(loss) = self.loss.as_ref().filter(|loss| now >= loss.waits_until && self.may_campaign())
+        else {
+            return;
+        };
+        let others = || self.membership.voters.iter().copied().filter(|voter| *voter != self.id);
+        let has_granted = |voter: &u64| loss.grants.get(voter).is_some_and(|tick| now <= tick + WAIT_TICKS);
+        let is_absent = |voter: &u64| *voter == self.leadership.leader || loss.unreachable.contains(voter);
+        // Rule all-or-wait.
+        let is_unopposed =
+            now >= loss.since + WAIT_TICKS || others().all(|voter| has_granted(&voter) || is_absent(&voter));
+        fault!(FailoverFault::CampaignsWithoutWaiting, let is_unopposed = true);
+        if is_unopposed && 1 + others().filter(has_granted).count() >= self.quorum() {
+            self.raw.raft.campaign(CAMPAIGN_ELECTION);
+            self.after_input();
+        } else if loss.last_request != Some(now) {
+            // Rule early-pre-vote.
+            let requests: Vec<Message> = others().map(|voter| self.early_pre_vote(voter)).collect();
+            self.messages.extend(requests);
+            self.loss.iter_mut().for_each(|loss| loss.last_request = Some(now));
+        }
+    }
+
+    fn early_pre_vote(&self, to: u64) -> Message {
+        let (index, log_term) = (self.last_index(), self.raw.raft.raft_log.last_term());
+        Message { from: self.id, to, term: self.term() + 1, index, log_term, ..Message::early_pre_vote() }
+    }
+
+    /// Handles the part of a validated message that concerns the early election. Returns whether raft must see it too.
+    pub(super) fn admit_to_election(&mut self, message: &Message) -> bool {
+        if self.loss.is_none() {
+            return true;
+        }
+        let (now, is_next_term) = (self.ticks, message.term == self.term() + 1);
+        match message.kind {
+            MessageKind::Append | MessageKind::Heartbeat if message.term == self.term() => self.loss = None,
+            MessageKind::PreVoteResponse if is_next_term && !message.reject => {
+                if let Some(loss) = self.loss.as_mut().filter(|loss| now >= loss.waits_until) {
+                    loss.grants.insert(message.from, now);
+                }
+                self.advance_early_election();
+                return false;
+            }
+            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message),
+            _ => {}
+        }
+        true
+    }
+
+    /// Rule best-log-first. The response also reaches a candidate that ignored this member's request because it had not
+    /// lost the leader yet.
+    fn compare_with_candidate(&mut self, request: &Message) -> bool {
+        let own = self.early_pre_vote(request.from);
+        let rank = |message: &Message| (message.log_term, message.index, Reverse(message.from));
+        // etcd, older releases and raft's own timer give way to nobody.
+        let goes_first = request.is_early_pre_vote() && rank(&own) > rank(request) && self.may_campaign();
+        fault!(FailoverFault::IgnoresRank, let goes_first = false);
+        if goes_first {
+            self.messages.push(own);
+        } else if let Some(loss) = &mut self.loss
+            && self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term)
+        {
+            loss.grants.clear();
+            loss.waits_until = self.ticks + WAIT_TICKS;
+        }
+        !goes_first
+    }
+
+    /// Steps a `PreVote` or a `Vote`. Rule vote-only-if-lost: raft ignores both until its timer has reached the
+    /// election timeout.
+    pub(super) fn step_vote_request(&mut self, request: RaftMessage) -> Result<(), RaftError> {
+        let has_lost_leader = self.loss.is_some();
+        fault!(FailoverFault::VotesAgainstLivingLeader, let has_lost_leader = !self.is_leader());
+        if !has_lost_leader {
+            return self.raw.step(request);
+        }
+        let (term, elapsed) = (self.term(), self.raw.raft.election_elapsed);
+        self.raw.raft.election_elapsed = self.raw.raft.election_timeout();
+        let stepped = self.raw.step(request);
+        if self.term() == term {
+            self.raw.raft.election_elapsed = elapsed;
+        }
+        stepped
+    }
+}
