@@ -10,15 +10,18 @@
 //! | `Append` | `reject_hint` | the fingerprint of the entry at `index` |
 //! | `PreVote` | `context` | the sender has lost its leader, and gives way to a better candidate (`node/election.rs`) |
 //! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
+//! | `HeartbeatResponse` or `AppendResponse` without `reject` | `log_term` | the sender reads notices: 1 if it needs one, 2 if it has one of this term |
+//! | `HeartbeatResponse` from the leader, with `reject` and no `context` | `log_term` | its term again: the message is a notice (`node/notices.rs`) |
+//! | `Propose` | `term` | only the leader of this term may append it. Sent only after a notice of that term |
 //! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
 
 use bytes::Bytes;
 
 use crate::storage::space::UNLIMITED;
-use crate::transport::Message;
 use crate::transport::MessageKind::{
     Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote, ReadResponse, VoteResponse,
 };
+use crate::transport::{Message, NoticeState};
 
 /// These fill the longest context that a peer accepts.
 const IDS_PER_MESSAGE: usize = 32;
@@ -93,6 +96,37 @@ impl Message {
         self.kind == PreVote && self.context == EARLY_PRE_VOTE
     }
 
+    fn carries_notice_state(&self) -> bool {
+        matches!(self.kind, HeartbeatResponse | AppendResponse) && !self.reject
+    }
+
+    pub(crate) fn set_notice_state(&mut self, state: NoticeState) {
+        if self.carries_notice_state() {
+            self.log_term = state as u64;
+        }
+    }
+
+    /// `None` in a response from etcd or an older release.
+    pub(crate) fn notice_state(&self) -> Option<NoticeState> {
+        let states = [NoticeState::Needed, NoticeState::Received];
+        states.into_iter().find(|state| self.carries_notice_state() && *state as u64 == self.log_term)
+    }
+
+    pub(crate) fn notice(from: u64, to: u64, term: u64) -> Message {
+        Message { from, to, term, log_term: term, reject: true, ..Message::empty(HeartbeatResponse) }
+    }
+
+    pub(crate) fn is_notice(&self) -> bool {
+        self.kind == HeartbeatResponse && self.reject && self.context.is_empty()
+    }
+
+    /// Whether a hint has a value that no member sends.
+    pub(crate) fn has_malformed_hint(&self) -> bool {
+        (self.is_notice() && self.log_term != self.term)
+            || (self.is_rejection() && !self.context.len().is_multiple_of(size_of::<u64>()))
+            || (self.carries_notice_state() && self.log_term != 0 && self.notice_state().is_none())
+    }
+
     pub(crate) fn set_reader_term(&mut self, term: u64) {
         self.log_term = term;
     }
@@ -111,7 +145,7 @@ impl Message {
     }
 
     pub(crate) fn is_rejection(&self) -> bool {
-        self.kind == HeartbeatResponse && self.reject
+        self.kind == HeartbeatResponse && self.reject && !self.context.is_empty()
     }
 
     pub(crate) fn rejected_ids(&self) -> impl Iterator<Item = u64> {

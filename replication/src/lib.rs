@@ -15,7 +15,7 @@
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
 //! | what holds after every step | `raft_core/invariants.rs` |
 //! | proposals | `queue/`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
-//! | forwarding to the leader | `raft_core/forward.rs` |
+//! | forwarding to the leader | `raft_core/forward.rs`, `raft_core/resend.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |

@@ -14,6 +14,7 @@ mod jitter;
 mod leader;
 mod log;
 pub(crate) mod logger;
+mod notices;
 mod outbound;
 mod outbox;
 pub(crate) mod ready;
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
+use mutants::fault;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
 use raft::{
@@ -38,13 +40,13 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
 use crate::node::jitter::Jitter;
-use crate::node::log::{MemoryLog, to_raft};
+use crate::node::log::{MemoryLog, from_raft, to_raft};
 use crate::node::outbox::{MAX_MESSAGE_BYTES, Outbox};
 use crate::node::ready::{HardState, hard_state};
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::state_machine::{Leadership, RejectReason};
-use crate::transport::Message;
+use crate::transport::{Message, MessageKind};
 
 /// Append messages in flight to one follower, as in etcd.
 const MAX_INFLIGHT_MESSAGES: usize = 512;
@@ -140,6 +142,8 @@ pub struct Node {
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
     loss: Option<LeaderLoss>,
+    /// The current leader has sent a notice.
+    has_notice: bool,
     /// Messages that are not raft's, and need not wait for the disk.
     messages: Vec<Message>,
     recovery: Option<Recovery>,
@@ -207,6 +211,7 @@ impl Node {
             retention: Retention::default(),
             leader_unreachable: false,
             loss: None,
+            has_notice: false,
             messages: Vec::new(),
             recovery: None,
             staged: Vec::new(),
@@ -275,6 +280,19 @@ impl Node {
         let entries = mem::take(&mut self.staged);
         self.staged_bytes = 0;
         assert!(!entries.is_empty(), "something was staged");
+        if self.binds_proposals() {
+            // Rule bind-to-term. Raft would not send a proposal with a term.
+            let Leadership { leader: to, term, .. } = self.leadership;
+            let entries = entries.into_iter().map(from_raft).collect();
+            self.messages.push(Message {
+                from: self.id,
+                to,
+                term,
+                entries,
+                ..Message::empty(MessageKind::Propose)
+            });
+            return Ok(Placement::Forwarded);
+        }
         self.append(entries)
     }
 
@@ -360,6 +378,12 @@ impl Node {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// Rule append-in-bound-term: whether this member may take a proposal that is bound to `term`, or to none with 0.
+    pub(crate) fn accepts_bound_to(&self, term: u64) -> bool {
+        fault!(FailoverFault::IgnoresBoundTerm, return true);
+        term == 0 || (self.is_leader() && self.term() == term)
+    }
+
     /// The leader and term known to this member.
     pub fn leadership(&self) -> Leadership {
         self.leadership
@@ -443,6 +467,7 @@ impl Node {
             self.leadership_reported = false;
             self.leader_unreachable = false;
             self.loss = None;
+            self.has_notice = false;
             self.followers.clear();
             self.reads.leadership_changed(leadership);
         }

@@ -42,6 +42,7 @@ pub(crate) struct Cells {
     pub(crate) cluster_id: AtomicU64,
     pub(crate) term: AtomicU64,
     pub(crate) leader: AtomicU64,
+    pub(crate) expects_leader: AtomicBool,
     pub(crate) is_learner: AtomicBool,
     pub(crate) commit: AtomicU64,
     pub(crate) applied: AtomicU64,
@@ -51,6 +52,7 @@ pub(crate) struct Cells {
     pub(crate) proposals_applied: AtomicU64,
     pub(crate) proposals_pending: AtomicU64,
     pub(crate) proposals_failed: AtomicU64,
+    pub(crate) proposals_resent: AtomicU64,
     pub(crate) inline_iterations: AtomicU64,
     pub(crate) late_heartbeats: AtomicU64,
     pub(crate) reads_pending: AtomicU64,
@@ -125,6 +127,11 @@ impl Status {
     /// Member ID of the leader; 0 if there is none.
     pub fn leader(&self) -> u64 {
         self.cells.leader.load(Ordering::Acquire)
+    }
+
+    /// Whether this member has a leader, or lost it to an election less than half an election timeout ago.
+    pub fn expects_leader(&self) -> bool {
+        self.cells.expects_leader.load(Ordering::Acquire)
     }
 
     /// Whether this member leads.
@@ -210,6 +217,11 @@ impl Status {
     /// Local proposals that were rejected.
     pub fn proposals_failed(&self) -> u64 {
         self.cells.proposals_failed.load(Ordering::Relaxed)
+    }
+
+    /// Local proposals that were lost in a change of leader, and proposed again.
+    pub fn proposals_resent(&self) -> u64 {
+        self.cells.proposals_resent.load(Ordering::Relaxed)
     }
 
     /// Proposals that were written and applied on their caller's thread; see

@@ -119,6 +119,13 @@ impl Message {
     }
 }
 
+/// What a follower says about notices (`hints.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoticeState {
+    Needed = 1,
+    Received = 2,
+}
+
 /// The result of sending a snapshot (etcd: `SnapshotStatus`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotDelivery {

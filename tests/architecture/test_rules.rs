@@ -22,6 +22,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/startup/replay/tests.rs",
             "server/library/tests/library/workload.rs",
             "server/src/simulation/live_corruption.rs",
+            "server/src/simulation/tests/failover.rs",
             "wal/tests/log/crash/mod.rs",
             "wal/tests/log/handoff.rs",
         ],

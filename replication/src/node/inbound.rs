@@ -22,6 +22,13 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
+        if message.is_notice() {
+            return self.on_notice(&message);
+        }
+        if kind == MessageKind::Propose {
+            // Validation has compared the term, and raft expects none.
+            message.term = 0;
+        }
         if !self.admit_to_election(&message) {
             return Ok(());
         }
@@ -32,6 +39,7 @@ impl Node {
         let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
         if is_response && self.is_leader() && term == own_term {
             self.on_follower_response(from);
+            self.on_notice_state(&message);
             self.limit_inflight();
         }
         match kind {
@@ -90,7 +98,9 @@ impl Node {
     }
 
     pub(crate) fn validate(&self, message: &Message) -> Result<(), DropReason> {
-        validate(message, &self.view_for(message.from))
+        validate(message, &self.view_for(message.from))?;
+        let is_too_late = message.kind == MessageKind::Propose && !self.accepts_bound_to(message.term);
+        if is_too_late { Err(DropReason::NotLeader) } else { Ok(()) }
     }
 
     fn view_for(&self, sender: u64) -> LogView {

@@ -63,7 +63,8 @@ impl Node {
         }
         self.raw.mut_store().append(entries);
         self.raw.advance_append_async(ready);
-        let messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        messages.iter_mut().for_each(|message| message.set_notice_state(self.notice_state()));
         self.split_by_durability(messages, &mut output);
         Some(output)
     }

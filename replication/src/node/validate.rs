@@ -57,6 +57,9 @@ pub enum DropReason {
     /// A snapshot's membership cannot be decoded, has no voter, or lacks this member.
     #[error("bad membership")]
     Membership,
+    /// One of Graven's additions to the message is malformed.
+    #[error("malformed hint")]
+    Hint,
 }
 
 impl DropReason {
@@ -126,8 +129,13 @@ fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> 
     if numbers.into_iter().any(|number| number > MAX_TERM_OR_INDEX) {
         return Err(DropReason::Index);
     }
-    if is_forwarded != (message.term == 0) || message.term > MAX_TERM_OR_INDEX {
+    // A proposal may be bound to a term.
+    let has_wrong_term = message.kind != Propose && is_forwarded != (message.term == 0);
+    if has_wrong_term || message.term > MAX_TERM_OR_INDEX {
         return Err(DropReason::Term);
+    }
+    if message.has_malformed_hint() {
+        return Err(DropReason::Hint);
     }
     let entries_fit = match message.kind {
         Append | Propose => true,
@@ -196,6 +204,10 @@ fn validate_proposal(message: &Message, view: &LogView) -> Result<(), DropReason
     }
     if message.entries.is_empty() || message.entries.iter().any(|entry| entry.data.is_empty()) {
         return Err(DropReason::Entries);
+    }
+    // Membership changes are never bound to a term.
+    if message.term != 0 && message.entries.iter().any(|entry| entry.kind != EntryKind::Proposal) {
+        return Err(DropReason::Hint);
     }
     message.entries.iter().try_for_each(validate_entry)
 }

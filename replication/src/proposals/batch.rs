@@ -11,12 +11,14 @@ use crate::state_machine::SpaceEffect;
 pub(crate) struct Caller<T> {
     pub(crate) ticket: T,
     length: u32,
+    /// Set only after the proposal was appended.
+    pub(crate) has_left: bool,
 }
 
 impl<T> Caller<T> {
     pub(crate) fn new(ticket: T, length: usize) -> Caller<T> {
         let length = u32::try_from(length).expect("a proposal is smaller than 4 GiB");
-        Caller { ticket, length }
+        Caller { ticket, length, has_left: false }
     }
 
     pub(crate) fn length(&self) -> usize {
@@ -80,15 +82,16 @@ impl<T> ProposalBatch<T> {
         self.callers.iter().map(|caller| &caller.ticket)
     }
 
-    /// Emits each proposal as entry data, and returns the callers in the same order.
-    pub(crate) fn unpack(self, mut emit: impl FnMut(Bytes)) -> VecDeque<Caller<T>> {
-        let mut data = self.data.freeze();
+    /// Emits each proposal as entry data, and returns the callers in the same order, and all of the data.
+    pub(crate) fn unpack(self, mut emit: impl FnMut(Bytes)) -> (VecDeque<Caller<T>>, Bytes) {
+        let all = self.data.freeze();
+        let mut data = all.clone();
         let last = self.callers.len() - 1;
         for caller in self.callers.range(..last) {
             emit(data.split_to(caller.length()));
         }
         emit(data);
-        self.callers
+        (self.callers, all)
     }
 
     pub(crate) fn into_callers(self) -> VecDeque<Caller<T>> {
@@ -104,7 +107,7 @@ impl<T> ProposalBatch<T> {
         let (mut removed, mut removed_bytes) = (Vec::new(), 0);
         let mut frees = self.frees.iter().copied().peekable();
         let mut rest = &self.data[..];
-        for (number, Caller { ticket, length }) in (0u32..).zip(self.callers) {
+        for (number, Caller { ticket, length, .. }) in (0u32..).zip(self.callers) {
             let proposal = rest.split_off(..length as usize).expect("the lengths match the data");
             let effect =
                 if frees.next_if_eq(&number).is_some() { SpaceEffect::Frees } else { SpaceEffect::Needs };
@@ -137,7 +140,7 @@ mod tests {
         assert_eq!((batch.count(), batch.bytes(), batch.size()), (4, 60, 60 + 4 * ENTRY_OVERHEAD));
         assert!(batch.proposals().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
         let mut entries = Vec::new();
-        let callers = batch.unpack(|data| entries.push(data));
+        let (callers, _) = batch.unpack(|data| entries.push(data));
         assert!(entries.into_iter().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
         assert!(callers.into_iter().map(|caller| caller.ticket).eq(0..4));
     }

@@ -2,13 +2,22 @@
 //!
 //! A proposal appended to this leader's log is matched by position. Its fate is known once that index is applied, or an
 //! earlier entry with a higher term: terms never decrease along a log. A forwarded proposal is matched by request ID;
-//! it can be lost silently, so it times out. Losing the leadership decides nothing, because the new leader may still
-//! commit the old leader's entries.
+//! it can be lost silently, so it times out or is resent (`raft_core/resend.rs`). Losing the leadership decides
+//! nothing, because the new leader may still commit the old leader's entries.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+
 use crate::entry::Position;
 use crate::proposals::batch::Caller;
+
+/// What is needed to propose requests again.
+pub(crate) struct Original {
+    /// The proposals, one after the other. The bytes are shared with their entries.
+    pub(crate) data: Bytes,
+    pub(crate) arrival_tick: u64,
+}
 
 pub(crate) struct AppendedBatch<T> {
     /// Position of the next caller's entry.
@@ -17,12 +26,22 @@ pub(crate) struct AppendedBatch<T> {
     /// The reservation in the queue, released when all callers have their responses.
     pub(crate) count: usize,
     pub(crate) bytes: usize,
+    /// `None` if the proposals must not be resent.
+    pub(crate) original: Option<Original>,
 }
 
 pub(crate) struct Forwarded<T> {
     pub(crate) ticket: T,
     pub(crate) bytes: usize,
     sent: SentAt,
+    /// `None` if the proposal must not be resent.
+    pub(crate) original: Option<Original>,
+}
+
+impl<T> Forwarded<T> {
+    pub(crate) fn new(ticket: T, bytes: usize, sent: SentAt) -> Forwarded<T> {
+        Forwarded { ticket, bytes, sent, original: None }
+    }
 }
 
 /// When a proposal was forwarded.
@@ -46,13 +65,25 @@ impl<T> Default for PendingProposals<T> {
 
 impl<T> PendingProposals<T> {
     /// Records callers whose entries start at `first`.
-    pub(crate) fn appended(&mut self, first: Position, callers: VecDeque<Caller<T>>, bytes: usize) {
-        self.appended.push_back(AppendedBatch { next: first, count: callers.len(), callers, bytes });
+    pub(crate) fn appended(
+        &mut self,
+        first: Position,
+        callers: VecDeque<Caller<T>>,
+        bytes: usize,
+        original: Option<Original>,
+    ) {
+        self.appended.push_back(AppendedBatch {
+            next: first,
+            count: callers.len(),
+            callers,
+            bytes,
+            original,
+        });
     }
 
     /// Records a forwarded proposal. Returns the one that it replaces under the same ID, which the caller must reject.
-    pub(crate) fn forwarded(&mut self, id: u64, ticket: T, bytes: usize, at: SentAt) -> Option<Forwarded<T>> {
-        self.forwarded.insert(id, Forwarded { ticket, bytes, sent: at })
+    pub(crate) fn forwarded(&mut self, id: u64, forwarded: Forwarded<T>) -> Option<Forwarded<T>> {
+        self.forwarded.insert(id, forwarded)
     }
 
     pub(crate) fn take_by_position(&mut self, at: Position) -> Option<T> {
@@ -70,6 +101,27 @@ impl<T> PendingProposals<T> {
 
     pub(crate) fn take_by_id(&mut self, id: u64) -> Option<Forwarded<T>> {
         self.forwarded.remove(&id)
+    }
+
+    /// Like `take_by_id`, unless the proposal was last sent in a later term than `term`.
+    pub(crate) fn take_sent_by(&mut self, id: u64, term: u64) -> Option<Forwarded<T>> {
+        self.forwarded.extract_if(id..=id, |_, entry| entry.sent.term <= term).next().map(|(_, entry)| entry)
+    }
+
+    /// Removes the proposals that may be resent, and are bound to a term before `term`.
+    pub(crate) fn take_bound_before(&mut self, term: u64) -> Vec<Forwarded<T>> {
+        let is_lost = |_: &u64, entry: &mut Forwarded<T>| entry.original.is_some() && entry.sent.term < term;
+        self.forwarded.extract_if(.., is_lost).map(|(_, entry)| entry).collect()
+    }
+
+    /// The proposals of these callers will not be resent.
+    pub(crate) fn forbid_resending(&mut self, is_affected: impl Fn(&T) -> bool) {
+        for entry in self.forwarded.values_mut().filter(|entry| is_affected(&entry.ticket)) {
+            entry.original = None;
+        }
+        for caller in self.appended.iter_mut().flat_map(|batch| &mut batch.callers) {
+            caller.has_left |= is_affected(&caller.ticket);
+        }
     }
 
     /// Removes the oldest batch if all of its tickets have been taken.
@@ -120,8 +172,8 @@ mod tests {
     #[test]
     fn each_caller_is_matched_once_by_position() {
         let mut pending = PendingProposals::default();
-        pending.appended(at(5, 2), callers(&["a", "b", "c"]), 3);
-        pending.appended(at(8, 2), callers(&["d"]), 1);
+        pending.appended(at(5, 2), callers(&["a", "b", "c"]), 3, None);
+        pending.appended(at(8, 2), callers(&["d"]), 1, None);
         assert_eq!(pending.take_by_position(at(4, 2)), None);
         assert_eq!(pending.take_by_position(at(5, 2)), Some("a"));
         assert_eq!(pending.take_by_position(at(5, 2)), None);
@@ -137,10 +189,10 @@ mod tests {
     #[test]
     fn entries_replaced_by_another_leader_are_reported_as_overwritten() {
         let mut pending = PendingProposals::default();
-        pending.appended(at(5, 2), callers(&["a", "b"]), 2);
-        pending.appended(at(7, 2), callers(&["c"]), 1);
+        pending.appended(at(5, 2), callers(&["a", "b"]), 2, None);
+        pending.appended(at(7, 2), callers(&["c"]), 1, None);
         // The member leads again, and its new entries reuse the old indexes.
-        pending.appended(at(7, 4), callers(&["d"]), 1);
+        pending.appended(at(7, 4), callers(&["d"]), 1, None);
         assert_eq!(pending.take_by_position(at(5, 2)), Some("a"));
         assert_eq!(left(pending.pop_overwritten(at(6, 3))), ["b"]);
         assert_eq!(left(pending.pop_overwritten(at(6, 3))), ["c"]);
@@ -150,16 +202,26 @@ mod tests {
     }
 
     #[test]
+    fn a_rejection_of_an_earlier_term_does_not_match_a_resent_proposal() {
+        let mut pending = PendingProposals::default();
+        pending.forwarded(7, Forwarded::new("a", 1, SentAt { tick: 0, term: 3 }));
+        assert!(pending.take_sent_by(7, 2).is_none() && pending.take_sent_by(7, 3).is_some());
+    }
+
+    #[test]
     fn forwarded_proposals_are_matched_by_id_or_expire() {
         let mut pending = PendingProposals::default();
         assert!(!pending.has_forwarded());
         for (id, ticket) in [(77, "a"), (78, "b")] {
-            assert!(pending.forwarded(id, ticket, 1, SentAt { tick: 30, term: 1 }).is_none());
+            assert!(pending.forwarded(id, Forwarded::new(ticket, 1, SentAt { tick: 30, term: 1 })).is_none());
         }
         assert!(pending.has_forwarded() && pending.take_by_id(76).is_none());
         assert_eq!(pending.take_by_id(77).unwrap().ticket, "a");
         assert!(pending.take_by_id(77).is_none() && pending.take_expired(|sent| sent.tick <= 29).is_empty());
-        assert_eq!(pending.forwarded(78, "c", 1, SentAt { tick: 40, term: 1 }).unwrap().ticket, "b");
+        assert_eq!(
+            pending.forwarded(78, Forwarded::new("c", 1, SentAt { tick: 40, term: 1 })).unwrap().ticket,
+            "b"
+        );
         assert_eq!(pending.take_expired(|sent| sent.tick <= 40)[0].ticket, "c");
         assert!(pending.is_empty());
     }

@@ -1,5 +1,5 @@
-//! Proposals forwarded by other members. They wait here until they are appended with this member's own, or forwarded to
-//! a new leader. A proposal that expires here times out at its proposer.
+//! Proposals forwarded by other members. They wait here until they are appended with this member's own, or, unless they
+//! are bound to a term, forwarded to a new leader. A proposal that expires here times out at its proposer.
 
 use std::collections::VecDeque;
 
@@ -7,6 +7,8 @@ use crate::entry::{Entry, EntryKind};
 
 pub(crate) struct Relayed {
     pub(crate) from: u64,
+    /// The term to which the proposal is bound, or 0.
+    pub(crate) term: u64,
     pub(crate) entry: Entry,
     arrival_tick: u64,
 }
@@ -23,10 +25,10 @@ impl Relay {
         self.bytes + (self.proposals.len() + self.changes.len()) * size_of::<Relayed>()
     }
 
-    pub(crate) fn push(&mut self, arrival_tick: u64, from: u64, entry: Entry) {
+    pub(crate) fn push(&mut self, arrival_tick: u64, from: u64, term: u64, entry: Entry) {
         self.bytes += entry.size();
         let queue = if entry.kind == EntryKind::Membership { &mut self.changes } else { &mut self.proposals };
-        queue.push_back(Relayed { from, entry, arrival_tick });
+        queue.push_back(Relayed { from, term, entry, arrival_tick });
     }
 
     pub(crate) fn has_proposals(&self) -> bool {

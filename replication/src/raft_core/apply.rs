@@ -12,7 +12,7 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
-use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, RejectReason, ReplicatedState};
+use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::storage::job::NewLog;
 
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
@@ -99,6 +99,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.quorum_space.forget_followers();
         }
         self.deferred.reset(&mut self.outgoing);
+        self.prepare_for_leader(leadership);
         self.leadership = leadership;
         // A task that is woken by the announcement reads the status.
         self.update_status();
@@ -258,9 +259,12 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn take_ticket(&mut self, entry: &Entry, change_id: Option<u64>) -> Option<S::Ticket> {
         let at = Position { index: entry.index, term: entry.term };
         assert_eq!(at.index, self.apply.started.index + 1, "entries are applied in order");
+        if at.term > self.apply.started.term {
+            self.resend_forwarded(at.term);
+        }
         (self.apply.started, self.apply.needs_publish) = (at, true);
         while let Some(batch) = self.pending.pop_overwritten(at) {
-            self.reject_appended(batch, RejectReason::Overwritten);
+            self.resend_overwritten(batch);
         }
         let ticket = self.pending.take_by_position(at);
         if let Some(batch) = self.pending.pop_completed() {
@@ -274,6 +278,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let is_request = entry.kind == EntryKind::Proposal && !entry.data.is_empty();
         let id = if is_request { self.state.inspect().request_id(&entry.data) } else { change_id };
+        if is_request && id.is_none() {
+            // It could be any of the pending ones.
+            self.pending.forbid_resending(|_| true);
+        }
         let forwarded = self.pending.take_by_id(id?)?;
         self.apply.notices.release(1, forwarded.bytes);
         Some(forwarded.ticket)

@@ -1,4 +1,4 @@
-//! Drops proposals whose callers have left, unless raft already has them.
+//! Drops proposals whose callers have left, unless raft already has them. Those are not resent.
 //!
 //! A cancellation is queued after its proposal, and a step takes all queued proposals. So the
 //! proposal is in `waiting` by then, or it is too late. Waiting batches are filtered when they are staged, and once a
@@ -48,6 +48,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             let kept = self.reject_canceled(batch);
             self.waiting.extend(kept.map(|batch| (tick, batch)));
         }
+        let (state, canceled) = (&self.state, &self.canceled);
+        self.pending
+            .forbid_resending(|ticket| state.caller_id(ticket).is_some_and(|id| canceled.contains(&id)));
         self.canceled.clear();
     }
 }

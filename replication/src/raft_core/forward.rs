@@ -7,9 +7,9 @@
 //! ```
 //!
 //! On a follower, raft turns the staged proposals into one `Propose` message. The callers wait by request ID until their
-//! entries come back committed, or until they time out (`reject.rs`). The receiver validates the proposals, keeps them in
-//! the `Relay`, and appends them after its own. If it has lost the leadership, it forwards them again. If it has no
-//! space for them, it tells the sender.
+//! entries come back committed, are resent (`resend.rs`) or time out (`reject.rs`). The receiver validates the
+//! proposals, keeps them in the `Relay`, and appends them after its own. If it has lost the leadership, it drops those
+//! that are bound to its term and forwards the others again. If it has no space for them, it tells the sender.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,15 +19,17 @@ use super::quorum_space::Allowed;
 use crate::entry::EntryKind;
 use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
-use crate::proposals::pending::SentAt;
+use crate::proposals::pending::{Forwarded, Original, SentAt};
 use crate::proposals::relay::Relayed;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    pub(super) fn forwarded(&mut self, id: u64, bytes: usize, ticket: S::Ticket) {
+    pub(super) fn forwarded(&mut self, id: u64, bytes: usize, ticket: S::Ticket, original: Option<Original>) {
         let sent = SentAt { tick: self.tick, term: self.node.term() };
-        if let Some(replaced) = self.pending.forwarded(id, ticket, bytes, sent) {
+        let mut forwarded = Forwarded::new(ticket, bytes, sent);
+        forwarded.original = original;
+        if let Some(replaced) = self.pending.forwarded(id, forwarded) {
             self.reject_one(replaced.ticket, replaced.bytes, RejectReason::LeaderChanged);
         }
     }
@@ -41,7 +43,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let mut accepted = Ok(());
         for entry in message.entries {
             if entry.kind == EntryKind::Membership || self.state.inspect().request_id(&entry.data).is_some() {
-                self.relay.push(self.tick, message.from, entry);
+                self.relay.push(self.tick, message.from, message.term, entry);
             } else {
                 accepted = Err(DropReason::Unknown);
             }
@@ -64,7 +66,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         let Some(allowed) = self.allowed(bytes) else { return };
         let mut rejected = BTreeMap::<u64, Vec<u64>>::new();
         for _ in 0..count {
-            let Some(Relayed { from, entry, .. }) = self.relay.take_proposal() else { break };
+            let Some(Relayed { from, term, entry, .. }) = self.relay.take_proposal() else { break };
+            // Rule append-in-bound-term. The leadership may have changed since the proposal arrived.
+            if !self.node.accepts_bound_to(term) {
+                continue;
+            }
             if !forwarders.contains(&from) && self.node.membership().members().contains(&from) {
                 forwarders.push(from);
             }
@@ -85,17 +91,18 @@ impl<S: ReplicatedState> RaftCore<S> {
         for (to, ids) in rejected {
             // etcd returns a proposal to a new leader under the name of its first sender.
             if to == self.id {
-                self.reject_forwarded(ids.into_iter());
+                self.reject_forwarded(ids.into_iter(), self.node.term());
             } else {
                 self.outgoing.extend(Message::rejections(self.id, to, self.node.term(), &ids));
             }
         }
     }
 
-    /// The leader has no space for these proposals.
-    pub(super) fn reject_forwarded(&mut self, ids: impl Iterator<Item = u64>) {
+    /// The leader of `term` has no space for these proposals. Rule current-rejection: that says nothing about a
+    /// proposal that was resent since.
+    pub(super) fn reject_forwarded(&mut self, ids: impl Iterator<Item = u64>, term: u64) {
         for id in ids {
-            if let Some(rejected) = self.pending.take_by_id(id) {
+            if let Some(rejected) = self.pending.take_sent_by(id, term) {
                 self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
             }
         }

@@ -109,9 +109,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             // No acknowledgment or vote could be sent.
             _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
             MessageKind::Propose => self.accept_proposals(message),
-            _ if message.is_rejection() => {
-                self.node.validate(&message).map(|()| self.reject_forwarded(message.rejected_ids()))
-            }
+            _ if message.is_rejection() => self
+                .node
+                .validate(&message)
+                .map(|()| self.reject_forwarded(message.rejected_ids(), message.term)),
             _ => self.step_with_hints(message),
         };
         let Err(why) = stepped else { return Ok(()) };

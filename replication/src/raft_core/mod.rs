@@ -2,9 +2,10 @@
 //!
 //! One step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
-//! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
-//! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
-//! `divergence` stops a member whose history is not the leader's. Every step ends with the assertions in `invariants`.
+//! state machine (`apply`, `snapshots`), whose results come back before a later step. `resend` carries requests across
+//! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
+//! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
+//! Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
@@ -20,6 +21,7 @@ mod persist;
 mod propose;
 mod quorum_space;
 mod reject;
+mod resend;
 mod snapshots;
 mod state;
 
@@ -41,7 +43,7 @@ use crate::error::Error;
 use crate::membership::MembershipChange;
 use crate::node::{Node, NodeConfig};
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::proposals::pending::PendingProposals;
+use crate::proposals::pending::{Original, PendingProposals};
 use crate::proposals::relay::Relay;
 use crate::queue::handoff::Due;
 use crate::queue::peer_inbox::{ReceivedSnapshot, SnapshotSlot};
@@ -62,6 +64,8 @@ struct Staged<T> {
     bytes: usize,
     /// Their request IDs, if they will be forwarded.
     ids: Vec<u64>,
+    /// Set if they may be resent.
+    original: Option<Original>,
 }
 
 pub(crate) struct RaftCore<S: ReplicatedState> {
@@ -134,6 +138,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     minute_ticks: u64,
     /// The last tick at which a leader was known.
     last_leader_tick: u64,
+    /// Until this tick, requests wait for the election that has just begun.
+    election_ends: u64,
     /// There are few cores, so the only voter writes and applies on one thread.
     pub(crate) shares_thread: bool,
     /// No further input comes, and no maintenance runs.
@@ -227,6 +233,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             election_ticks,
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
+            election_ends: 0,
             shares_thread: false,
             is_stopping: false,
             is_finished: false,
@@ -273,6 +280,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.propose(inputs);
         self.handle_ready();
+        self.repeat_reads();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
             self.node.read_index(self.reads.start_request());
             self.handle_ready();
@@ -407,6 +415,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.last_index.store(self.node.last_index(), Ordering::Release);
         cells.is_recovering.store(self.node.is_recovering(), Ordering::Release);
         cells.term.store(self.node.term(), Ordering::Release);
+        cells.expects_leader.store(self.expects_leader(), Ordering::Release);
         cells.leader.store(self.leadership.leader, Ordering::Release);
         cells.commit.store(self.node.commit(), Ordering::Release);
         let is_backlog = self.apply.bytes > self.limits.committed_bytes_per_turn;

@@ -9,6 +9,7 @@ use super::{RaftCore, Staged};
 use crate::entry::ENTRY_OVERHEAD;
 use crate::node::Placement;
 use crate::proposals::batch::{Caller, ProposalBatch};
+use crate::proposals::pending::Original;
 use crate::queue::Inputs;
 use crate::queue::handoff::Due;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
@@ -80,8 +81,11 @@ impl<S: ReplicatedState> RaftCore<S> {
             // The state machine may have stopped knowing a proposal since it was validated.
             let id = |proposal| inspect.request_id(proposal).unwrap_or_default();
             let ids = if self.node.is_leader() { Vec::new() } else { batch.proposals().map(id).collect() };
-            let callers = batch.unpack(|proposal| self.node.stage(proposal));
-            self.staged.push(Staged { callers, bytes, ids });
+            let may_resend = batch.term().is_none() && (self.node.is_leader() || self.node.binds_proposals());
+            fault!(FailoverFault::ResendsUnbound, let may_resend = batch.term().is_none());
+            let (callers, data) = batch.unpack(|proposal| self.node.stage(proposal));
+            let original = may_resend.then_some(Original { data, arrival_tick: tick });
+            self.staged.push(Staged { callers, bytes, ids, original });
         }
     }
 
@@ -148,16 +152,20 @@ impl<S: ReplicatedState> RaftCore<S> {
         let mut placed = self.node.propose();
         (self.last_proposed, self.awaits_append) = (self.now, placed == Ok(Placement::Forwarded));
         let mut staged = mem::take(&mut self.staged);
-        for Staged { callers, bytes, ids } in staged.drain(..) {
+        for Staged { callers, bytes, ids, mut original } in staged.drain(..) {
             match &mut placed {
                 Ok(Placement::Here(first)) => {
                     let count = callers.len() as u64;
-                    self.pending.appended(*first, callers, bytes);
+                    self.pending.appended(*first, callers, bytes, original);
                     first.index += count;
                 }
                 Ok(Placement::Forwarded) => {
                     for (id, caller) in ids.into_iter().zip(callers) {
-                        self.forwarded(id, caller.length(), caller.ticket);
+                        let own = original.as_mut().map(|Original { data, arrival_tick }| Original {
+                            data: data.split_to(caller.length()),
+                            arrival_tick: *arrival_tick,
+                        });
+                        self.forwarded(id, caller.length(), caller.ticket, own);
                     }
                 }
                 Err(why) => self.reject_all(callers.into_iter().map(|caller| caller.ticket), bytes, *why),
@@ -184,8 +192,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             Some(true) => {}
         }
         match self.node.propose_membership(&change) {
-            Ok(Placement::Here(at)) => self.pending.appended(at, [Caller::new(ticket, bytes)].into(), bytes),
-            Ok(Placement::Forwarded) => self.forwarded(change.id, bytes, ticket),
+            Ok(Placement::Here(at)) => {
+                self.pending.appended(at, [Caller::new(ticket, bytes)].into(), bytes, None)
+            }
+            Ok(Placement::Forwarded) => self.forwarded(change.id, bytes, ticket, None),
             Err(why) => self.reject_one(ticket, bytes, why),
         }
     }

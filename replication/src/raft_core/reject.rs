@@ -18,7 +18,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.tick - self.last_leader_tick > 2 * self.election_ticks {
             self.reject_in_flight(RejectReason::LeaderChanged);
         }
-        // After a later term's entry, only the old leader can still forward the proposal, and it does so at once.
+        // After a later term's entry, only the old leader can forward an unbound proposal, and it does so at once.
         let is_superseded =
             |sent: SentAt| sent.term < self.applied.term && sent.tick + self.election_ticks <= self.tick;
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {

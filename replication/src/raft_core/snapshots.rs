@@ -61,7 +61,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if let Some(leadership) = output.leadership.take() {
             self.on_leadership_change(leadership);
         }
-        // This member cannot know whether the snapshot includes them.
+        // Rule no-resend-after-snapshot: this member cannot know whether the snapshot includes them.
         self.reject_in_flight(RejectReason::LeaderChanged);
         self.publish_now()?;
         let state = self.state.machine();

@@ -12,6 +12,8 @@ pub(crate) struct PendingReads {
     /// Reads for the next request, each with its arrival tick.
     queued: Vec<(ReadCallback, u64)>,
     in_flight: Vec<(ReadCallback, u64)>,
+    /// Reads whose request has ended with a change of leader.
+    interrupted: Vec<(ReadCallback, u64)>,
     is_in_flight: bool,
     last_request: u64,
     /// Reads that wait for their read index to be applied.
@@ -20,7 +22,7 @@ pub(crate) struct PendingReads {
 
 impl PendingReads {
     pub(crate) fn len(&self) -> usize {
-        self.queued.len() + self.in_flight.len() + self.confirmed.len()
+        self.queued.len() + self.in_flight.len() + self.interrupted.len() + self.confirmed.len()
     }
 
     pub(crate) fn add(&mut self, callbacks: impl IntoIterator<Item = ReadCallback>, tick: u64, limit: usize) {
@@ -49,8 +51,17 @@ impl PendingReads {
             Ok(index) => self.confirmed.extend(self.in_flight.drain(..).map(|(read, _)| (index, read))),
             // A leader may be elected soon.
             Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
+            Err(RejectReason::LeaderChanged) => self.interrupted.append(&mut self.in_flight),
             Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
         }
+    }
+
+    pub(crate) fn repeat_interrupted(&mut self) {
+        self.queued.append(&mut self.interrupted);
+    }
+
+    pub(crate) fn reject_interrupted(&mut self) {
+        self.interrupted.drain(..).for_each(|(callback, _)| callback(Err(RejectReason::LeaderChanged)));
     }
 
     pub(crate) fn is_in_flight(&self) -> bool {
@@ -81,6 +92,7 @@ impl PendingReads {
     }
 
     pub(crate) fn reject_all(&mut self, why: RejectReason) {
+        self.repeat_interrupted();
         let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
         waiting.chain(self.confirmed.drain(..).map(|(_, read)| read)).for_each(|read| read(Err(why)));
     }

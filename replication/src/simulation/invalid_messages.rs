@@ -45,7 +45,9 @@ fn message(rng: &mut ChaCha8Rng, node: &Node, id: u64) -> Message {
     let no_term = matches!(kind, MessageKind::Propose | MessageKind::ReadRequest);
     let term = if no_term && rng.random_ratio(9, 10) { 0 } else { number(rng, node.term()) };
     let index = number(rng, node.last_index());
-    let log_term = number(rng, node.term());
+    let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
+    let log_term =
+        if is_response && rng.random() { rng.random_range(0..3) } else { number(rng, node.term()) };
     let with_entries =
         no_term || matches!(kind, MessageKind::Append | MessageKind::ReadResponse) || rng.random_ratio(1, 20);
     Message {
@@ -164,11 +166,28 @@ fn messages_that_would_panic_raft_are_dropped_with_a_reason() {
     assert_eq!(node.step(nowhere), Err(DropReason::Term));
     let own = Message { from: follower_id, ..from_leader(MessageKind::Heartbeat) };
     assert_eq!(node.step(own), Err(DropReason::Address));
+    let notice = Message::notice(leader_id, follower_id, term);
+    assert_eq!(node.step(Message { log_term: term + 1, ..notice.clone() }), Err(DropReason::Hint));
+    assert_eq!(node.step(Message { context: "odd".into(), ..notice }), Err(DropReason::Hint));
+    assert_eq!(node.step(Message::notice(leader_id, follower_id, term + 1)), Err(DropReason::OutOfPlace));
+    assert_eq!(
+        node.step(Message::notice(6 - leader_id - follower_id, follower_id, term)),
+        Err(DropReason::OutOfPlace)
+    );
+    let entries = vec![Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: "x".into() }];
+    let bound = Message { entries: entries.clone(), ..from_leader(MessageKind::Propose) };
+    assert_eq!(node.step(bound), Err(DropReason::NotLeader));
 
     let node = cluster.members[leader].node.as_mut().unwrap();
     let to_leader = |kind| Message { to: leader_id, from: follower_id, term, ..Message::empty(kind) };
     let beyond = Message { index: last + 1, ..to_leader(MessageKind::AppendResponse) };
     assert_eq!(node.step(beyond), Err(DropReason::AckBeyondLog));
+    let unknown_state = Message { log_term: 3, ..to_leader(MessageKind::HeartbeatResponse) };
+    assert_eq!(node.step(unknown_state), Err(DropReason::Hint));
+    for term in [term - 1, term + 1] {
+        let bound = Message { term, entries: entries.clone(), ..to_leader(MessageKind::Propose) };
+        assert_eq!(node.step(bound), Err(DropReason::NotLeader));
+    }
     let empty = Message { term: 0, ..to_leader(MessageKind::Propose) };
     assert_eq!(node.step(empty), Err(DropReason::Entries));
 }

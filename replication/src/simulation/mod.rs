@@ -21,7 +21,7 @@ use crate::node::ready::{HardState, Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;
-use crate::proposals::pending::{PendingProposals, SentAt};
+use crate::proposals::pending::{Forwarded, PendingProposals, SentAt};
 use crate::startup::bootstrap_entries;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
@@ -83,12 +83,12 @@ impl Member {
         match placed {
             Placement::Here(first) => {
                 let callers = tickets.map(|ticket| Caller::new(ticket, 8)).collect();
-                self.pending.appended(first, callers, 0);
+                self.pending.appended(first, callers, 0, None);
             }
             Placement::Forwarded => {
                 for ticket in tickets {
                     let sent = SentAt { tick: self.ticks, term: 0 };
-                    assert!(self.pending.forwarded(ticket, ticket, 8, sent).is_none());
+                    assert!(self.pending.forwarded(ticket, Forwarded::new(ticket, 8, sent)).is_none());
                 }
             }
         }

@@ -32,6 +32,8 @@ impl Member {
         });
         self.show_budget();
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
+        let dropped = metrics.private.peer_messages_dropped_total.clone();
+        let resent = metrics.private.proposals_resent_total.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -45,6 +47,8 @@ impl Member {
             advance_counter(&families.server_leader_changes_seen_total, status.leader_changes());
             advance_counter(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
             advance_counter(&families.loop_turns_total, status.inline_iterations());
+            advance_counter(&dropped, status.messages_dropped());
+            advance_counter(&resent, status.proposals_resent());
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
             quota_used_bytes.set(signed(sizes.data_bytes()));

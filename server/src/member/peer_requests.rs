@@ -124,7 +124,7 @@ impl Member {
                 };
                 match outcome {
                     Some(outcome) => return outcome,
-                    None => _ = timeout(3 * RETRY_INTERVAL, leadership.changed()).await,
+                    None => _ = self.within(3 * RETRY_INTERVAL, leadership.changed()).await,
                 }
             }
         };

@@ -20,7 +20,7 @@ const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 /// Whether the member may be lagging, and has a leader to catch up with.
 pub(super) fn may_lag(member: &Member) -> bool {
-    !member.can_read_locally() && member.status.leader() != 0
+    !member.can_read_locally() && member.status.expects_leader()
 }
 
 /// Whether a simple token's login is not applied here yet. The token ends with the index before its login entry.

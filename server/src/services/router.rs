@@ -62,7 +62,7 @@ impl Router {
             return Err(grpc::NOT_SUPPORTED_FOR_LEARNER);
         }
         call.metadata.client_api_version()?;
-        if call.metadata.require_leader() && member.status.leader() == 0 {
+        if call.metadata.require_leader() && !member.status.expects_leader() {
             return Err(grpc::NO_LEADER);
         }
         Ok(())

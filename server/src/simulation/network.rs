@@ -15,6 +15,8 @@ pub(super) struct Network {
     /// By (sender, receiver): when a partition ends, and when the last message arrives.
     pub(super) cut_until: BTreeMap<(u64, u64), Millis>,
     arrival: BTreeMap<(u64, u64), Millis>,
+    /// No follower asks for notices, so none gets one, as under an etcd leader.
+    pub(super) drops_notice_requests: bool,
 }
 
 impl World {
@@ -22,7 +24,12 @@ impl World {
         self.network.cut_until.get(&(from, to)).is_some_and(|until| *until > self.now)
     }
 
-    pub(super) fn send(&mut self, from: u64, message: Message) {
+    pub(super) fn send(&mut self, from: u64, mut message: Message) {
+        let is_response =
+            matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::AppendResponse);
+        if self.network.drops_notice_requests && is_response && !message.reject {
+            message.log_term = 0;
+        }
         let to = self.listener_at(message.to);
         let is_down = self.hosts.get(&to).and_then(|host| host.status()).is_none();
         if is_down || self.is_cut(from, to) {

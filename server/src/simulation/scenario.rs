@@ -37,7 +37,7 @@
 //! - Requests between peers lose their headers, and so the token of a forwarded promotion.
 //! - Password hashes, long reads and the Hash RPCs run on real threads, which simulated time does not wait for.
 //! - Timers that do not come from the member's `Environment` never expire. So a MoveLeader that succeeds gets no
-//!   response, and a lease request or a promotion is sent to the leader again only after a leader change.
+//!   response, and a lease request or a promotion never times out.
 
 use std::env;
 

@@ -9,4 +9,10 @@ pub enum FailoverFault {
     IgnoresRank,
     /// A candidate campaigns as soon as a quorum has granted its early pre-vote.
     CampaignsWithoutWaiting,
+    /// A member takes a proposal that is bound to another term.
+    IgnoresBoundTerm,
+    /// A follower resends a proposal that it has not bound to a term.
+    ResendsUnbound,
+    /// A follower resends its proposals when it learns of a later term, before it has seen an entry of that term.
+    ResendsAtNewTerm,
 }

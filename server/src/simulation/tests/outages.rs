@@ -44,16 +44,16 @@ fn acknowledged_writes_survive_killing_the_leader_and_then_all_members() -> Resu
 }
 
 #[test]
-fn writes_in_flight_fail_when_the_leader_is_killed() -> Result {
+fn only_the_leaders_own_clients_lose_their_writes_when_it_is_killed() -> Result {
     let mut cluster = cluster(3);
     let [leader, follower, _] = cluster.leader_first();
     let direct = cluster.send(leader, put_request("key", "direct"));
     let forwarded = cluster.send(follower, put_request("key", "forwarded"));
     cluster.kill(leader);
     assert_eq!(cluster.wait(direct), Err(CONNECTION_LOST));
-    assert_eq!(cluster.wait(forwarded), Err(grpc::TIMEOUT_DUE_TO_LEADER_FAIL));
+    cluster.wait(forwarded)?;
     cluster.run_until_idle();
-    assert_eq!(cluster.get(follower, "key")?, None);
+    assert_eq!(cluster.get(follower, "key")?.as_deref(), Some("forwarded"));
     Ok(())
 }
 

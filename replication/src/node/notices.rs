@@ -1,0 +1,35 @@
+//! Notices: messages from a leader to the followers that have asked for them, which etcd and older releases never do.
+//!
+//! A notice shows that the leader of its term accepts proposals that are bound to that term (`raft_core/resend.rs`). A
+//! follower asks in its responses until it has one.
+
+use super::{Node, StateRole};
+use crate::node::validate::DropReason;
+use crate::transport::{Message, NoticeState};
+
+impl Node {
+    /// Whether this follower binds the proposals that it forwards to the current term.
+    pub(crate) fn binds_proposals(&self) -> bool {
+        self.has_notice
+    }
+
+    pub(super) fn notice_state(&self) -> NoticeState {
+        if self.has_notice { NoticeState::Received } else { NoticeState::Needed }
+    }
+
+    /// For a response to this leader.
+    pub(super) fn on_notice_state(&mut self, response: &Message) {
+        if response.notice_state() == Some(NoticeState::Needed) {
+            self.messages.push(Message::notice(self.id, response.from, self.term()));
+        }
+    }
+
+    pub(super) fn on_notice(&mut self, notice: &Message) -> Result<(), DropReason> {
+        let is_from_leader = (notice.from, notice.term) == (self.leadership.leader, self.leadership.term);
+        if !is_from_leader || self.raw.raft.state != StateRole::Follower {
+            return Err(DropReason::OutOfPlace);
+        }
+        self.has_notice = true;
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! Carries requests in flight across a change of leader. A proposal is sent again only when it can never commit.
+//!
+//! | rule | what it says |
+//! |---|---|
+//! | bind-to-term | A follower that has a notice from its leader sends proposals with that leader's term. |
+//! | append-in-bound-term | Only the leader of exactly that term appends such a proposal, and no member forwards it. |
+//! | resend-after-later-term | Terms never decrease along the log. So a bound proposal that is not among the committed entries before the first one of a later term never commits, and is resent. So is a leader's own proposal whose entry was replaced. |
+//! | no-resend-after-snapshot | A snapshot may include the proposal, so it fails all that are in flight (`snapshots.rs`). |
+//! | current-rejection | An earlier leader's rejection does not count for a proposal that was resent (`forward.rs`). |
+//! | resend-within-deadline | Nothing is resent after its caller has left or the request timeout has passed. |
+//! | repeat-reads | A read that the change has interrupted asks the next leader. |
+//!
+//! A delayed copy is also harmless at another program that has taken over the leader's address. Older releases drop a
+//! proposal that has a term. etcd ignores one of an earlier term, and in the same term it has no other leader.
+//!
+//! Proposals to an etcd leader and membership changes are not bound. They fail with `LeaderChanged` (`reject.rs`).
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+
+use mutants::fault;
+
+use super::RaftCore;
+use crate::proposals::batch::ProposalBatch;
+use crate::proposals::pending::{AppendedBatch, Forwarded, Original};
+use crate::state_machine::{Leadership, RejectReason, ReplicatedState};
+
+impl<S: ReplicatedState> RaftCore<S> {
+    /// Call this when all committed entries before the first one of `term` have been matched to their callers.
+    pub(super) fn resend_forwarded(&mut self, term: u64) {
+        for Forwarded { ticket, original, .. } in self.pending.take_bound_before(term) {
+            let Original { data, arrival_tick } = original.expect("only those are taken");
+            self.resend(&data, ticket, arrival_tick);
+        }
+    }
+
+    /// Another leader has replaced the entries of the batch's remaining callers.
+    pub(super) fn resend_overwritten(&mut self, mut batch: AppendedBatch<S::Ticket>) {
+        let Some(Original { data, arrival_tick }) = batch.original.take() else {
+            return self.reject_appended(batch, RejectReason::Overwritten);
+        };
+        let applied_bytes = data.len() - batch.callers.iter().map(|caller| caller.length()).sum::<usize>();
+        self.apply.notices.release(batch.count - batch.callers.len(), applied_bytes);
+        let mut rest = data.slice(applied_bytes..);
+        for caller in batch.callers {
+            let proposal = rest.split_to(caller.length());
+            match caller.has_left {
+                true => self.reject_one(caller.ticket, proposal.len(), RejectReason::Overwritten),
+                false => self.resend(&proposal, caller.ticket, arrival_tick),
+            }
+        }
+    }
+
+    /// The proposal keeps its reservation in the queue, and its place among the waiting ones.
+    fn resend(&mut self, proposal: &[u8], ticket: S::Ticket, arrival_tick: u64) {
+        if arrival_tick + self.request_timeout < self.tick {
+            return self.reject_one(ticket, proposal.len(), RejectReason::Overwritten);
+        }
+        let mut batch = ProposalBatch::new(proposal.len(), VecDeque::new(), None);
+        batch.push(proposal, ticket, self.state.inspect().space_effect(proposal));
+        let place = self.waiting.partition_point(|(tick, _)| *tick <= arrival_tick);
+        self.waiting.insert(place, (arrival_tick, batch));
+        self.status.cells().proposals_resent.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Call this before `self.leadership` changes to `new`.
+    pub(super) fn prepare_for_leader(&mut self, new: Leadership) {
+        fault!(FailoverFault::ResendsAtNewTerm, self.resend_forwarded(new.term));
+        if new.leader != 0 {
+            self.election_ends = 0;
+        } else if self.leadership.leader != 0 && new.term > self.leadership.term {
+            // A quorum has agreed to this election. A member that is cut off does not raise its term.
+            self.election_ends = self.tick + self.election_ticks / 2 + 1;
+        }
+    }
+
+    pub(super) fn expects_leader(&self) -> bool {
+        self.leadership.leader != 0 || self.tick < self.election_ends
+    }
+
+    /// Rule repeat-reads. Without an election in progress, the callers are better off at another member.
+    pub(super) fn repeat_reads(&mut self) {
+        if self.leadership.leader != 0 {
+            self.reads.repeat_interrupted();
+        } else if !self.expects_leader() {
+            self.reads.reject_interrupted();
+        }
+    }
+}
