@@ -12,6 +12,8 @@
 //! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
 //! | `HeartbeatResponse` or `AppendResponse` without `reject` | `log_term` | the sender reads notices: 1 if it needs one, 2 if it has one of this term |
 //! | `HeartbeatResponse` from the leader, with `reject` and no `context` | `log_term` | its term again: the message is a notice (`node/notices.rs`) |
+//! | a notice | `index` | the leader's log is durable up to here, and the receiver is a quorum with it (`node/announce.rs`) |
+//! | `ReadRequest` | `reject` | the sender accepts a read index that is not committed yet |
 //! | `Propose` | `term` | only the leader of this term may append it. Sent only after a notice of that term |
 //! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
 
@@ -129,6 +131,15 @@ impl Message {
 
     pub(crate) fn set_reader_term(&mut self, term: u64) {
         self.log_term = term;
+    }
+
+    pub(crate) fn accept_announced_index(&mut self) {
+        self.reject = true;
+    }
+
+    /// Whether the sender of a `ReadRequest` asks again if the leader changes before the read index is committed.
+    pub(crate) fn accepts_announced_index(&self) -> bool {
+        self.reject
     }
 
     /// The term in which the sender of a `ReadRequest` was when it sent it, or 0.

@@ -6,6 +6,7 @@
 //! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
 //! every input with one drawn from its seed.
 
+mod announce;
 mod election;
 mod etcd_lines;
 mod history;
@@ -144,6 +145,8 @@ pub struct Node {
     loss: Option<LeaderLoss>,
     /// The current leader has sent a notice.
     has_notice: bool,
+    /// The highest durable index that the current leader, which may be this member, has announced.
+    announced: u64,
     /// Messages that are not raft's, and need not wait for the disk.
     messages: Vec<Message>,
     recovery: Option<Recovery>,
@@ -212,6 +215,7 @@ impl Node {
             leader_unreachable: false,
             loss: None,
             has_notice: false,
+            announced: 0,
             messages: Vec::new(),
             recovery: None,
             staged: Vec::new(),
@@ -468,6 +472,7 @@ impl Node {
             self.leader_unreachable = false;
             self.loss = None;
             self.has_notice = false;
+            self.announced = 0;
             self.followers.clear();
             self.reads.leadership_changed(leadership);
         }

@@ -106,6 +106,12 @@ impl<S: ReplicatedState> Stepper<S> {
         Ok(self.core.request().due != Due::Never)
     }
 
+    /// Moves the clock of deadlines and round trips forward to `now`. Otherwise only steps move it.
+    #[doc(hidden)]
+    pub fn advance_clock(&mut self, now: Duration) {
+        self.now = self.now.max(now);
+    }
+
     /// Allows this many writes in flight. The default is 1. Call it while none is.
     pub fn set_write_depth(&mut self, depth: usize) {
         self.core.storage.set_write_depth(wal::WriteDepth::Fixed(depth));

@@ -43,8 +43,14 @@ impl Node {
             self.limit_inflight();
         }
         match kind {
-            MessageKind::ReadRequest if self.confirms_leadership(&message) => {
-                self.reads.respond(from, Bytes::copy_from_slice(&message.entries[0].data), self.commit());
+            MessageKind::ReadRequest
+                if self.confirms_leadership(&message) && self.can_respond_at_once(&message) =>
+            {
+                self.reads.respond(
+                    from,
+                    Bytes::copy_from_slice(&message.entries[0].data),
+                    self.min_read_index(),
+                );
             }
             MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
@@ -70,6 +76,11 @@ impl Node {
             && is_voter(request.from)
             && is_voter(self.id)
             && self.raw.raft.commit_to_current_term()
+    }
+
+    /// Other readers could wait forever for an index that never commits.
+    fn can_respond_at_once(&self, request: &Message) -> bool {
+        request.accepts_announced_index() || self.min_read_index() == self.commit()
     }
 
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.

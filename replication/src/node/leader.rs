@@ -30,6 +30,8 @@ pub(super) struct Follower {
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
+    /// The last index announced to it. `None` unless it reads notices.
+    pub(super) announced: Option<u64>,
 }
 
 /// What [`Node::trim`] remembers between calls.

@@ -1,7 +1,8 @@
 //! Notices: messages from a leader to the followers that have asked for them, which etcd and older releases never do.
 //!
 //! A notice shows that the leader of its term accepts proposals that are bound to that term (`raft_core/resend.rs`). A
-//! follower asks in its responses until it has one.
+//! follower asks in its responses until it has one. Further notices announce the leader's durable index
+//! (`announce.rs`).
 
 use super::{Node, StateRole};
 use crate::node::validate::DropReason;
@@ -19,6 +20,10 @@ impl Node {
 
     /// For a response to this leader.
     pub(super) fn on_notice_state(&mut self, response: &Message) {
+        if let Some(follower) = self.followers.get_mut(&response.from).filter(|_| !response.reject) {
+            // Another program may have taken the follower's place.
+            follower.announced = response.notice_state().map(|_| follower.announced.unwrap_or(0));
+        }
         if response.notice_state() == Some(NoticeState::Needed) {
             self.messages.push(Message::notice(self.id, response.from, self.term()));
         }
@@ -30,6 +35,8 @@ impl Node {
             return Err(DropReason::OutOfPlace);
         }
         self.has_notice = true;
+        self.announced = self.announced.max(notice.index);
+        self.commit_announced();
         Ok(())
     }
 }

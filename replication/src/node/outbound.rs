@@ -28,7 +28,8 @@ impl Node {
     /// The next output, if there is one.
     pub fn ready(&mut self) -> Option<Output> {
         if self.can_start_read_index() {
-            self.raw.read_index(self.reads.start_queued());
+            let context = self.reads.start_queued(self.min_read_index());
+            self.raw.read_index(context);
         }
         if !self.has_ready() {
             return None;
@@ -40,6 +41,7 @@ impl Node {
         for state in ready.take_read_states() {
             self.reads.on_read_state(&state.request_ctx, state.index);
         }
+        self.reads.respond_up_to(self.commit());
         let received = ready.snapshot().metadata.as_ref();
         let install = received.map(|at| Position { index: at.index, term: at.term });
         let entries = ready.take_entries();
@@ -117,6 +119,7 @@ impl Node {
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raw.on_persist_ready(number);
+        self.commit_announced();
         self.advance_early_election();
     }
 

@@ -127,6 +127,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let is_awaited = self.node.awaits_heartbeats();
+        self.distances.on_received(&message, self.now);
         self.node.step(message)?;
         if term != self.node.term() {
             return Ok(());

@@ -11,6 +11,7 @@ mod apply;
 mod batching;
 mod cancel;
 mod deferred;
+mod distance;
 mod divergence;
 mod forward;
 mod invariants;
@@ -33,6 +34,7 @@ use std::time::Duration;
 
 use self::apply::ApplyQueue;
 use self::deferred::DeferredMessages;
+use self::distance::Distances;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
 use self::quorum_space::QuorumSpace;
@@ -94,6 +96,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     /// Messages that wait until the output with this number is durable.
     after_write: VecDeque<(u64, Message)>,
     deferred: DeferredMessages,
+    distances: Distances,
     /// Sent together at the end of the step.
     outgoing: Vec<Message>,
     pending: PendingProposals<S::Ticket>,
@@ -206,6 +209,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             timeout_now_ticks: 0,
             after_write: VecDeque::new(),
             deferred: DeferredMessages::default(),
+            distances: Distances::default(),
             outgoing: Vec::new(),
             pending: PendingProposals::default(),
             waiting: VecDeque::new(),
@@ -279,6 +283,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.node.commit_earlier_terms();
         }
         self.propose(inputs);
+        // Reads wait for announced entries, and those may never commit while disks are full.
+        if !self.quorum_space.has_full_followers() {
+            self.node.announce(|member| self.distances.is_distant(member));
+        }
         self.handle_ready();
         self.repeat_reads();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
@@ -322,6 +330,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.storage.tick();
         self.space.tick();
         self.deferred.tick();
+        self.distances.tick(|member| self.node.membership().voters.contains(&member));
         self.apply.stalled_ticks += 1;
         (self.apply.needs_maintenance, self.needs_trim) = (true, true);
         self.update_space_state();

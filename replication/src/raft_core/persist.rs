@@ -120,6 +120,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Adds the hints about space, lag and history, and passes the messages of this step to the transport.
     pub(super) fn flush_messages(&mut self) {
         self.deferred.flush(self.now, &mut self.outgoing);
+        self.distances.on_sent(&self.outgoing, self.now);
         if self.outgoing.is_empty() {
             return;
         }

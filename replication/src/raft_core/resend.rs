@@ -66,6 +66,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Call this before `self.leadership` changes to `new`.
     pub(super) fn prepare_for_leader(&mut self, new: Leadership) {
         fault!(FailoverFault::ResendsAtNewTerm, self.resend_forwarded(new.term));
+        self.reads.leadership_changed();
         if new.leader != 0 {
             self.election_ends = 0;
         } else if self.leadership.leader != 0 && new.term > self.leadership.term {
@@ -80,6 +81,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Rule repeat-reads. Without an election in progress, the callers are better off at another member.
     pub(super) fn repeat_reads(&mut self) {
+        self.reads.interrupt_uncommitted(self.node.commit());
         if self.leadership.leader != 0 {
             self.reads.repeat_interrupted();
         } else if !self.expects_leader() {

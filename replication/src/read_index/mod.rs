@@ -6,6 +6,7 @@
 //!    commit index. A follower sends `MsgReadIndex` to the leader, which does the same for it. Among three voters, that
 //!    follower and the leader are a quorum already, so the leader responds at once. `Node::confirms_leadership` in
 //!    `node/inbound.rs` decides this, before the tracker sees the request.
+//!    Either way, the index also covers the entries that followers may have committed themselves (`node/announce.rs`).
 //! 4. The reads complete once that index is applied and published here.
 
 pub(crate) mod gate;

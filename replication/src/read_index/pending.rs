@@ -17,7 +17,9 @@ pub(crate) struct PendingReads {
     is_in_flight: bool,
     last_request: u64,
     /// Reads that wait for their read index to be applied.
-    confirmed: VecDeque<(u64, ReadCallback)>,
+    confirmed: VecDeque<(u64, (ReadCallback, u64))>,
+    /// The leader has changed since `interrupt_uncommitted` last ran.
+    has_new_leader: bool,
 }
 
 impl PendingReads {
@@ -48,11 +50,27 @@ impl PendingReads {
         }
         self.is_in_flight = false;
         match result.index {
-            Ok(index) => self.confirmed.extend(self.in_flight.drain(..).map(|(read, _)| (index, read))),
+            Ok(index) => self.confirmed.extend(self.in_flight.drain(..).map(|read| (index, read))),
             // A leader may be elected soon.
             Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
             Err(RejectReason::LeaderChanged) => self.interrupted.append(&mut self.in_flight),
             Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
+        }
+    }
+
+    pub(crate) fn leadership_changed(&mut self) {
+        self.has_new_leader = true;
+    }
+
+    /// An index that the last leader had only announced may never be reached.
+    pub(crate) fn interrupt_uncommitted(&mut self, commit: u64) {
+        if mem::take(&mut self.has_new_leader) {
+            for (index, read) in mem::take(&mut self.confirmed) {
+                match index <= commit {
+                    true => self.confirmed.push_back((index, read)),
+                    false => self.interrupted.push(read),
+                }
+            }
         }
     }
 
@@ -80,7 +98,7 @@ impl PendingReads {
 
     /// Completes the reads whose index is now applied and published.
     pub(crate) fn published(&mut self, applied: u64) {
-        while let Some((_, callback)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+        while let Some((_, (callback, _))) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             callback(Ok(applied));
         }
     }
@@ -94,6 +112,6 @@ impl PendingReads {
     pub(crate) fn reject_all(&mut self, why: RejectReason) {
         self.repeat_interrupted();
         let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
-        waiting.chain(self.confirmed.drain(..).map(|(_, read)| read)).for_each(|read| read(Err(why)));
+        waiting.chain(self.confirmed.drain(..).map(|(_, (read, _))| read)).for_each(|read| read(Err(why)));
     }
 }

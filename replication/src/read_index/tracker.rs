@@ -5,7 +5,7 @@
 //! all waiting requests, never a follower's. A follower also uses each context once, because an etcd leader passes it
 //! to raft unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -41,8 +41,10 @@ pub(crate) struct ReadIndexTracker {
     leadership: Leadership,
     /// A leader's requests for the next confirmation. Raft would drop them before a commit in the current term.
     queued: Vec<Requester>,
-    /// Requests passed to raft, by counter.
-    in_raft: BTreeMap<u64, Vec<Requester>>,
+    /// Requests passed to raft, by counter, with the lowest index that they may get.
+    in_raft: BTreeMap<u64, (u64, Vec<Requester>)>,
+    /// Confirmed requests that wait until their index is committed.
+    confirmed: VecDeque<(u64, Vec<Requester>)>,
     sent_to_leader: Vec<SentRequest>,
     ticks_since_request: u64,
     results: Vec<ReadIndexResult>,
@@ -97,6 +99,7 @@ impl ReadIndexTracker {
         self.ticks_since_request = 0;
         let mut request = read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context);
         request.set_reader_term(self.leadership.term);
+        request.accept_announced_index();
         self.messages.push(request);
         counter
     }
@@ -110,7 +113,7 @@ impl ReadIndexTracker {
     }
 
     pub(crate) fn on_peer_request(&mut self, member: u64, context: &[u8]) {
-        if self.queued.len().max(self.in_raft.len()) < MAX_PEER_REQUESTS {
+        if self.queued.len().max(self.in_raft.len() + self.confirmed.len()) < MAX_PEER_REQUESTS {
             self.queued.push(Requester::Peer { member, context: Bytes::copy_from_slice(context) });
         }
     }
@@ -131,18 +134,25 @@ impl ReadIndexTracker {
     }
 
     /// Starts one confirmation for all queued requests, and returns its context.
-    pub(crate) fn start_queued(&mut self) -> Vec<u8> {
+    pub(crate) fn start_queued(&mut self, min_index: u64) -> Vec<u8> {
         let (counter, context) = self.fresh_context();
-        self.in_raft.insert(counter, mem::take(&mut self.queued));
+        self.in_raft.insert(counter, (min_index, mem::take(&mut self.queued)));
         context.into()
     }
 
     pub(crate) fn on_read_state(&mut self, context: &[u8], index: u64) {
-        let requesters = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
-        for requester in requesters.into_iter().flatten() {
-            match requester {
-                Requester::Local(round) => self.results.push(ReadIndexResult { round, index: Ok(index) }),
-                Requester::Peer { member, context } => self.respond(member, context, index),
+        let round = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
+        self.confirmed.extend(round.map(|(min_index, requesters)| (index.max(min_index), requesters)));
+    }
+
+    /// Completes the confirmed requests whose index is committed.
+    pub(crate) fn respond_up_to(&mut self, commit: u64) {
+        while let Some((index, requesters)) = self.confirmed.pop_front_if(|(index, _)| *index <= commit) {
+            for requester in requesters {
+                match requester {
+                    Requester::Local(round) => self.results.push(ReadIndexResult { round, index: Ok(index) }),
+                    Requester::Peer { member, context } => self.respond(member, context, index),
+                }
             }
         }
     }
@@ -161,7 +171,8 @@ impl ReadIndexTracker {
             Requester::Local(round) => Some(round),
             Requester::Peer { .. } => None,
         };
-        let requesters = self.queued.drain(..).chain(mem::take(&mut self.in_raft).into_values().flatten());
+        let started = mem::take(&mut self.in_raft).into_values().chain(self.confirmed.drain(..));
+        let requesters = self.queued.drain(..).chain(started.flat_map(|(_, requesters)| requesters));
         let rounds = requesters.filter_map(local).chain(self.sent_to_leader.drain(..).map(|sent| sent.round));
         self.results
             .extend(rounds.map(|round| ReadIndexResult { round, index: Err(RejectReason::LeaderChanged) }));

@@ -79,6 +79,7 @@ fn snapshot(rng: &mut ChaCha8Rng, node: &mut Node) {
 
 fn handle_all_outputs(node: &mut Node, applied: &mut u64) {
     node.campaign_if_sole_voter();
+    node.announce(|_| true);
     while let Some(output) = node.ready() {
         *applied = output.install.map_or(*applied, |at| at.index);
         node.persisted(output.number);

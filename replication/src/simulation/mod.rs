@@ -2,6 +2,7 @@
 //!
 //! Each step verifies the invariants in `Checks`, and returns an error if one is violated.
 
+mod announcements;
 mod canaries;
 mod elections;
 mod invalid_messages;
@@ -135,6 +136,8 @@ struct Cluster {
     partitioned: BTreeSet<u64>,
     checks: Checks,
     planted: Planted,
+    /// Leaders take all followers for distant.
+    announces: bool,
     trace: u64,
 }
 
@@ -153,6 +156,7 @@ impl Cluster {
             partitioned: BTreeSet::new(),
             checks: Checks::default(),
             planted: Planted::Nothing,
+            announces: seed.is_multiple_of(2),
             trace: 0,
         };
         ids.into_iter().for_each(|id| cluster.add_member(id, disk.clone()));
@@ -288,6 +292,7 @@ impl Cluster {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return };
         node.campaign_if_sole_voter();
+        node.announce(|_| self.announces);
         if let Some(mut output) = node.ready() {
             self.network.append(&mut output.send);
             member.outputs.push_back(output);

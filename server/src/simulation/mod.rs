@@ -72,6 +72,7 @@ const SITUATIONS: &[&str] = &[
     "responses before the member's own write",
     "checkpoints checked",
     "votes checked",
+    "durable indexes announced",
     "peers reported gone",
     "acknowledgments checked",
     "fault StalledDisk",

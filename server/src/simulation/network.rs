@@ -15,6 +15,10 @@ pub(super) struct Network {
     /// By (sender, receiver): when a partition ends, and when the last message arrives.
     pub(super) cut_until: BTreeMap<(u64, u64), Millis>,
     arrival: BTreeMap<(u64, u64), Millis>,
+    /// Added to the delay of every message. Unless it is 0, raft's clock follows the world's, and so sees the distance.
+    pub(super) distance: Millis,
+    /// Entries have a stream of their own, which can fail alone.
+    pub(super) drops_appends: bool,
     /// No follower asks for notices, so none gets one, as under an etcd leader.
     pub(super) drops_notice_requests: bool,
 }
@@ -25,10 +29,16 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: u64, mut message: Message) {
+        if self.network.drops_appends && message.kind == MessageKind::Append {
+            return;
+        }
         let is_response =
             matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::AppendResponse);
         if self.network.drops_notice_requests && is_response && !message.reject {
             message.log_term = 0;
+        }
+        if message.reject && message.kind == MessageKind::HeartbeatResponse && message.index > 0 {
+            self.count("durable indexes announced");
         }
         let to = self.listener_at(message.to);
         let is_down = self.hosts.get(&to).and_then(|host| host.status()).is_none();
@@ -47,7 +57,8 @@ impl World {
             }
         } else {
             let arrival = self.network.arrival.entry((from, to)).or_default();
-            *arrival = (self.now + self.rng.random_range(0..self.settings.latency)).max(*arrival);
+            *arrival = (self.now + self.network.distance + self.rng.random_range(0..self.settings.latency))
+                .max(*arrival);
             let delay = *arrival - self.now;
             self.after(delay, Event::Message(message));
         }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -103,6 +104,9 @@ impl World {
         let process = host.process.as_mut().unwrap();
         if ticked {
             process.tasks.tick();
+        }
+        if self.network.distance > 0 {
+            process.stepper.advance_clock(Duration::from_millis(self.now));
         }
         process.tasks.run(&process.member);
         let (operations, was_recovering) =

@@ -80,6 +80,7 @@ impl World {
         mutants::plant(case.mutant);
         let (settings, faults) = plan(case);
         let mut world = World::idle(case.seed, settings);
+        world.network.distance = case.seed % 2;
         faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
         world.after(0, Event::Clients);
         world.after(0, Event::Operator);

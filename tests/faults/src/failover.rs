@@ -15,4 +15,14 @@ pub enum FailoverFault {
     ResendsUnbound,
     /// A follower resends its proposals when it learns of a later term, before it has seen an entry of that term.
     ResendsAtNewTerm,
+    /// A leader announces entries that it has not written.
+    AnnouncesUnwritten,
+    /// A leader announces to a voter that is no quorum with it, or may soon be none.
+    AnnouncesWithoutQuorum,
+    /// A follower commits announced entries that it has not written.
+    CommitsUnwritten,
+    /// A follower commits an entry of an older term at the announced index.
+    CommitsOlderTerm,
+    /// A read index covers only the leader's commit index.
+    ReadIgnoresAnnounced,
 }

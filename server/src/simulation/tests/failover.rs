@@ -11,7 +11,7 @@ use crate::simulation::scenario::{Scenario, cluster, cluster_with};
 use crate::simulation::scenario_clients::{get_request, put_request};
 
 /// The scenario passes, and fails with the fault.
-fn finds(fault: FailoverFault, scenario: fn() -> Result) -> Result {
+pub(super) fn finds(fault: FailoverFault, scenario: fn() -> Result) -> Result {
     scenario()?;
     plant_fault(Some(fault.into()));
     let result = catch_unwind(scenario);

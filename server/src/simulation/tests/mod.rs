@@ -3,6 +3,7 @@
 mod auth;
 mod corruption;
 mod disks;
+mod distance;
 mod failover;
 mod leases;
 mod membership;

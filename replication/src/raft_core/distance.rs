@@ -1,0 +1,93 @@
+//! Tells near followers from distant ones, for the rule announce-if-distant of `node/announce.rs`.
+//!
+//! An announcement saves a follower one round trip and costs one message. The leader times the heartbeats of its ticks,
+//! whose responses wait for no disk. Load only adds to a round trip, so one short round trip shows that a follower is
+//! near. A wrong result costs time, and nothing else.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::transport::{Message, MessageKind};
+
+const MIN_DISTANT_ROUND_TRIP: Duration = Duration::from_millis(1);
+/// The long round trips in a row that make a follower distant: a new one, and one that has been near.
+const FIRST_SAMPLES: u32 = 3;
+const LATER_SAMPLES: u32 = 100;
+
+#[derive(Default)]
+pub(super) struct Distances {
+    followers: BTreeMap<u64, Follower>,
+    is_tick: bool,
+}
+
+struct Follower {
+    /// The context of the heartbeat that is being timed, and when it was sent.
+    heartbeat: Option<(Bytes, Duration)>,
+    /// It is distant at 0.
+    missing_samples: u32,
+}
+
+impl Distances {
+    pub(super) fn tick(&mut self, is_voter: impl Fn(u64) -> bool) {
+        self.is_tick = true;
+        self.followers.retain(|id, _| is_voter(*id));
+    }
+
+    /// For all messages of a step.
+    pub(super) fn on_sent(&mut self, messages: &[Message], now: Duration) {
+        if !mem::take(&mut self.is_tick) {
+            return;
+        }
+        for message in messages.iter().filter(|message| message.kind == MessageKind::Heartbeat) {
+            let new = Follower { heartbeat: None, missing_samples: FIRST_SAMPLES };
+            self.followers.entry(message.to).or_insert(new).heartbeat = Some((message.context.clone(), now));
+        }
+    }
+
+    pub(super) fn on_received(&mut self, message: &Message, now: Duration) {
+        if message.kind == MessageKind::HeartbeatResponse
+            && let Some(follower) = self.followers.get_mut(&message.from)
+            && let Some((_, sent)) = follower.heartbeat.take_if(|(context, _)| *context == message.context)
+        {
+            let is_near = now < sent + MIN_DISTANT_ROUND_TRIP;
+            follower.missing_samples =
+                if is_near { LATER_SAMPLES } else { follower.missing_samples.saturating_sub(1) };
+        }
+    }
+
+    pub(super) fn is_distant(&self, member: u64) -> bool {
+        self.followers.get(&member).is_some_and(|follower| follower.missing_samples == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_short_round_trip_outweighs_many_long_ones() {
+        let mut distances = Distances::default();
+        let mut is_distant_after = |count: u32, micros| {
+            for _ in 0..count {
+                distances.tick(|_| true);
+                distances
+                    .on_sent(&[Message { to: 2, ..Message::empty(MessageKind::Heartbeat) }], Duration::ZERO);
+                let response = Message { from: 2, ..Message::empty(MessageKind::HeartbeatResponse) };
+                distances.on_received(
+                    &Message { context: "of a read".into(), ..response.clone() },
+                    Duration::ZERO,
+                );
+                distances.on_received(&response, Duration::from_micros(micros));
+            }
+            distances.is_distant(2)
+        };
+        let results = [(2, 1000), (1, 1000), (1, 999), (99, 5000), (1, 5000)];
+        assert_eq!(
+            results.map(|(count, micros)| is_distant_after(count, micros)),
+            [false, true, false, false, true]
+        );
+    }
+}
