@@ -15,10 +15,12 @@
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
 //! | what holds after every step | `raft_core/invariants.rs` |
 //! | proposals | `queue/`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
-//! | forwarding to the leader | `raft_core/forward.rs` |
+//! | forwarding to the leader | `raft_core/forward.rs`, `raft_core/resend.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
+//! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
+//! | replacing a lost leader | `node/election.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | bootstrap and replay | `startup/` |

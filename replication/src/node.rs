@@ -6,6 +6,8 @@
 //! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
 //! every input with one drawn from its seed.
 
+mod announce;
+mod election;
 mod etcd_lines;
 mod history;
 mod inbound;
@@ -13,6 +15,7 @@ mod jitter;
 mod leader;
 mod log;
 pub(crate) mod logger;
+mod notices;
 mod outbound;
 mod outbox;
 pub(crate) mod ready;
@@ -23,22 +26,28 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
+use mutants::fault;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
-use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{
+    CAMPAIGN_ELECTION, Error as RaftError, Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus,
+    StateRole,
+};
 
+use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
 use crate::node::jitter::Jitter;
-use crate::node::log::{MemoryLog, to_raft};
+use crate::node::log::{MemoryLog, from_raft, to_raft};
 use crate::node::outbox::{MAX_MESSAGE_BYTES, Outbox};
 use crate::node::ready::{HardState, hard_state};
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::state_machine::{Leadership, RejectReason};
+use crate::transport::{Message, MessageKind};
 
 /// Append messages in flight to one follower, as in etcd.
 const MAX_INFLIGHT_MESSAGES: usize = 512;
@@ -48,7 +57,8 @@ const MAX_INFLIGHT_MESSAGES: usize = 512;
 pub struct NodeConfig {
     /// Member ID; never 0.
     pub id: u64,
-    /// The election timeout `e` in ticks, at least 2. The actual timeout is drawn from [e, 5e/3).
+    /// The election timeout `e` in ticks, at least 2. A follower asks for pre-votes after `e` ticks of silence.
+    /// Without a leader, the timeout is drawn from [e, 5e/3).
     pub election_ticks: usize,
     /// Must differ for every start of every member.
     pub seed: u64,
@@ -132,6 +142,13 @@ pub struct Node {
     retention: Retention,
     /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
+    loss: Option<LeaderLoss>,
+    /// The current leader has sent a notice.
+    has_notice: bool,
+    /// The highest durable index that the current leader, which may be this member, has announced.
+    announced: u64,
+    /// Messages that are not raft's, and need not wait for the disk.
+    messages: Vec<Message>,
     recovery: Option<Recovery>,
     staged: Vec<RaftEntry>,
     staged_bytes: usize,
@@ -196,6 +213,10 @@ impl Node {
             followers: BTreeMap::new(),
             retention: Retention::default(),
             leader_unreachable: false,
+            loss: None,
+            has_notice: false,
+            announced: 0,
+            messages: Vec::new(),
             recovery: None,
             staged: Vec::new(),
             staged_bytes: 0,
@@ -215,6 +236,7 @@ impl Node {
             self.raw.tick();
         }
         self.after_input();
+        self.tick_election();
         self.reads.tick();
         self.outbox.tick();
         self.tick_followers();
@@ -262,6 +284,19 @@ impl Node {
         let entries = mem::take(&mut self.staged);
         self.staged_bytes = 0;
         assert!(!entries.is_empty(), "something was staged");
+        if self.binds_proposals() {
+            // Rule bind-to-term. Raft would not send a proposal with a term.
+            let Leadership { leader: to, term, .. } = self.leadership;
+            let entries = entries.into_iter().map(from_raft).collect();
+            self.messages.push(Message {
+                from: self.id,
+                to,
+                term,
+                entries,
+                ..Message::empty(MessageKind::Propose)
+            });
+            return Ok(Placement::Forwarded);
+        }
         self.append(entries)
     }
 
@@ -347,6 +382,12 @@ impl Node {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// Rule append-in-bound-term: whether this member may take a proposal that is bound to `term`, or to none with 0.
+    pub(crate) fn accepts_bound_to(&self, term: u64) -> bool {
+        fault!(FailoverFault::IgnoresBoundTerm, return true);
+        term == 0 || (self.is_leader() && self.term() == term)
+    }
+
     /// The leader and term known to this member.
     pub fn leadership(&self) -> Leadership {
         self.leadership
@@ -417,7 +458,8 @@ impl Node {
         let raft = &mut self.raw.raft;
         let is_leader = raft.state == StateRole::Leader;
         let timeout = self.jitter.timeout(raft.term, raft.state as u8, raft.leader_id);
-        raft.set_randomized_election_timeout(timeout);
+        let delay = if raft.leader_id == 0 { 0 } else { FALLBACK_TICKS };
+        raft.set_randomized_election_timeout((timeout + delay).min(2 * raft.election_timeout() - 1));
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             logger::leader_changed(self.id, self.leadership.leader, leadership);
@@ -428,6 +470,9 @@ impl Node {
             self.leadership_since = self.ticks;
             self.leadership_reported = false;
             self.leader_unreachable = false;
+            self.loss = None;
+            self.has_notice = false;
+            self.announced = 0;
             self.followers.clear();
             self.reads.leadership_changed(leadership);
         }

@@ -22,6 +22,16 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
+        if message.is_notice() {
+            return self.on_notice(&message);
+        }
+        if kind == MessageKind::Propose {
+            // Validation has compared the term, and raft expects none.
+            message.term = 0;
+        }
+        if !self.admit_to_election(&message) {
+            return Ok(());
+        }
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
         if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
             message.commit = 0;
@@ -29,16 +39,27 @@ impl Node {
         let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
         if is_response && self.is_leader() && term == own_term {
             self.on_follower_response(from);
+            self.on_notice_state(&message);
             self.limit_inflight();
         }
         match kind {
-            MessageKind::ReadRequest if self.confirms_leadership(&message) => {
-                self.reads.respond(from, Bytes::copy_from_slice(&message.entries[0].data), self.commit());
+            MessageKind::ReadRequest
+                if self.confirms_leadership(&message) && self.can_respond_at_once(&message) =>
+            {
+                self.reads.respond(
+                    from,
+                    Bytes::copy_from_slice(&message.entries[0].data),
+                    self.min_read_index(),
+                );
             }
             MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
             _ => {
-                let stepped = self.raw.step(message_to_raft(message).expect("raft has every other kind"));
+                let message = message_to_raft(message).expect("raft has every other kind");
+                let stepped = match kind {
+                    MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
+                    _ => self.raw.step(message),
+                };
                 self.after_input();
                 stepped.map_err(|_| DropReason::OutOfPlace)?;
             }
@@ -57,6 +78,11 @@ impl Node {
             && self.raw.raft.commit_to_current_term()
     }
 
+    /// Other readers could wait forever for an index that never commits.
+    fn can_respond_at_once(&self, request: &Message) -> bool {
+        request.accepts_announced_index() || self.min_read_index() == self.commit()
+    }
+
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.
     pub fn step_snapshot(
         &mut self,
@@ -72,6 +98,9 @@ impl Node {
             return Err(DropReason::OutOfPlace);
         }
         let stepped = self.raw.step(snapshot_to_raft((from, term), self.id, at, &membership));
+        if term == self.term() {
+            self.loss = None;
+        }
         if self.raw.snap().is_some() {
             self.membership = membership;
         }
@@ -80,7 +109,9 @@ impl Node {
     }
 
     pub(crate) fn validate(&self, message: &Message) -> Result<(), DropReason> {
-        validate(message, &self.view_for(message.from))
+        validate(message, &self.view_for(message.from))?;
+        let is_too_late = message.kind == MessageKind::Propose && !self.accepts_bound_to(message.term);
+        if is_too_late { Err(DropReason::NotLeader) } else { Ok(()) }
     }
 
     fn view_for(&self, sender: u64) -> LogView {

@@ -30,6 +30,8 @@ pub(super) struct Follower {
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
+    /// The last index announced to it. `None` unless it reads notices.
+    pub(super) announced: Option<u64>,
 }
 
 /// What [`Node::trim`] remembers between calls.
@@ -60,6 +62,7 @@ impl Node {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
         self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
         self.raw.report_unreachable(member);
+        self.on_voter_unreachable(member);
     }
 
     /// Reports the result of a snapshot that an output of `term` requested.

@@ -15,6 +15,7 @@ impl Node {
     pub fn has_ready(&self) -> bool {
         !self.leadership_reported
             || self.reads.has_output()
+            || !self.messages.is_empty()
             || self.can_start_read_index()
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.messages.is_empty())
             || self.raw.has_ready()
@@ -27,7 +28,8 @@ impl Node {
     /// The next output, if there is one.
     pub fn ready(&mut self) -> Option<Output> {
         if self.can_start_read_index() {
-            self.raw.read_index(self.reads.start_queued());
+            let context = self.reads.start_queued(self.min_read_index());
+            self.raw.read_index(context);
         }
         if !self.has_ready() {
             return None;
@@ -39,6 +41,7 @@ impl Node {
         for state in ready.take_read_states() {
             self.reads.on_read_state(&state.request_ctx, state.index);
         }
+        self.reads.respond_up_to(self.commit());
         let received = ready.snapshot().metadata.as_ref();
         let install = received.map(|at| Position { index: at.index, term: at.term });
         let entries = ready.take_entries();
@@ -62,7 +65,8 @@ impl Node {
         }
         self.raw.mut_store().append(entries);
         self.raw.advance_append_async(ready);
-        let messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        messages.iter_mut().for_each(|message| message.set_notice_state(self.notice_state()));
         self.split_by_durability(messages, &mut output);
         Some(output)
     }
@@ -98,6 +102,7 @@ impl Node {
             };
             output.send_after = messages.extract_if(.., needs_durability).collect();
         }
+        messages.append(&mut self.messages);
         messages.append(&mut self.reads.take_messages());
         if let Some(recovery) = &mut self.recovery {
             messages.append(&mut recovery.messages);
@@ -114,6 +119,8 @@ impl Node {
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raw.on_persist_ready(number);
+        self.commit_announced();
+        self.advance_early_election();
     }
 
     /// Reports that the state machine has applied all entries up to `index`.

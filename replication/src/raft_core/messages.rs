@@ -43,6 +43,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         for member in inbox.unreachable.drain(..) {
             self.node.unreachable(member);
         }
+        // A member that cannot write its vote must not make the others wait for it.
+        for member in inbox.gone.drain(..).filter(|_| !self.storage.is_blocked()) {
+            self.node.gone(member);
+        }
         for (to, term, delivery) in inbox.deliveries.drain(..) {
             self.node.snapshot_ended(to, term, delivery);
         }
@@ -105,9 +109,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             // No acknowledgment or vote could be sent.
             _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
             MessageKind::Propose => self.accept_proposals(message),
-            _ if message.is_rejection() => {
-                self.node.validate(&message).map(|()| self.reject_forwarded(message.rejected_ids()))
-            }
+            _ if message.is_rejection() => self
+                .node
+                .validate(&message)
+                .map(|()| self.reject_forwarded(message.rejected_ids(), message.term)),
             _ => self.step_with_hints(message),
         };
         let Err(why) = stepped else { return Ok(()) };
@@ -122,6 +127,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let is_awaited = self.node.awaits_heartbeats();
+        self.distances.on_received(&message, self.now);
         self.node.step(message)?;
         if term != self.node.term() {
             return Ok(());

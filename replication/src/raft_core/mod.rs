@@ -2,14 +2,16 @@
 //!
 //! One step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
-//! state machine (`apply`, `snapshots`), whose results come back before a later step. `reject` fails requests that
-//! cannot complete, `lag` all requests of a member that cannot keep up, and `cancel` those whose callers have left.
-//! `divergence` stops a member whose history is not the leader's. Every step ends with the assertions in `invariants`.
+//! state machine (`apply`, `snapshots`), whose results come back before a later step. `resend` carries requests across
+//! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
+//! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
+//! Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
 mod cancel;
 mod deferred;
+mod distance;
 mod divergence;
 mod forward;
 mod invariants;
@@ -20,6 +22,7 @@ mod persist;
 mod propose;
 mod quorum_space;
 mod reject;
+mod resend;
 mod snapshots;
 mod state;
 
@@ -31,6 +34,7 @@ use std::time::Duration;
 
 use self::apply::ApplyQueue;
 use self::deferred::DeferredMessages;
+use self::distance::Distances;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
 use self::quorum_space::QuorumSpace;
@@ -41,7 +45,7 @@ use crate::error::Error;
 use crate::membership::MembershipChange;
 use crate::node::{Node, NodeConfig};
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::proposals::pending::PendingProposals;
+use crate::proposals::pending::{Original, PendingProposals};
 use crate::proposals::relay::Relay;
 use crate::queue::handoff::Due;
 use crate::queue::peer_inbox::{ReceivedSnapshot, SnapshotSlot};
@@ -62,6 +66,8 @@ struct Staged<T> {
     bytes: usize,
     /// Their request IDs, if they will be forwarded.
     ids: Vec<u64>,
+    /// Set if they may be resent.
+    original: Option<Original>,
 }
 
 pub(crate) struct RaftCore<S: ReplicatedState> {
@@ -90,6 +96,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     /// Messages that wait until the output with this number is durable.
     after_write: VecDeque<(u64, Message)>,
     deferred: DeferredMessages,
+    distances: Distances,
     /// Sent together at the end of the step.
     outgoing: Vec<Message>,
     pending: PendingProposals<S::Ticket>,
@@ -134,6 +141,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     minute_ticks: u64,
     /// The last tick at which a leader was known.
     last_leader_tick: u64,
+    /// Until this tick, requests wait for the election that has just begun.
+    election_ends: u64,
     /// There are few cores, so the only voter writes and applies on one thread.
     pub(crate) shares_thread: bool,
     /// No further input comes, and no maintenance runs.
@@ -200,6 +209,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             timeout_now_ticks: 0,
             after_write: VecDeque::new(),
             deferred: DeferredMessages::default(),
+            distances: Distances::default(),
             outgoing: Vec::new(),
             pending: PendingProposals::default(),
             waiting: VecDeque::new(),
@@ -227,6 +237,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             election_ticks,
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
+            election_ends: 0,
             shares_thread: false,
             is_stopping: false,
             is_finished: false,
@@ -272,7 +283,12 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.node.commit_earlier_terms();
         }
         self.propose(inputs);
+        // Reads wait for announced entries, and those may never commit while disks are full.
+        if !self.quorum_space.has_full_followers() {
+            self.node.announce(|member| self.distances.is_distant(member));
+        }
         self.handle_ready();
+        self.repeat_reads();
         if self.reads.needs_request() && self.node.leadership().leader != 0 {
             self.node.read_index(self.reads.start_request());
             self.handle_ready();
@@ -314,6 +330,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.storage.tick();
         self.space.tick();
         self.deferred.tick();
+        self.distances.tick(|member| self.node.membership().voters.contains(&member));
         self.apply.stalled_ticks += 1;
         (self.apply.needs_maintenance, self.needs_trim) = (true, true);
         self.update_space_state();
@@ -407,6 +424,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.last_index.store(self.node.last_index(), Ordering::Release);
         cells.is_recovering.store(self.node.is_recovering(), Ordering::Release);
         cells.term.store(self.node.term(), Ordering::Release);
+        cells.expects_leader.store(self.expects_leader(), Ordering::Release);
         cells.leader.store(self.leadership.leader, Ordering::Release);
         cells.commit.store(self.node.commit(), Ordering::Release);
         let is_backlog = self.apply.bytes > self.limits.committed_bytes_per_turn;

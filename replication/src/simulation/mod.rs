@@ -2,7 +2,9 @@
 //!
 //! Each step verifies the invariants in `Checks`, and returns an error if one is violated.
 
+mod announcements;
 mod canaries;
+mod elections;
 mod invalid_messages;
 mod scenarios;
 
@@ -20,7 +22,7 @@ use crate::node::ready::{HardState, Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
 use crate::proposals::batch::Caller;
-use crate::proposals::pending::{PendingProposals, SentAt};
+use crate::proposals::pending::{Forwarded, PendingProposals, SentAt};
 use crate::startup::bootstrap_entries;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
@@ -82,12 +84,12 @@ impl Member {
         match placed {
             Placement::Here(first) => {
                 let callers = tickets.map(|ticket| Caller::new(ticket, 8)).collect();
-                self.pending.appended(first, callers, 0);
+                self.pending.appended(first, callers, 0, None);
             }
             Placement::Forwarded => {
                 for ticket in tickets {
                     let sent = SentAt { tick: self.ticks, term: 0 };
-                    assert!(self.pending.forwarded(ticket, ticket, 8, sent).is_none());
+                    assert!(self.pending.forwarded(ticket, Forwarded::new(ticket, 8, sent)).is_none());
                 }
             }
         }
@@ -134,6 +136,8 @@ struct Cluster {
     partitioned: BTreeSet<u64>,
     checks: Checks,
     planted: Planted,
+    /// Leaders take all followers for distant.
+    announces: bool,
     trace: u64,
 }
 
@@ -152,6 +156,7 @@ impl Cluster {
             partitioned: BTreeSet::new(),
             checks: Checks::default(),
             planted: Planted::Nothing,
+            announces: seed.is_multiple_of(2),
             trace: 0,
         };
         ids.into_iter().for_each(|id| cluster.add_member(id, disk.clone()));
@@ -218,6 +223,7 @@ impl Cluster {
             980..982 => drop(self.partitioned.insert(self.members[at].id)),
             982..985 => self.partitioned.clear(),
             985..990 => self.store_state(at),
+            991..995 => self.report_gone(at),
             990 if self.rng.random_ratio(1, 4) => (0..self.members.len()).for_each(|at| self.crash(at)),
             _ => {}
         }
@@ -231,6 +237,13 @@ impl Cluster {
             node.tick();
             let expired = member.pending.take_expired(|sent| sent.tick + 40 <= member.ticks);
             self.reject(expired.into_iter().map(|sent| sent.ticket).collect(), RejectReason::LeaderChanged);
+        }
+    }
+
+    /// Tells a member that its leader is gone, whether that is true or not.
+    fn report_gone(&mut self, at: usize) {
+        if let Some(node) = &mut self.members[at].node {
+            node.gone(node.leadership().leader);
         }
     }
 
@@ -279,6 +292,7 @@ impl Cluster {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return };
         node.campaign_if_sole_voter();
+        node.announce(|_| self.announces);
         if let Some(mut output) = node.ready() {
             self.network.append(&mut output.send);
             member.outputs.push_back(output);

@@ -37,7 +37,7 @@
 //! - Requests between peers lose their headers, and so the token of a forwarded promotion.
 //! - Password hashes, long reads and the Hash RPCs run on real threads, which simulated time does not wait for.
 //! - Timers that do not come from the member's `Environment` never expire. So a MoveLeader that succeeds gets no
-//!   response, and a lease request or a promotion is sent to the leader again only after a leader change.
+//!   response, and a lease request or a promotion never times out.
 
 use std::env;
 
@@ -217,6 +217,12 @@ impl Scenario {
     pub(super) fn kill(&mut self, member: u64) {
         self.world.trace_line(format_args!("kill {member}"));
         self.world.crash(member, FOREVER);
+    }
+
+    /// Like `kill`, but the other members see its connections end, as after `kill -9`.
+    pub(super) fn kill_process(&mut self, member: u64) {
+        self.world.report_gone(member);
+        self.kill(member);
     }
 
     /// Starts a member that is down, and waits until its process runs. It may not have a leader yet.

@@ -30,6 +30,8 @@ pub(super) enum Event {
     /// Carries out the member's `next_crash`.
     Crash(u64),
     Message(Message),
+    /// The transport of the first member reports the second one as gone.
+    Gone(u64, u64),
     Snapshot {
         from: u64,
         to: u64,
@@ -78,6 +80,7 @@ impl World {
         mutants::plant(case.mutant);
         let (settings, faults) = plan(case);
         let mut world = World::idle(case.seed, settings);
+        world.network.distance = case.seed % 2;
         faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
         world.after(0, Event::Clients);
         world.after(0, Event::Operator);
@@ -137,6 +140,7 @@ impl World {
                     self.trace_line(format_args!("{from} > {to}: {kind:?} term {term} index {index}+{count} commit {commit} reject {reject}"));
                     self.deliver(message);
                 }
+                Event::Gone(at, member) => self.deliver_gone(at, member),
                 Event::Snapshot { from, to, term, snapshot } => {
                     self.deliver_snapshot(from, to, term, &snapshot)
                 }

@@ -3,6 +3,8 @@
 mod auth;
 mod corruption;
 mod disks;
+mod distance;
+mod failover;
 mod leases;
 mod membership;
 mod monitoring;
