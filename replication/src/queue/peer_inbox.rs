@@ -63,6 +63,12 @@ impl<R: Send + 'static> PeerInbox<R> {
             inbox.has_snapshot = true;
         });
     }
+
+    /// Reports that a snapshot from `leader` contradicts this member's state at `index`. The member then stops.
+    #[doc(hidden)]
+    pub fn snapshot_diverged(&self, leader: u64, index: u64) {
+        self.sink.fill(Wake::Worker, &mut |inbox| inbox.divergence = Some((leader, index)));
+    }
 }
 
 impl<R> Clone for PeerInbox<R> {
@@ -93,6 +99,8 @@ pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
     /// A snapshot was put into the [`SnapshotSlot`].
     pub(crate) has_snapshot: bool,
+    /// The arguments of [`PeerInbox::snapshot_diverged`].
+    pub(crate) divergence: Option<(u64, u64)>,
 }
 
 impl Inbox {
@@ -101,6 +109,7 @@ impl Inbox {
             && self.unreachable.is_empty()
             && self.deliveries.is_empty()
             && !self.has_snapshot
+            && self.divergence.is_none()
     }
 }
 

@@ -8,10 +8,13 @@
 //! |---|---|
 //! | the position of an entry or a snapshot | another term than this member's committed entries allow |
 //! | an entry, or its fingerprint (`hints.rs`) | another request at the same index and term |
+//! | the keys of a snapshot | found by the receiver of the snapshot, which reports it |
 //! | a read index | an index below the commit index that this member started with |
 //!
 //! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
 //! replace what may be the only copy of acknowledged writes.
+
+use mutants::fault;
 
 use super::RaftCore;
 use crate::entry::{EntryKind, Position};
@@ -42,6 +45,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Call this before raft sees the message.
     pub(super) fn compare_history(&self, message: &Message) -> Result<(), Error> {
+        fault!(OperatorFault::IgnoresOtherEntries, return Ok(()));
         let is_valid = || matches!(self.node.validate(message), Ok(()) | Err(DropReason::CommitBeyondLog));
         match self.find_difference(message) {
             Some(index) if is_valid() => self.on_divergence(message.from, index),
@@ -104,7 +108,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Some(id & FINGERPRINT_MASK).filter(|fingerprint| *fingerprint != 0)
     }
 
-    fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {
+    pub(super) fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {
         // The only voter has no other leader.
         if self.node.is_sole_voter() {
             return Ok(());

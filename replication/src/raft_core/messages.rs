@@ -22,6 +22,9 @@ const MAX_HELD_MESSAGES: usize = 1024;
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
+        if let Some((leader, index)) = inbox.divergence.take() {
+            self.on_divergence(leader, index)?;
+        }
         if mem::take(&mut inbox.has_snapshot) {
             self.snapshot_to_install =
                 self.received_snapshot.replace(None).or(self.snapshot_to_install.take());

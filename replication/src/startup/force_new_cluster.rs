@@ -1,7 +1,8 @@
 //! `--force-new-cluster`: turns a member whose peers are permanently lost into a single-member cluster.
 //!
 //! etcd drops the entries after the stored commit index. Graven writes the commit index lazily, so those entries may
-//! have been acknowledged, and it keeps them. It drops only this member's own removal and the entries after that.
+//! have been acknowledged, and it keeps them. If they contain this member's own removal, an empty entry takes its
+//! place, and the entries after it are written again in the new term.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ pub(crate) fn remove_other_members(
     // The state machine may reject any unapplied change, so remove every member that could be present.
     let mut others = BTreeSet::from_iter(log.membership.members());
     let mut is_member = others.contains(&id);
-    let mut kept = log.entries.len();
+    let mut removals = Vec::new();
     for (offset, entry) in log.entries.iter().enumerate() {
         if entry.index > log.applied.index
             && let Some(change) = decode_change_in(entry)?
@@ -33,8 +34,8 @@ pub(crate) fn remove_other_members(
                 if entry.index <= log.hard_state.commit {
                     return Err(Error::NotMember { member: id });
                 }
-                kept = offset;
-                break;
+                removals.push(offset);
+                continue;
             }
             is_member |= change.member_id == id;
             others.insert(change.member_id);
@@ -52,10 +53,17 @@ pub(crate) fn remove_other_members(
     let votes = log.membership.voters.contains(&id);
     let promoted = (!votes).then(|| change(MembershipKind::AddVoter, id, promotion.clone()));
     let removed = others.into_iter().map(|other| change(MembershipKind::Remove, other, Bytes::new()));
+    let kept = removals.first().copied().unwrap_or(log.entries.len());
+    let rewritten =
+        (kept..).zip(&log.entries[kept..]).map(|(offset, entry)| match removals.contains(&offset) {
+            true => (EntryKind::Proposal, Bytes::new()),
+            false => (entry.kind, entry.data.clone()),
+        });
+    let changes = promoted.into_iter().chain(removed).map(|change| (EntryKind::Membership, change.encode()));
     let (first, term) = (log.before.index + kept as u64 + 1, log.hard_state.term + 1);
     let entries: Vec<Entry> = (first..)
-        .zip(promoted.into_iter().chain(removed))
-        .map(|(index, change)| Entry { index, term, kind: EntryKind::Membership, data: change.encode() })
+        .zip(rewritten.chain(changes))
+        .map(|(index, (kind, data))| Entry { index, term, kind, data })
         .collect();
     log.entries.truncate(kept);
     log.entries.extend_from_slice(&entries);
@@ -69,5 +77,34 @@ pub(super) fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>
         EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
         EntryKind::FormerMembership => format_v1::decode_change(&entry.data).map(Some),
         EntryKind::Proposal | EntryKind::FormerProposals => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::Membership;
+
+    #[test]
+    fn keeps_the_entries_after_its_own_uncommitted_removal() {
+        let removal = |member_id| {
+            MembershipChange { id: 0, kind: MembershipKind::Remove, member_id, context: Bytes::new() }
+                .encode()
+        };
+        let entry = |index, term, kind, data| Entry { index, term, kind, data };
+        let put = |index, term| entry(index, term, EntryKind::Proposal, Bytes::from("put"));
+        let mut log = InitialState {
+            entries: vec![put(1, 2), entry(2, 2, EntryKind::Membership, removal(1)), put(3, 2)],
+            hard_state: HardState { term: 2, vote: 0, commit: 1 },
+            membership: Membership { voters: vec![1, 2], learners: Vec::new() },
+            ..InitialState::default()
+        };
+        let written = remove_other_members(1, &Bytes::new(), &mut log).unwrap().unwrap();
+        let empty = entry(2, 3, EntryKind::Proposal, Bytes::new());
+        assert_eq!(
+            log.entries,
+            [put(1, 2), empty, put(3, 3), entry(4, 3, EntryKind::Membership, removal(2))]
+        );
+        assert_eq!((&written.entries[..], log.hard_state.commit), (&log.entries[1..], 4));
     }
 }

@@ -81,7 +81,7 @@ impl World {
                 Ok(snapshot) => {
                     process.has_new_snapshot = true;
                     host.arm_sync_failure();
-                    self.process(to).stepper.peers.snapshot_received(from, term, snapshot);
+                    crate::transport::deliver(&self.process(to).stepper.peers, (from, term), snapshot, &own);
                     self.wake(to);
                     self.count("snapshots received");
                     delivery = SnapshotDelivery::Arrived;

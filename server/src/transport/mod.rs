@@ -3,6 +3,7 @@
 //! ```text
 //!   leader     view -> etcd's database format, generated while it is sent             snapshot_send.rs
 //!   follower   -> a durable store in member/incoming/                                 snapshot_receive.rs
+//!              -> compared with the state that it would replace                      snapshot_history.rs
 //!              -> if raft still needs it: renamed to member/db, then published        snapshot_staging.rs
 //! ```
 //!
@@ -11,6 +12,7 @@
 
 mod meters;
 mod raft_messages;
+mod snapshot_history;
 mod snapshot_receive;
 mod snapshot_send;
 mod snapshot_staging;
@@ -21,6 +23,7 @@ pub(crate) use meters::meters;
 pub(crate) use raft_messages::RaftTransport;
 #[cfg(test)]
 pub(crate) use {
+    snapshot_history::deliver,
     snapshot_receive::receive,
     snapshot_send::prepare,
     snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir},

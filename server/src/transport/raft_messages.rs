@@ -11,6 +11,7 @@ use replication::{Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
 use tracing::warn;
 
+use super::snapshot_history::deliver;
 use super::snapshot_receive::receive;
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
@@ -107,7 +108,7 @@ impl peers::Raft for RaftTransport {
         let took = began.elapsed();
         self.0.metrics.snap_db_save_total_duration_seconds.observe(took.as_secs_f64());
         events::snapshot::received(head.from, head.at.index, u64::MAX - database.limit(), took);
-        driver.snapshot_received(head.from, head.term, snapshot);
+        deliver(driver, (head.from, head.term), snapshot, own);
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ mod backup;
 mod driver;
 mod engine;
 mod historical;
+mod operator;
 mod replay;
 mod wal;
 
@@ -14,6 +15,7 @@ pub use backup::BackupFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;
 pub use historical::{MUTANTS, Mutant};
+pub use operator::OperatorFault;
 #[cfg(feature = "planting")]
 pub use planting::{plant, plant_fault, planted_fault};
 pub use replay::ReplayFault;
@@ -55,6 +57,7 @@ macro_rules! fault_sets {
 
 fault_sets!(
     Historical(Mutant),
+    Operator(OperatorFault),
     Engine(EngineFault),
     Replay(ReplayFault),
     Wal(WalFault),

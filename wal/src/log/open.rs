@@ -225,6 +225,7 @@ impl Wal {
 }
 
 pub(super) fn await_earlier_writes(dir: &Path, io: &dyn Io) -> Result<(), Error> {
+    fault!(OperatorFault::IgnoresLateWrites, return Ok(()));
     io.await_earlier_writes(dir).map_err(|source| failed_io("wait for earlier writes to", dir, source))
 }
 

@@ -7,14 +7,26 @@ use std::sync::Arc;
 use fake_disk::{Disk, Hooked, Outcome};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Access, Batch, File, Io, Method, Wal};
+use wal::{Access, Batch, File, Io, Method, Options, Recovered, Wal};
 
 use crate::support::{Model, append, create, dir, entry, open, options};
 
 const SEEDS: u64 = 100;
 
+type Reopen = fn(Arc<dyn Io>, Options) -> Result<(Wal, Recovered), wal::Error>;
+
+fn in_one_pass(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
+    Wal::open(dir(), io, options)
+}
+
+fn in_two_passes(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
+    let (wal, mut recovered, summary) = Wal::open_without_entries(dir(), io, options)?;
+    wal.read_entries(dir(), &summary, 0, &mut |entry| recovered.entries.push(entry))?;
+    Ok((wal, recovered))
+}
+
 /// Whether the log has every acknowledged entry after a history of kills. `io` is the disk as the log sees it.
-fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>) -> Result<(), String> {
+fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), String> {
     let (mut rng, options) = (ChaCha8Rng::seed_from_u64(seed), options(32 << 10));
     let (mut disk, mut model) = (Disk::default(), Model::default());
     let mut wal = create(&disk, &options).unwrap();
@@ -23,7 +35,7 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>) -> Result<(), String> {
         wal.begin(&Batch { entries: &unacknowledged, hard_state: None }).unwrap();
         disk = disk.kill();
         let recovered;
-        (wal, recovered) = Wal::open(dir(), io(&disk), options.clone()).map_err(|error| error.to_string())?;
+        (wal, recovered) = reopen(io(&disk), options.clone()).map_err(|error| error.to_string())?;
         if recovered.entries.last() == unacknowledged.last() {
             model.append(&unacknowledged, None);
         }
@@ -41,14 +53,20 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>) -> Result<(), String> {
 #[test]
 fn nothing_acknowledged_is_overwritten() {
     for seed in 0..SEEDS {
-        let result = run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))));
+        let reopen = [in_one_pass, in_two_passes][seed as usize % 2];
+        let result =
+            run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))), reopen);
         assert_eq!(result, Ok(()), "seed {seed}");
     }
 }
 
 #[test]
 fn without_the_wait_an_entry_is_lost() {
-    assert!((0..SEEDS).any(|seed| run(seed, |disk| Arc::new(WithoutWait(disk.clone()))).is_err()));
+    for reopen in [in_one_pass, in_two_passes] {
+        assert!(
+            (0..SEEDS).any(|seed| run(seed, |disk| Arc::new(WithoutWait(disk.clone())), reopen).is_err())
+        );
+    }
 }
 
 /// Forwards everything but [`Io::await_earlier_writes`].
