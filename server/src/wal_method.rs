@@ -31,7 +31,7 @@ pub(crate) fn choose(
     if let Some(picked) = cached(cache_file, wal_dir) {
         info!(
             method = picked.name(),
-            path = %cache_file.display(),
+            path = %files::shown(cache_file),
             "took the durable-write method of the log that was measured before"
         );
         return automatic(picked);
@@ -58,7 +58,7 @@ pub(crate) fn choose(
     if let Some(text) = cache_text(picked, wal_dir).filter(|_| picked != Method::Auto)
         && let Err(error) = write_cache(cache_file, &text)
     {
-        warn!(%error, path = %cache_file.display(), "can't remember the durable-write method of the log");
+        warn!(%error, path = %files::shown(cache_file), "can't remember the durable-write method of the log");
     }
     automatic(picked)
 }

@@ -57,7 +57,7 @@ impl HistoryFile {
         let json = serde_json::to_string(&anchor).expect("numbers have a JSON form");
         let written = files::write_atomic(&self.path, 0o600, format!("{history}\n{json}\n").as_bytes());
         if let (Err(error), false) = (&written, self.has_failed) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot store the name of the backup's history");
+            tracing::warn!(path = %files::shown(&self.path), %error, "cannot store the name of the backup's history");
         }
         self.has_failed = written.is_err();
     }

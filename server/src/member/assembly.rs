@@ -108,7 +108,7 @@ impl Assembly {
             applier.open_learner_limits(file.clone()).with_context(|| {
                 format!(
                     "cannot read {}; delete it, and start with the previous --max-learners",
-                    file.display()
+                    files::shown(&file)
                 )
             })?;
         }

@@ -17,7 +17,7 @@ use super::directory_check::DirectoryCheck;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
-use super::storage::{Opened, add_paths};
+use super::storage::{Opened, add_paths, prepare_replay};
 use super::{quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles};
@@ -43,7 +43,7 @@ pub(super) struct Assembled {
     _peers_file: PeersFileWriter,
     _accounts: usage::Recorder,
     _directory_check: DirectoryCheck,
-    data_dir: Arc<DataDir>,
+    pub(super) data_dir: Arc<DataDir>,
 }
 
 impl Assembled {
@@ -57,7 +57,8 @@ impl Assembled {
     }
 
     pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
-        readiness::wait(config, &self.member, &mut self.links, &self.data_dir.first_peers_file())
+        let first_peers = self.data_dir.locked(&self.data_dir.first_peers_file())?;
+        readiness::wait(config, &self.member, &mut self.links, &first_peers)
     }
 
     pub(super) fn stop(self) -> Result<()> {
@@ -84,7 +85,7 @@ pub(super) fn assemble(
     metrics: Arc<Metrics>,
     hosting: &Hosting,
 ) -> Result<(Assembled, PreparedLoops)> {
-    let Opened { data_dir, io, replication, store, mut opener, first } = opened;
+    let Opened { data_dir, io, replication, store, opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let _directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
@@ -93,7 +94,8 @@ pub(super) fn assemble(
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
-    let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
+    let quota_file = data_dir.locked(&data_dir.quota_file())?;
+    let (quota, decision) = quota::initial_quota(&config.storage, quota_file, Arc::clone(&sizes));
     let identity = opener.identity();
     // Another program may run several members, and lines must not name the wrong one.
     if !hosting.is_embedded() {
@@ -115,17 +117,16 @@ pub(super) fn assemble(
             handles.members.allow_outdated_etcd();
         }
         hosting.register(|resources| resources.background_thread = machine.take_background_thread());
-        // The replay of a long log writes checkpoints.
-        if opener.is_long().map_err(|error| add_paths(error, &data_dir))? {
-            opener = opener.verify().map_err(|error| add_paths(error, &data_dir))?;
-            data_dir.raise_format()?;
-        }
+        let reject_duplicate = || {
+            links
+                .reject_duplicate(&handles.members, &config.name)
+                .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))
+        };
+        let opener = prepare_replay(opener, &data_dir, reject_duplicate)?;
         let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         links.follow(&handles.members);
         links.check()?;
-        links
-            .reject_duplicate(&handles.members, &config.name)
-            .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))?;
+        reject_duplicate()?;
         // The driver writes to the log.
         data_dir.raise_format()?;
         decision.keep();
@@ -144,8 +145,9 @@ pub(super) fn assemble(
         let raft = RaftHandles::of(&driver, log_watch.clone());
         Ok((Raft { driver, transport, peers_file }, raft))
     };
+    let options = member_options(config, scrub, &data_dir)?;
     let member::AssembledMember { member, raft, loops, database_writes } =
-        member::assemble(store, member_options(config, scrub), dependencies, environment, start_raft)?;
+        member::assemble(store, options, dependencies, environment, start_raft)?;
 
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
@@ -173,9 +175,9 @@ pub(super) fn assemble(
     ))
 }
 
-fn member_options(config: &Config, scrub: Option<ScrubParts>) -> member::Options {
+fn member_options(config: &Config, scrub: Option<ScrubParts>, data_dir: &DataDir) -> Result<member::Options> {
     let Config { clients, storage, .. } = config;
-    member::Options {
+    Ok(member::Options {
         loops: clients.loops,
         election: config.cluster.election,
         membership: config.membership.clone(),
@@ -194,8 +196,8 @@ fn member_options(config: &Config, scrub: Option<ScrubParts>) -> member::Options
             scrub,
             long_view: LONG_VIEW_THRESHOLD,
         },
-        learner_limits_file: Some(files::learner_limits(&storage.data_dir)),
-    }
+        learner_limits_file: Some(data_dir.locked(&files::learner_limits(&storage.data_dir))?),
+    })
 }
 
 /// Watches the disks of the log and the database, unless `--disk-stall-warning` is 0.

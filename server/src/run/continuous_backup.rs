@@ -1,9 +1,11 @@
 //! Starts the continuous backup, and exports its metrics.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use backup::{Backup, ChangeBuffer, Health, Key, Prepared, Risk, Role};
+use state::data_dir::DataDir;
 
 use crate::Member;
 use crate::config::Config;
@@ -19,6 +21,7 @@ pub(super) struct BackupSetup {
     /// With the buffer size in bytes.
     prepared: Option<(Prepared, usize)>,
     tap: Option<ChangeBuffer>,
+    history_file: PathBuf,
 }
 
 impl BackupSetup {
@@ -27,16 +30,23 @@ impl BackupSetup {
         let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
         let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
         let prepared = Prepared::new(backup.options.clone(), key).context("--backup-url")?;
-        Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), tap: None })
+        Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), ..BackupSetup::default() })
     }
 
-    /// Call before the log is replayed.
-    pub(super) fn attach(&mut self, config: &Config, store: &mut engine::Store) {
+    /// Call before the log is replayed. Drop the backup before `data_dir`.
+    pub(super) fn attach(
+        &mut self,
+        config: &Config,
+        data_dir: &DataDir,
+        store: &mut engine::Store,
+    ) -> Result<()> {
+        self.history_file = data_dir.locked(&config.storage.data_dir.join(HISTORY_FILE))?;
         if config.cluster.force_new {
             // Other members may have backed up entries that this member drops. The file may not exist.
-            let _ = std::fs::remove_file(config.storage.data_dir.join(HISTORY_FILE));
+            let _ = std::fs::remove_file(&self.history_file);
         }
         self.tap = self.prepared.as_ref().map(|(_, bytes)| ChangeBuffer::attach(store, *bytes));
+        Ok(())
     }
 
     /// Call after the replay, before clients are served.
@@ -46,7 +56,7 @@ impl BackupSetup {
         let backed_up = backup::Member {
             cluster_id: member.cluster_id,
             member_id: member.member_id,
-            history_file: config.storage.data_dir.join(HISTORY_FILE),
+            history_file: self.history_file,
             doubt: STALE_LEADER_ELECTIONS * config.cluster.election,
             role: Box::new(move || match status.leader() {
                 0 => Role::default(),

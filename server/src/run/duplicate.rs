@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use api::graven::MemberRecord;
+use mutants::fault;
 use peers::{Peers, Request};
 use replication::Identity;
 
@@ -38,6 +39,14 @@ pub(super) enum DuplicateError {
     OtherMember { id: u64, name: String, url: String, owner: u64 },
 }
 
+/// The response of a member of this cluster at a listed URL.
+pub(crate) struct ListedPeer {
+    pub(crate) url: String,
+    pub(crate) members: Vec<MemberRecord>,
+    /// Whether it has this process's member ID. `None` if it does not name its ID.
+    pub(crate) is_duplicate: Option<bool>,
+}
+
 /// `members` are those that the data directory lists. Blocks for the responses of their URLs, if it has to ask.
 pub(super) fn check(
     peers: &Peers,
@@ -46,27 +55,40 @@ pub(super) fn check(
     name: &str,
     advertised: &[String],
 ) -> Result<(), DuplicateError> {
-    let Identity { cluster_id, member_id: id } = identity;
+    decide(identity.member_id, members, name, advertised, |urls| {
+        let request = peers.with_process(Request::get("/members"));
+        let replies = peer_queries::all_with(peers.client(), urls, &request, QUERY_TIMEOUT, |response| {
+            let remote = RemoteCluster::from_response(response);
+            let remote = remote.filter(|remote| remote.cluster_id == identity.cluster_id)?;
+            Some((remote.members, peers.is_from_duplicate(response)))
+        });
+        let responses = replies.into_iter().filter_map(|reply| Some((reply.url, reply.response.ok()?)));
+        responses.map(|(url, (members, is_duplicate))| ListedPeer { url, members, is_duplicate }).collect()
+    })
+}
+
+/// `ask` returns the responses from these URLs.
+pub(super) fn decide(
+    id: u64,
+    members: &[MemberRecord],
+    name: &str,
+    advertised: &[String],
+    ask: impl FnOnce(&[String]) -> Vec<ListedPeer>,
+) -> Result<(), DuplicateError> {
+    fault!(OperatorFault::StartsAsDuplicate, return Ok(()));
     // The flag may be left out after the first start.
     if members.len() == 1 || advertised == [DEFAULT_PEER_URL] || !has_moved(members, id, advertised) {
         return Ok(());
     }
     let listed = members.iter().flat_map(|member| &member.peer_urls);
     let urls: Vec<_> = listed.filter(|url| !advertised.contains(url)).cloned().collect();
-    let request = peers.with_process(Request::get("/members"));
-    let replies = peer_queries::all_with(peers.client(), &urls, &request, QUERY_TIMEOUT, |response| {
-        let remote =
-            RemoteCluster::from_response(response).filter(|remote| remote.cluster_id == cluster_id)?;
-        Some((remote, peers.is_from_duplicate(response)))
-    });
     let mut lists = Vec::new();
-    for reply in replies {
-        let Ok((remote, is_duplicate)) = reply.response else { continue };
-        let is_at_own_url = remote.member(id).is_some_and(|own| own.peer_urls.contains(&reply.url));
+    for ListedPeer { url, members, is_duplicate } in ask(&urls) {
+        let is_at_own_url = members.iter().any(|own| own.id == id && own.peer_urls.contains(&url));
         match is_duplicate {
-            Some(true) => return Err(DuplicateError::Running { id, url: reply.url }),
-            None if is_at_own_url => return Err(DuplicateError::UrlInUse { id, url: reply.url }),
-            _ => lists.push(remote.members),
+            Some(true) => return Err(DuplicateError::Running { id, url }),
+            None if is_at_own_url => return Err(DuplicateError::UrlInUse { id, url }),
+            _ => lists.push(members),
         }
     }
     if lists.is_empty() {

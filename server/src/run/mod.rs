@@ -15,6 +15,8 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
+#[cfg(test)]
+pub(crate) mod simulated;
 mod sockets;
 mod start_log;
 mod storage;
@@ -108,8 +110,9 @@ impl Server {
             None => admitted,
         };
         let mut opened = storage::open(config, &client, &metrics, entered, hosting)?;
-        join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity))?;
-        backup_setup.attach(config, &mut opened.store);
+        join.map_or(Ok(()), |join| join.on_log_opened(opened.first.identity, &opened.data_dir))?;
+        auto_join::warn_of_data_set_aside(&config.storage.data_dir);
+        backup_setup.attach(config, &opened.data_dir, &mut opened.store)?;
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         listener_tls.export_expiries(&metrics);
@@ -125,8 +128,8 @@ impl Server {
             server.assembled.links.check()?;
         }
         server.join = join.inspect(|join| join.on_ready(&server.assembled.member)).cloned();
-        repair::remove_old_quarantines(config);
-        takeover::keep_version(config);
+        repair::remove_old_quarantines(&server.assembled.data_dir);
+        takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);

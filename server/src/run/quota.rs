@@ -66,12 +66,12 @@ impl QuotaDecision {
             && let Err(error) = files::write_atomic(&self.path, 0o600, self.default.text().as_bytes())
         {
             // A full disk must not prevent the start.
-            warn!(%error, path = %self.path.display(), "can't remember whether the default quota holds");
+            warn!(%error, path = %files::shown(&self.path), "can't remember whether the default quota holds");
         }
         if let Some(dir) = self.path.parent()
             && let Err(error) = convert::record_quota(dir, self.flag)
         {
-            warn!(%error, path = %dir.display(), "cannot record the quota");
+            warn!(%error, path = %files::shown(dir), "cannot record the quota");
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn open(
     replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),
-        &data_dir.wal_method_file(),
+        &data_dir.locked(&data_dir.wal_method_file())?,
         &*io,
         &metrics.wal_probe_median_seconds,
         Instant::now,
@@ -68,13 +68,13 @@ pub(super) fn open(
     }
     first.adopt(opener.identity());
     if is_forced {
-        repair::keep_quarantines(config)?;
-        first.confirm(&data_dir.first_peers_file())?;
+        repair::keep_quarantines(&data_dir)?;
+        first.confirm(&data_dir.locked(&data_dir.first_peers_file())?)?;
         replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
         warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
     }
     if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {
-        InitialPeers::forget(&data_dir.first_peers_file())?;
+        InitialPeers::forget(&data_dir.locked(&data_dir.first_peers_file())?)?;
     }
     info!(
         member_id = %format_args!("{member_id:x}"),
@@ -102,7 +102,7 @@ fn lock_directory(
             warn!("discovery token is ignored since cluster already initialized; valid logs are found");
         }
         let taken = take()?;
-        let first = InitialPeers::read(&taken.first_peers_file());
+        let first = InitialPeers::read(&taken.locked(&taken.first_peers_file())?);
         let first = first.or_else(|corrupt| repair::known_peers(&taken).map(Some).ok_or(corrupt))?;
         return Ok((taken, first.unwrap_or_else(|| bootstrap::single_member(config))));
     }
@@ -117,10 +117,25 @@ fn lock_directory(
     taken.check()?;
     if first.origin != Origin::Recovering && !taken.engine_file().exists() {
         repair::remove_peers_file(&taken)?;
-        repair::keep_quarantines(config)?;
+        repair::keep_quarantines(&taken)?;
     }
-    first.keep(&taken.first_peers_file())?;
+    first.keep(&taken.locked(&taken.first_peers_file())?)?;
     Ok((taken, first))
+}
+
+/// The replay of a long log writes checkpoints. So all that may refuse the start comes before it, and so does the format.
+pub(super) fn prepare_replay(
+    opener: LogOpener,
+    data_dir: &DataDir,
+    reject_duplicate: impl FnOnce() -> Result<()>,
+) -> Result<LogOpener> {
+    if !opener.is_long().map_err(|error| add_paths(error, data_dir))? {
+        return Ok(opener);
+    }
+    reject_duplicate()?;
+    let opener = opener.verify().map_err(|error| add_paths(error, data_dir))?;
+    data_dir.raise_format()?;
+    Ok(opener)
 }
 
 /// Adds both paths to an error if the log and the database do not match, or one of them is malformed.
@@ -154,4 +169,35 @@ fn replication_config(
     replicated.limits.batch_bytes = batch_bytes(storage.segment_bytes);
     replicated.wal.segment_bytes = storage.segment_bytes;
     replicated
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use replication::{Bootstrap, Position};
+
+    use super::*;
+
+    #[test]
+    fn a_long_replay_comes_after_the_check_for_a_duplicate_and_the_new_format() -> Result<()> {
+        const OLD: &str = "graven data directory\nformat 1\n";
+        let dir = test_support::memory_dir();
+        drop(DataDir::open(dir.path(), None)?);
+        fs::write(files::marker(dir.path()), OLD)?;
+        let data_dir = DataDir::open(dir.path(), None)?;
+        let (identity, log) = (Identity { cluster_id: 7, member_id: 1 }, data_dir.wal_dir().to_owned());
+        let mut config = replication::Config::new(identity, Bootstrap::Join, log, 1, Arc::new(|_| {}));
+        config.limits = Limits::for_memory(0);
+        config.wal.segment_bytes = 2 * config.limits.lag_bytes;
+        config.wal.fill = wal::Fill::Allocate;
+        let begin = || LogOpener::begin(&config, Arc::new(wal::OsIo::new()), Position::default());
+        drop(begin()?);
+
+        prepare_replay(begin()?, &data_dir, || anyhow::bail!("a duplicate")).unwrap_err();
+        assert_eq!(fs::read_to_string(files::marker(dir.path()))?, OLD);
+        prepare_replay(begin()?, &data_dir, || Ok(()))?;
+        assert_ne!(fs::read_to_string(files::marker(dir.path()))?, OLD);
+        Ok(())
+    }
 }

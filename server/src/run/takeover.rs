@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result};
 use convert::{Directories, Release, Takeover, reported_version_file};
 use files::{Contents, OsDisk};
 use front::loops::Loops;
+use state::data_dir::DataDir;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, peer_queries};
@@ -151,9 +152,10 @@ fn with_kept_version(config: &Config) -> Result<Cow<'_, Config>> {
 }
 
 /// Records a new `--reported-version` once the member is ready, so that it still holds when the flag is removed.
-pub(super) fn keep_version(config: &Config) {
+pub(super) fn keep_version(config: &Config, data_dir: &DataDir) {
     let (file, version) = (reported_version_file(&config.storage.data_dir), &config.membership.version);
     let keep = || {
+        let file = data_dir.member().resolve(&file)?;
         let kept = config::reported_version(String::from_utf8_lossy(&fs::read(&file)?).trim());
         match kept.as_ref() == Ok(version) {
             true => Ok(()),

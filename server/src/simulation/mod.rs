@@ -29,6 +29,7 @@ mod event_loop;
 mod faults;
 mod host;
 mod live_corruption;
+mod mistakes;
 mod model;
 mod network;
 mod observed;

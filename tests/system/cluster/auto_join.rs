@@ -189,6 +189,7 @@ async fn a_write_that_a_forced_cluster_lacks_stays_in_the_data_that_is_set_aside
     assert_eq!(cluster[1].client().get_local("key").await?, None);
     let set_aside = cluster[1].data_dir().join("set-aside/2");
     assert!(cluster[1].log().contains(set_aside.to_str().unwrap()) && earlier.exists());
+    cluster[1].logs("the data of removed members is kept").await?;
 
     cluster.iter_mut().try_for_each(Member::kill)?;
     cluster[1].set_flag(&format!("--data-dir={}", set_aside.display()));

@@ -1,7 +1,10 @@
 //! With authentication on: who sees which names, and what works without a quorum.
 
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+
 use anyhow::{Context, Result, ensure};
-use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, MemberAddRequest};
 use cluster_tests::{Client, Cluster, Plan, eventually};
 use test_support::http;
 
@@ -69,6 +72,34 @@ async fn the_peer_port_tells_names_only_to_root() -> Result<()> {
         };
         assert_eq!(eventually("the facts have names", while_root_sees_them).await?, [false; 2], "{token:?}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn roots_token_does_not_go_to_a_peer_that_is_not_connected() -> Result<()> {
+    let cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let learner =
+        MemberAddRequest { peer_urls: vec![format!("http://{}", listener.local_addr()?)], is_learner: true };
+    cluster[0].client().cluster().member_add(learner).await?;
+    // It closes each connection without a response.
+    let request_for_facts = std::thread::spawn(move || {
+        let head = |stream| {
+            let lines = BufReader::new(stream).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).collect::<String>()
+        };
+        listener.incoming().flatten().map(head).find(|head| head.contains("/graven/facts"))
+    });
+    let root = enable_authentication(&cluster).await?;
+    let token = root.token().context("no token")?;
+    eventually("the member asks the learner", async || {
+        doctor(&cluster, &[0], &[&format!("--auth-jwt-token={token}"), "--sample=0"]).await?;
+        ensure!(request_for_facts.is_finished());
+        Ok(())
+    })
+    .await?;
+    let head = request_for_facts.join().unwrap().context("no request")?;
+    assert!(!head.contains(token), "{head}");
     Ok(())
 }
 

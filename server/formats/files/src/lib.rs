@@ -19,6 +19,14 @@ pub use durable::{
 pub use lock::{LockError, create_marker, create_marker_on, lock_existing, lock_or_create};
 pub use optional_calls::OptionalCall;
 
+/// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.
+#[doc(hidden)]
+pub fn shown(path: &Path) -> String {
+    let descriptor = path.ancestors().find(|dir| dir.parent() == Some(Path::new("/proc/self/fd")));
+    let real = descriptor.and_then(|dir| Some(dir.read_link().ok()?.join(path.strip_prefix(dir).ok()?)));
+    real.as_deref().unwrap_or(path).components().as_path().display().to_string()
+}
+
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";
 /// The directory format that this release writes, and the newest that it reads.

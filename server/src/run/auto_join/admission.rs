@@ -9,7 +9,7 @@ use front::grpc::{self, Status};
 use front::http::{HttpRequest, HttpResponse};
 use peers::{Client, HttpFuture, HttpHandler, Request};
 use serde::{Deserialize, Serialize};
-use state::cluster::members_to_json;
+use state::cluster::{Membership, members_to_json};
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
@@ -27,6 +27,32 @@ const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct JoinRequest {
     #[serde(rename = "peerURLs")]
     pub(super) peer_urls: Vec<String>,
+}
+
+/// What a candidate needs, in a membership that was read before the candidate responded.
+pub(crate) enum AdmissionStep<'a> {
+    /// The cluster has removed its id.
+    Reject,
+    /// It is a member.
+    Done,
+    /// Remove this member, which has the candidate's URLs, and add the candidate.
+    Replace(&'a MemberRecord),
+    Add,
+}
+
+impl AdmissionStep<'_> {
+    pub(crate) fn of<'a>(membership: &'a Membership, id: u64, peer_urls: &[String]) -> AdmissionStep<'a> {
+        match member_at(membership, peer_urls) {
+            _ if membership.removed.contains(&id) => AdmissionStep::Reject,
+            Some(earlier) if earlier.id == id => AdmissionStep::Done,
+            Some(earlier) => AdmissionStep::Replace(earlier),
+            None => AdmissionStep::Add,
+        }
+    }
+}
+
+fn member_at<'a>(membership: &'a Membership, peer_urls: &[String]) -> Option<&'a MemberRecord> {
+    membership.members.iter().find(|known| is_same_set(&known.peer_urls, peer_urls))
 }
 
 /// Handles requests to join, and passes all other requests on.
@@ -90,15 +116,12 @@ impl Admitter {
         member.catch_up().await.map_err(unavailable)?;
         // Read before the candidate responds: that response then shows that this id's process is gone.
         let membership = member.members.get();
-        let earlier = membership.members.iter().find(|known| is_same_set(&known.peer_urls, claimed_urls));
-        let peer_urls = self.trusted_urls(claimed_urls, earlier).await?;
+        let peer_urls = self.trusted_urls(claimed_urls, member_at(&membership, claimed_urls)).await?;
         let id = self.candidate_at(&peer_urls).await?.id;
-        if membership.removed.contains(&id) {
-            return Err(rejected(ID_IS_USED, "the cluster has removed this id"));
-        }
-        match earlier {
-            Some(earlier) if earlier.id == id => return Ok(()),
-            Some(earlier) => {
+        match AdmissionStep::of(&membership, id, claimed_urls) {
+            AdmissionStep::Reject => return Err(rejected(ID_IS_USED, "the cluster has removed this id")),
+            AdmissionStep::Done => return Ok(()),
+            AdmissionStep::Replace(earlier) => {
                 member.remove_member(earlier.id).await.map_err(unavailable)?;
                 warn!(
                     member_id = format!("{:x}", earlier.id),
@@ -106,7 +129,7 @@ impl Admitter {
                     "removed a member that has no data; it joins again under a new id"
                 );
             }
-            None => {}
+            AdmissionStep::Add => {}
         }
         let learner = MemberRecord { id, peer_urls, is_learner: true, ..MemberRecord::default() };
         member.add_member(&learner).await.map_err(unavailable)?;

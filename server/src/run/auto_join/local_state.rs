@@ -8,12 +8,20 @@
 
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
+use mutants::fault;
+use state::data_dir::DataDir;
 use tracing::warn;
+use wal::Directory;
 
-pub(super) struct LocalState {
+const SET_ASIDE: &str = "set-aside";
+
+pub(crate) struct LocalState {
+    /// The locked `member/`, once there is one. The marks are reached through it.
+    locked: Mutex<Option<Arc<Directory>>>,
     member: PathBuf,
     founding: PathBuf,
     removed: PathBuf,
@@ -21,9 +29,28 @@ pub(super) struct LocalState {
 }
 
 impl LocalState {
-    pub(super) fn new(data_dir: &Path) -> LocalState {
-        let (member, set_aside) = (files::member(data_dir), data_dir.join("set-aside"));
-        LocalState { founding: member.join("founding"), removed: member.join("removed"), member, set_aside }
+    pub(crate) fn new(data_dir: &Path) -> LocalState {
+        let (member, set_aside) = (files::member(data_dir), data_dir.join(SET_ASIDE));
+        let (founding, removed) = (member.join("founding"), member.join("removed"));
+        LocalState { locked: Mutex::default(), founding, removed, member, set_aside }
+    }
+
+    /// From now on, no other directory that takes the path of `data_dir` is marked or moved.
+    pub(super) fn bind(&self, data_dir: &DataDir) {
+        *self.locked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(data_dir.member()));
+    }
+
+    /// Runs `change` with the path that leads to `path` in the locked directory.
+    fn change(&self, path: &Path, change: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        match &*self.locked.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(locked) => change(&locked.resolve(path)?),
+            None => change(path),
+        }
+    }
+
+    fn write_id(&self, path: &Path, id: u64) -> Result<()> {
+        self.change(path, |path| files::write_atomic(path, 0o600, format!("{id:x}\n").as_bytes()))
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
     pub(super) fn founding(&self) -> Result<Option<u64>> {
@@ -31,26 +58,28 @@ impl LocalState {
     }
 
     pub(super) fn begin_founding(&self, cluster_id: u64) -> Result<()> {
-        write_id(&self.founding, cluster_id)
+        self.write_id(&self.founding, cluster_id)
     }
 
     pub(super) fn end_founding(&self) -> Result<()> {
-        let removed = ignore_missing(fs::remove_file(&self.founding));
-        let synced = removed.and_then(|()| files::sync_dir(&self.member));
+        let synced = self.change(&self.founding, |path| {
+            ignore_missing(fs::remove_file(path))?;
+            files::sync_parent(path)
+        });
         synced.with_context(|| format!("cannot remove {}", self.founding.display()))
     }
 
     /// The cluster that has removed the member whose data is here.
-    pub(super) fn removed_from(&self) -> Result<Option<u64>> {
+    pub(crate) fn removed_from(&self) -> Result<Option<u64>> {
         read_id(&self.removed)
     }
 
-    pub(super) fn mark_removed(&self, cluster_id: u64) -> Result<()> {
-        write_id(&self.removed, cluster_id)
+    pub(crate) fn mark_removed(&self, cluster_id: u64) -> Result<()> {
+        self.write_id(&self.removed, cluster_id)
     }
 
     /// Creates a data directory below `set-aside`, unless an empty one is there.
-    pub(super) fn prepare_to_set_aside(&self) -> Result<PathBuf> {
+    pub(crate) fn prepare_to_set_aside(&self) -> Result<PathBuf> {
         let mut numbered = (1..=u32::MAX).map(|number| self.set_aside.join(number.to_string()));
         let dir = numbered.find(|dir| files::member(dir).symlink_metadata().is_err());
         let dir = dir.with_context(|| format!("{} has no unused number", self.set_aside.display()))?;
@@ -60,8 +89,12 @@ impl LocalState {
     }
 
     /// Moves the data, with its mark, into `dir`.
-    pub(super) fn set_removed_data_aside(&self, dir: &Path) -> Result<()> {
+    pub(crate) fn set_removed_data_aside(&self, dir: &Path) -> Result<()> {
+        fault!(OperatorFault::DeletesRemovedData, return Ok(fs::remove_dir_all(&self.member)?));
         let moved = || {
+            // A directory is renamed by its path, so the path must still lead to it.
+            let locked = self.locked.lock().unwrap_or_else(PoisonError::into_inner).take();
+            locked.map_or(Ok(()), |locked| locked.check())?;
             files::rename_synced(&self.member, &files::member(dir))?;
             files::sync_parent(&self.member)
         };
@@ -81,6 +114,19 @@ impl LocalState {
     }
 }
 
+/// Nothing limits or deletes that data, so each start names it.
+pub(in crate::run) fn warn_of_data_set_aside(data_dir: &Path) {
+    let path = data_dir.join(SET_ASIDE);
+    let bytes = crate::run::repair::size_of_files(&path);
+    if bytes > 0 {
+        warn!(
+            path = %path.display(),
+            bytes,
+            "the data of removed members is kept; delete it unless the cluster lacks writes that you need"
+        );
+    }
+}
+
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
 }
@@ -93,7 +139,22 @@ fn read_id(path: &Path) -> Result<Option<u64>> {
     u64::from_str_radix(text.trim(), 16).map(Some).with_context(|| format!("{} is corrupt", path.display()))
 }
 
-fn write_id(path: &Path, id: u64) -> Result<()> {
-    files::write_atomic(path, 0o600, format!("{id:x}\n").as_bytes())
-        .with_context(|| format!("cannot write {}", path.display()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_takes_the_path_is_neither_marked_nor_moved() -> Result<()> {
+        let parent = test_support::memory_dir();
+        let [path, moved] = ["data", "moved"].map(|name| parent.path().join(name));
+        let (data_dir, local) = (DataDir::open(&path, None)?, LocalState::new(&path));
+        local.bind(&data_dir);
+        fs::rename(&path, &moved)?;
+        fs::create_dir_all(files::member(&path))?;
+        local.mark_removed(7)?;
+        assert_eq!((local.removed_from()?, LocalState::new(&moved).removed_from()?), (None, Some(7)));
+        local.set_removed_data_aside(&local.prepare_to_set_aside()?).unwrap_err();
+        assert!(files::member(&path).exists());
+        Ok(())
+    }
 }

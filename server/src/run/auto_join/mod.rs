@@ -53,14 +53,18 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
 use replication::Identity;
+use state::data_dir::DataDir;
 use tracing::{error, warn};
 
 use crate::Member;
 use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation};
 use crate::logging::error_chain;
 pub(super) use admission::Admission;
+#[cfg(test)]
+pub(crate) use admission::AdmissionStep;
 use kubernetes::Kubernetes;
-use local_state::LocalState;
+pub(crate) use local_state::LocalState;
+pub(super) use local_state::warn_of_data_set_aside;
 use record::FoundingRecord;
 
 /// The path at which a member takes requests to join.
@@ -103,7 +107,8 @@ impl AutoJoin {
     }
 
     /// Call this when the log exists, before the member sends or serves anything.
-    pub(super) fn on_log_opened(&self, identity: Identity) -> Result<()> {
+    pub(super) fn on_log_opened(&self, identity: Identity, data_dir: &DataDir) -> Result<()> {
+        self.local.bind(data_dir);
         self.cluster_id.get_or_init(|| identity.cluster_id);
         self.local.end_founding()
     }

@@ -78,6 +78,7 @@ impl AutoJoin {
             return Ok(None);
         }
         let data_dir = files::member(path).exists().then(|| DataDir::open(path, None)).transpose()?;
+        data_dir.iter().for_each(|data_dir| self.local.bind(data_dir));
         if let Some(data_dir) = data_dir.as_ref().filter(|_| removed_from.is_none()) {
             if repair::in_progress(data_dir).is_some() {
                 return Ok(None);
@@ -189,7 +190,7 @@ impl Waiting<'_> {
         );
         self.check_others_are_empty()?;
         if self.data_dir.is_none() {
-            self.data_dir = Some(DataDir::open(&self.config.storage.data_dir, None)?);
+            join.local.bind(self.data_dir.insert(DataDir::open(&self.config.storage.data_dir, None)?));
         }
         let cluster_id = begun.unwrap_or_else(random_id);
         join.local.begin_founding(cluster_id)?;
@@ -354,7 +355,7 @@ mod tests {
             assert_eq!(identity.cluster_id, 0xabc);
             assert_eq!(fs::read_to_string(&founder.record)?, "abc\n");
 
-            founder.join.on_log_opened(identity)?;
+            founder.join.on_log_opened(identity, &DataDir::open(&founder.config.storage.data_dir, None)?)?;
             assert!(founder.reason_to_wait()?.contains(USED));
         }
         Ok(())

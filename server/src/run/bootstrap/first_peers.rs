@@ -48,9 +48,9 @@ impl InitialPeers {
     pub(in crate::run) fn read(path: &Path) -> Result<Option<InitialPeers>> {
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+            read => read.with_context(|| format!("cannot read {}", files::shown(path)))?,
         };
-        let corrupt = || format!("{} is corrupt", path.display());
+        let corrupt = || format!("{} is corrupt", files::shown(path));
         let Stored { cluster_id, member_id, origin, members } =
             serde_json::from_slice(&bytes).with_context(corrupt)?;
         let members = members_from_json(members.to_string().as_bytes())
@@ -72,13 +72,13 @@ impl InitialPeers {
         let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
         let text = serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?;
         files::write_atomic_on(disk, path, 0o600, text.as_bytes())
-            .with_context(|| format!("cannot write {}", path.display()))
+            .with_context(|| format!("cannot write {}", files::shown(path)))
     }
 
     pub(in crate::run) fn forget(path: &Path) -> Result<()> {
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.with_context(|| format!("cannot remove {}", path.display())),
+            removed => removed.with_context(|| format!("cannot remove {}", files::shown(path))),
         }
     }
 

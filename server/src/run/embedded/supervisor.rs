@@ -164,3 +164,22 @@ fn serve(mut server: Server, state: &EmbeddedState, progress: &Progress) -> Resu
     server.stop().map_err(|error| EmbeddedError::Storage(error_chain(error.as_ref())))?;
     removal.check().map_err(|Removed| EmbeddedError::Removed)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The child of a `fork` has this state: a member that serves, and the id of another process.
+    #[test]
+    fn a_forked_process_gets_an_error_and_stops_nothing() {
+        let (state, progress) = (Arc::<EmbeddedState>::default(), Arc::<Progress>::default());
+        progress.advance(Phase::Serving);
+        let process = std::process::id() + 1;
+        let mut child = Supervisor { state: Arc::clone(&state), progress, thread: None, process };
+        let forked = Phase::Ended(Err(EmbeddedError::Forked));
+        assert_eq!(child.phase(), forked);
+        assert_eq!(child.wait_while(Duration::ZERO, |_| true), forked);
+        child.stop();
+        assert!(Hosting::Embedded(state).check().is_ok(), "it has requested a stop");
+    }
+}

@@ -47,6 +47,7 @@ pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remov
 use history::History;
 use quarantine::Quarantine;
 use reclaim::Reclaimer;
+pub(super) use reclaim::size_of_files;
 pub(super) use restart::exec;
 
 const REPAIR_MARKER: &str = "repair";
@@ -144,7 +145,12 @@ fn quarantine_if_decided(config: &Config, metrics: &Metrics) -> Result<()> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let latest = History::read(&files::member(path)).latest();
     metrics.last_repair_seconds.set(i64::try_from(latest).unwrap_or(i64::MAX));
-    quarantine_on(Arc::new(OsDisk), path, wal_dir, latest)
+    quarantine(path, wal_dir)
+}
+
+/// Carries out the latest repair, unless it is complete.
+pub(super) fn quarantine(path: &Path, wal_dir: Option<&Path>) -> Result<()> {
+    quarantine_on(Arc::new(OsDisk), path, wal_dir, History::read(&files::member(path)).latest())
 }
 
 /// Carries out the repair that was decided at `time`, unless it is complete.
@@ -176,14 +182,18 @@ pub(super) fn in_progress(data_dir: &DataDir) -> Option<InitialPeers> {
 
 /// Call this before the member forces a new cluster, or starts as a new member. Its quorum then no longer proves that
 /// the cluster has the data of quarantined files.
-pub(super) fn keep_quarantines(config: &Config) -> Result<()> {
-    Quarantine::keep_all(&config.storage)
+pub(super) fn keep_quarantines(data_dir: &DataDir) -> Result<()> {
+    Quarantine::keep_all(&Quarantine::locked_roots(data_dir)?)
 }
 
 /// After the member has caught up, only the files of the last repair are kept.
-pub(super) fn remove_old_quarantines(config: &Config) {
-    let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
-    Quarantine::of(path, wal_dir, History::read(&files::member(path)).latest()).remove_older();
+pub(super) fn remove_old_quarantines(data_dir: &DataDir) {
+    // An error means that the directory is gone, which stops the member.
+    if let (Ok(member), Ok(roots)) =
+        (data_dir.locked(data_dir.member().path()), Quarantine::locked_roots(data_dir))
+    {
+        Quarantine::remove_older(&roots, History::read(&member).latest());
+    }
 }
 
 #[cfg(test)]

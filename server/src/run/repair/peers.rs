@@ -28,7 +28,7 @@ pub(in crate::run) fn known_peers(data_dir: &DataDir) -> Option<InitialPeers> {
 
 /// Call this when a new member starts in the directory.
 pub(in crate::run) fn remove_peers_file(data_dir: &DataDir) -> Result<()> {
-    InitialPeers::forget(&data_dir.engine_file().with_file_name(FILE))
+    InitialPeers::forget(&data_dir.locked(&data_dir.engine_file().with_file_name(FILE))?)
 }
 
 /// Another member's log mismatches the database just as a corrupt one does, but must not be quarantined.

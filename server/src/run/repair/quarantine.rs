@@ -15,19 +15,24 @@ pub(super) struct Quarantine {
     pub(super) database: PathBuf,
     /// The same as `database`, unless `--wal-dir` is set.
     log: PathBuf,
-    time: u64,
 }
 
 impl Quarantine {
     pub(super) fn of(data_dir: &Path, wal_dir: Option<&Path>, time: u64) -> Quarantine {
         let (member, name) = (files::member(data_dir), format!("{ROOT}/{time}"));
-        Quarantine { database: member.join(&name), log: wal_dir.unwrap_or(&member).join(name), time }
+        Quarantine { database: member.join(&name), log: wal_dir.unwrap_or(&member).join(name) }
     }
 
     /// The directories that hold the files of all repairs.
     pub(super) fn roots(storage: &Storage) -> Vec<PathBuf> {
         let parents = [Some(storage.data_dir.join("member")), storage.wal_dir.clone()];
         parents.into_iter().flatten().map(|parent| parent.join(ROOT)).collect()
+    }
+
+    /// Like [`Quarantine::roots`], through the descriptors of `data_dir`.
+    pub(super) fn locked_roots(data_dir: &DataDir) -> Result<[PathBuf; 2]> {
+        let root = |parent: &Path| data_dir.locked(&parent.join(ROOT));
+        Ok([root(data_dir.member().path())?, root(data_dir.wal_dir())?])
     }
 
     /// Moves the files that are not moved yet.
@@ -42,35 +47,38 @@ impl Quarantine {
     }
 
     /// Renames the directories of all repairs to `damaged.N`, where nothing deletes them.
-    pub(super) fn keep_all(storage: &Storage) -> Result<()> {
-        for root in Quarantine::roots(storage).into_iter().filter(|root| root.is_dir()) {
+    pub(super) fn keep_all(roots: &[PathBuf]) -> Result<()> {
+        for root in roots.iter().filter(|root| root.is_dir()) {
             let mut names = (1..=u32::MAX).map(|number| root.with_extension(number.to_string()));
             let kept = names
                 .find(|name| name.symlink_metadata().is_err())
-                .with_context(|| format!("{} has no unused suffix", root.display()))?;
-            files::rename_synced(&root, &kept)
-                .with_context(|| format!("cannot rename {} to {}", root.display(), kept.display()))?;
+                .with_context(|| format!("{} has no unused suffix", files::shown(root)))?;
+            files::rename_synced(root, &kept).with_context(|| {
+                format!("cannot rename {} to {}", files::shown(root), files::shown(&kept))
+            })?;
             tracing::warn!(
-                path = %kept.display(),
+                path = %files::shown(&kept),
                 "set the files of earlier repairs aside, because this cluster may lack their data"
             );
         }
         Ok(())
     }
 
-    pub(super) fn remove_older(&self) {
-        let dirs = [&self.database, &self.log].into_iter().filter_map(|own| fs::read_dir(own.parent()?).ok());
+    /// Removes the files of the repairs before the one at `latest`.
+    pub(super) fn remove_older(roots: &[PathBuf], latest: u64) {
+        let dirs = roots.iter().filter_map(|root| fs::read_dir(root).ok());
         for entry in dirs.flatten().flatten() {
-            let is_older =
-                entry.file_name().to_string_lossy().parse().is_ok_and(|time: u64| time < self.time);
+            let is_older = entry.file_name().to_string_lossy().parse().is_ok_and(|time: u64| time < latest);
             if !is_older {
                 continue;
             }
             let path = entry.path();
             match fs::remove_dir_all(&path) {
-                Ok(()) => tracing::info!(path = %path.display(), "removed the files of an earlier repair"),
+                Ok(()) => {
+                    tracing::info!(path = %files::shown(&path), "removed the files of an earlier repair")
+                }
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), %error, "cannot remove the files of an earlier repair");
+                    tracing::warn!(path = %files::shown(&path), %error, "cannot remove the files of an earlier repair");
                 }
             }
         }

@@ -37,6 +37,8 @@ enum ClusterState {
 struct Directory {
     path: PathBuf,
     bytes: u64,
+    /// Open from the start, so that nothing is deleted in a directory that takes its path.
+    parent: wal::Directory,
 }
 
 pub(super) struct Reclaimer {
@@ -49,8 +51,7 @@ pub(super) struct Reclaimer {
 
 impl Reclaimer {
     pub(super) fn new(storage: &Storage, client: &Client) -> Reclaimer {
-        let measure = |path: PathBuf| Directory { bytes: size_of_files(&path), path };
-        let directories = Quarantine::roots(storage).into_iter().map(measure).filter(|dir| dir.bytes > 0);
+        let directories = Quarantine::roots(storage).into_iter().filter_map(Directory::open);
         Reclaimer {
             member_dir: storage.data_dir.join("member"),
             directories: directories.collect(),
@@ -130,6 +131,12 @@ impl Reclaimer {
 }
 
 impl Directory {
+    /// `None` if it has no files.
+    fn open(path: PathBuf) -> Option<Directory> {
+        let (parent, bytes) = (wal::Directory::open(path.parent()?).ok()?, size_of_files(&path));
+        (bytes > 0).then_some(Directory { path, bytes, parent })
+    }
+
     fn lacks_space(&mut self, log_bytes: u64) -> bool {
         let Ok(disk) = rustix::fs::statvfs(&self.path) else { return false };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -148,7 +155,7 @@ impl Directory {
 
     fn delete(self) {
         let (path, bytes) = (self.path.display(), self.bytes);
-        match fs::remove_dir_all(&self.path) {
+        match self.parent.check().and_then(|()| fs::remove_dir_all(self.parent.resolve(&self.path)?)) {
             Ok(()) => warn!(%path, bytes, "deleted the corrupt files because the disk is short of space"),
             Err(error) => warn!(%path, %error, "cannot delete the corrupt files"),
         }
@@ -156,7 +163,7 @@ impl Directory {
 }
 
 /// The sum of the lengths of the readable files below `dir`. Symbolic links are not followed.
-fn size_of_files(dir: &Path) -> u64 {
+pub(in crate::run) fn size_of_files(dir: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => size_of_files(&entry.path()),
         found => found.map_or(0, |file| file.len()),
@@ -207,7 +214,7 @@ mod tests {
         fs::write(path.join("5/db"), "database").unwrap();
         let reclaimer = Reclaimer {
             member_dir: dir.path().to_owned(),
-            directories: vec![Directory { bytes: size_of_files(&path), path }],
+            directories: vec![Directory::open(path).unwrap()],
             log_bytes: u64::MAX,
             client: Client::start(::peers::DialOptions::default()).unwrap(),
             warned: None,
@@ -229,6 +236,21 @@ mod tests {
         assert!(reclaimer.reclaim());
         reclaimer.log_bytes = u64::MAX;
         assert_that_the_monitor_deletes(dir.path(), reclaimer);
+    }
+
+    #[test]
+    fn keeps_the_files_of_a_directory_that_takes_the_path() {
+        let parent = test_support::memory_dir();
+        let [member, moved] = ["member", "moved"].map(|name| parent.path().join(name));
+        let create = || {
+            fs::create_dir_all(member.join("damaged"))
+                .and_then(|()| fs::write(member.join("damaged/db"), "db"))
+        };
+        create().unwrap();
+        let opened = Directory::open(member.join("damaged")).unwrap();
+        fs::rename(&member, &moved).and_then(|()| create()).unwrap();
+        opened.delete();
+        assert!(member.join("damaged/db").exists() && moved.join("damaged/db").exists());
     }
 
     #[test]

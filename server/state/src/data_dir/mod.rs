@@ -242,6 +242,16 @@ impl DataDir {
         &self.member
     }
 
+    /// Turns a path in `member/` or in the log's directory into one that leads through the descriptor of that directory.
+    /// It is valid while this value lives. Messages show it with [`files::shown`].
+    #[doc(hidden)]
+    pub fn locked(&self, path: &Path) -> Result<PathBuf, DataDirError> {
+        // Either directory may contain the other.
+        let containing = [&self.wal, &self.member].into_iter().filter(|dir| path.starts_with(dir.path()));
+        let dir = containing.max_by_key(|dir| dir.path().components().count()).unwrap_or(&self.member);
+        dir.resolve(path).map_err(failed("use", path))
+    }
+
     /// Makes `io` reach the log through the descriptor of its directory.
     #[doc(hidden)]
     pub fn log_io(&self, io: Arc<dyn wal::Io>) -> Arc<dyn wal::Io> {

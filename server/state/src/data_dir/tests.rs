@@ -195,3 +195,16 @@ fn one_member_at_a_time() {
     drop(first);
     DataDir::open(&path, None).unwrap();
 }
+
+#[test]
+fn a_locked_path_follows_its_directory_and_is_shown_as_a_real_one() {
+    let parent = tempfile::tempdir().unwrap();
+    let [path, moved] = ["data", "moved"].map(|name| parent.path().canonicalize().unwrap().join(name));
+    let data_dir = DataDir::open(&path, None).unwrap();
+    let quota = data_dir.locked(&data_dir.quota_file()).unwrap();
+    assert_eq!(Path::new(&files::shown(&quota)), data_dir.quota_file());
+    fs::rename(&path, &moved).unwrap();
+    fs::create_dir_all(files::member(&path)).unwrap();
+    files::write_atomic(&quota, 0o600, b"").unwrap();
+    assert!(moved.join("member/quota").exists() && !data_dir.quota_file().exists());
+}

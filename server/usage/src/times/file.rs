@@ -34,12 +34,12 @@ impl TimesFile {
         let read =
             File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
         if let Some(error) = read.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            warn!(path = %path.display(), %error, "cannot read the times of revisions");
+            warn!(path = %files::shown(&path), %error, "cannot read the times of revisions");
         }
         let records: Vec<_> = bytes.chunks_exact(RECORD_BYTES).map(decode).collect();
         if let Some(corrupt) = records.iter().position(Option::is_none) {
             let offset = corrupt * RECORD_BYTES;
-            warn!(path = %path.display(), offset, "ignoring times of revisions with a wrong checksum");
+            warn!(path = %files::shown(&path), offset, "ignoring times of revisions with a wrong checksum");
         }
         let is_own = records.first() == Some(&Some(ids));
         let mut marks = Vec::<Mark>::new();
@@ -72,7 +72,7 @@ impl TimesFile {
         };
         self.is_intact = written.is_ok();
         if let (Err(error), 0) = (&written, self.failed_saves) {
-            warn!(path = %self.path.display(), %error, "cannot save the times of revisions");
+            warn!(path = %files::shown(&self.path), %error, "cannot save the times of revisions");
         }
         self.failed_saves = if self.is_intact { 0 } else { self.failed_saves + 1 };
     }

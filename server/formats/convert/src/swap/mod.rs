@@ -47,6 +47,8 @@ pub struct Swap {
     log_root: Root,
     /// The user and group of `member/`.
     owner: (u32, u32),
+    /// `member/`. A conversion may take minutes, and must not go on in another directory that takes its path.
+    opened: wal::Directory,
     _lock: Option<File>,
 }
 
@@ -66,8 +68,9 @@ impl Swap {
         }
         let found = member.metadata().map_err(Error::io("stat", &member))?;
         let log_root = if dirs.has_separate_log() { Root::Wal } else { Root::Member };
-        let swap =
-            Swap { disk, dirs: dirs.clone(), log_root, owner: (found.uid(), found.gid()), _lock: lock };
+        let opened = wal::Directory::open(&member).map_err(Error::io("open", &member))?;
+        let owner = (found.uid(), found.gid());
+        let swap = Swap { disk, dirs: dirs.clone(), log_root, owner, opened, _lock: lock };
         swap.create_dirs(&new_files(), &dirs.member())?;
         swap.create_dirs(&swap.new_log(), &dirs.path(&RootedPath::root(log_root)))?;
         Ok(swap)
@@ -98,6 +101,7 @@ impl Swap {
     /// Puts the new files in place. `old_owner` names the program whose files are replaced. Returns the directories
     /// that keep those files.
     pub fn commit(self, old_owner: &str) -> Result<Vec<PathBuf>, Error> {
+        self.check_directory()?;
         self.finish_tree(&self.new_member_dir())?;
         self.finish_tree(&self.new_wal_dir())?;
         let name = format!("{}-{old_owner}", self.next_number()?);
@@ -118,6 +122,10 @@ impl Swap {
         let mut kept = vec![self.dirs.path(&kept(Root::Member)), self.dirs.path(&kept(self.log_root))];
         kept.dedup();
         Ok(kept)
+    }
+
+    fn check_directory(&self) -> Result<(), Error> {
+        self.opened.check().map_err(Error::io("convert", self.dirs.data_dir()))
     }
 
     fn new_log(&self) -> RootedPath {
@@ -153,12 +161,14 @@ impl Swap {
 
     /// Creates `place` and its parents up to the existing directory `base`.
     fn create_dirs(&self, place: &RootedPath, base: &Path) -> Result<(), Error> {
+        self.check_directory()?;
         let path = self.dirs.path(place);
         files::create_dirs_on(&*self.disk, &path).map_err(Error::io("create", &path))?;
         path.ancestors().take_while(|dir| *dir != base).try_for_each(|dir| self.give_to_owner(dir))
     }
 
     fn write_file(&self, path: &Path, text: &str) -> Result<(), Error> {
+        self.check_directory()?;
         let write = || {
             let file = self.disk.open(path, OpenOptions::new().write(true).create_new(true).mode(0o600))?;
             self.disk.write_at(&file, 0, text.as_bytes())?;
@@ -196,7 +206,7 @@ impl Swap {
 impl Drop for Swap {
     fn drop(&mut self) {
         // After an error, the next start repeats this.
-        let _ = self.dirs.recover_locked(&*self.disk);
+        let _ = self.check_directory().and_then(|()| self.dirs.recover_locked(&*self.disk));
     }
 }
 

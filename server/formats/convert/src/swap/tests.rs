@@ -67,3 +67,19 @@ fn a_power_cut_leaves_the_old_files_or_the_new_ones() {
         );
     }
 }
+
+#[test]
+fn a_directory_that_takes_the_path_is_left_alone() {
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("data");
+    std::fs::create_dir_all(data.join("member/wal")).unwrap();
+    let swap = Swap::begin(Arc::new(files::OsDisk), &Directories::new(&data, None)).unwrap();
+    let staged = swap.new_member_dir();
+    std::fs::rename(&data, root.path().join("moved")).unwrap();
+    std::fs::create_dir_all(&staged).unwrap();
+    std::fs::write(staged.join("db"), "of another conversion").unwrap();
+    let before = read(&data);
+    swap.write("snap", "new").unwrap_err();
+    assert!(swap.commit("etcd").unwrap_err().to_string().contains("was moved to"));
+    assert_eq!(read(&data), before);
+}

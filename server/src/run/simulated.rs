@@ -1,0 +1,48 @@
+//! The steps of a start that judge, mark or move a data directory, for `simulation/mistakes`. They are the production
+//! code, without its sockets.
+
+use std::path::Path;
+
+use anyhow::Result;
+use api::graven::MemberRecord;
+use replication::Identity;
+
+pub(crate) use super::auto_join::{AdmissionStep, LocalState};
+use super::bootstrap::{InitialPeers, Origin};
+use super::duplicate;
+pub(crate) use super::duplicate::ListedPeer;
+use super::repair;
+
+/// `ask` returns the responses of the members at these URLs.
+pub(crate) fn reject_duplicate(
+    id: u64,
+    members: &[MemberRecord],
+    (name, url): (&str, String),
+    ask: impl FnOnce(&[String]) -> Vec<ListedPeer>,
+) -> Result<()> {
+    Ok(duplicate::decide(id, members, name, &[url], ask)?)
+}
+
+/// Does the work of the thread `graven-peerfile`.
+pub(crate) fn record_peers(data_dir: &Path, identity: Identity, members: Vec<MemberRecord>) -> Result<()> {
+    InitialPeers { identity, origin: Origin::Recovering, members }
+        .keep(&files::member(data_dir).join("peers"))
+}
+
+/// Quarantines the files if `failure` calls for a repair. Returns whether it has.
+pub(crate) fn repair(data_dir: &Path, failure: &anyhow::Error) -> Result<bool> {
+    let is_scheduled = repair::schedule(&files::member(data_dir), failure.as_ref());
+    repair::quarantine(data_dir, None)?;
+    Ok(is_scheduled)
+}
+
+/// See [`repair::keep_quarantines`].
+pub(crate) fn before_forcing(data_dir: &Path) -> Result<()> {
+    repair::keep_quarantines(&state::data_dir::DataDir::open(data_dir, None)?)
+}
+
+/// See [`repair::remove_old_quarantines`].
+pub(crate) fn when_ready(data_dir: &Path) -> Result<()> {
+    repair::remove_old_quarantines(&state::data_dir::DataDir::open(data_dir, None)?);
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! Clients that put a new key with each write, and read all keys.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::{RangeRequest, RangeResponse};
+use bytes::BytesMut;
+use front::grpc::{Call, CallId, CallTimer, Frame, Metadata, Method, Outcome, Services as _, Status};
+use front::loops::LoopId;
+use prost::Message;
+
+use super::machines::Site;
+use crate::config::HttpOptions;
+use crate::services::Router;
+use crate::simulation::process::Process;
+use crate::simulation::scenario_clients::put_request;
+
+const PREFIX: &[u8] = b"write-";
+const DIGITS: usize = 6;
+
+/// The number of the write that has put this key.
+pub(super) fn write_of(key: &[u8]) -> u64 {
+    write_in(key).expect("only clients put keys")
+}
+
+/// The number of the write in a log entry, if it has one.
+pub(super) fn write_in(bytes: &[u8]) -> Option<u64> {
+    let key = bytes.windows(PREFIX.len() + DIGITS).find(|window| window.starts_with(PREFIX))?;
+    str::from_utf8(&key[PREFIX.len()..]).ok()?.parse().ok()
+}
+
+fn router(process: &Process) -> Router {
+    Router::for_member(Arc::clone(&process.member), HttpOptions::default())
+}
+
+impl Site {
+    pub(super) fn put(&mut self, machine: usize) {
+        let key = format!("{}{:0DIGITS$}", PREFIX.escape_ascii(), self.calls.len());
+        self.call(machine, Method::Put, &put_request(&key, "value"));
+    }
+
+    pub(super) fn read(&mut self, machine: usize) {
+        let all =
+            RangeRequest { key: "a".into(), range_end: "z".into(), keys_only: true, ..Default::default() };
+        self.call(machine, Method::Range, &all);
+    }
+
+    fn call(&mut self, machine: usize, method: Method, request: &impl Message) {
+        let host = &self.machines[machine].host;
+        let Some(process) = &host.process else { return };
+        let id = front::testing::call(self.calls.len() as u32);
+        self.calls.push((id, method));
+        let call = Call {
+            method,
+            id,
+            metadata: &Metadata::default(),
+            common_name: None,
+            address: None,
+            now: host.clock()(),
+            alone: false,
+            laps: &CallTimer::default(),
+            buffer: &mut BytesMut::new(),
+        };
+        if let Outcome::Ready(result) = router(process).unary(call, request.encode_to_vec().into()) {
+            self.on_result(machine, id, result);
+        }
+    }
+
+    pub(super) fn collect_results(&mut self, machine: usize) {
+        let Some(process) = &self.machines[machine].host.process else { return };
+        router(process).drain_posts(LoopId(0));
+        for (id, result) in front::testing::take_completions(&process.shared.loops) {
+            self.on_result(machine, id, result);
+        }
+    }
+
+    fn on_result(&mut self, machine: usize, id: CallId, result: Result<Frame, Status>) {
+        let (Some(number), Ok(response)) = (self.calls.iter().rposition(|call| call.0 == id), result) else {
+            return;
+        };
+        if self.calls[number].1 == Method::Put {
+            self.acknowledged.insert(number as u64);
+            return self.count("acknowledged writes");
+        }
+        let leader = self.machines[machine].host.status().and_then(|status| self.process_of(status.leader()));
+        let leader = leader.and_then(|leader| self.machines[leader].host.process.as_ref());
+        let Some(leader) = leader.filter(|leader| leader.stepper.status.is_leader()) else { return };
+        let view = leader.member.reader.view();
+        for kv in RangeResponse::decode(response.message()).unwrap().kvs {
+            let at_leader = view.get(&kv.key, view.revision()).unwrap().map(|item| item.head.modified);
+            assert_eq!(
+                at_leader,
+                Some(kv.mod_revision),
+                "machine {machine} serves {:?} that its leader lacks",
+                kv.key
+            );
+        }
+        self.count("reads compared");
+    }
+}

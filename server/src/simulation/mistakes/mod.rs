@@ -1,0 +1,96 @@
+//! Seeded histories of operators' mistakes, on three machines that run with `--auto-join`.
+//!
+//! An operator copies, swaps, moves, deletes and restores data directories, forces new clusters, and kills members
+//! whose writes land late (`history.rs`). Such a cluster has several histories, and two processes may have one id. So
+//! these runs use the simulation's members and disks, but not its oracle or network. They check that:
+//!
+//! 1. A linearizable read returns only keys that the member's leader has.
+//! 2. No step of a member deletes the last copy of an acknowledged write (`copies.rs`).
+//! 3. No process starts with the id of a member that runs and responds.
+//! 4. A member stops only with a reason that a mistake explains.
+//!
+//! The members' steps on directories are production code (`run/simulated.rs`). `machines.rs` stands in for the sockets
+//! between them. For a long search, or for one seed with a trace:
+//!
+//! ```text
+//! GRAVEN_SIM_SEEDS=500 cargo test -p graven-server --lib mistakes::members -- --nocapture
+//! GRAVEN_SIM_FIRST=7 GRAVEN_SIM_SEEDS=1 cargo test -p graven-server --lib mistakes::members -- --nocapture
+//! ```
+
+mod clients;
+mod copies;
+mod directories;
+mod history;
+mod machines;
+mod starts;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use mutants::OperatorFault;
+
+use super::number;
+use super::world::Counts;
+use machines::Site;
+
+const SEEDS: u64 = 8;
+/// Each planted fault must be found within this many seeds.
+const FAULT_SEEDS: u64 = 100;
+
+/// What the usual seeds must contain, or their checks would prove little.
+const SITUATIONS: &[&str] = &[
+    "acknowledged writes",
+    "reads compared",
+    "kills with a write in flight",
+    "forced starts",
+    "joins",
+    "directories set aside",
+    "snapshots",
+    "stops: duplicate",
+    "stops: another history",
+];
+
+fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
+    mutants::plant_fault(fault.map(Into::into));
+    let mut site = Site::new(seed);
+    site.world.is_verbose = number("GRAVEN_SIM_SEEDS", 0) == 1;
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| site.play())) else { return Ok(site.world.counts) };
+    let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+    Err(format!("seed {seed} at {} ms: {}", site.world.now, why.unwrap_or_default()))
+}
+
+#[test]
+fn members_survive_the_mistakes_of_operators() {
+    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let (mut totals, mut failures) = (Counts::new(), Vec::new());
+    for seed in first..first + count {
+        match run(seed, None) {
+            Ok(counts) => {
+                counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count)
+            }
+            Err(why) => failures.push(why),
+        }
+    }
+    println!("totals: {totals:?}");
+    assert!(failures.is_empty(), "{failures:#?}");
+    let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
+    assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
+}
+
+#[test]
+fn planted_faults_are_found() {
+    // With the first seed that found each when this table was written, which only shortens the search.
+    for (fault, first, expected) in [
+        (OperatorFault::IgnoresLateWrites, 0, "without a mistake"),
+        (OperatorFault::DeletesRemovedData, 6, "the last copy"),
+        (OperatorFault::IgnoresOtherEntries, 0, "that its leader lacks"),
+        (OperatorFault::IgnoresOtherKeys, 0, "the last copy"),
+        (OperatorFault::StartsAsDuplicate, 0, "a second process"),
+    ] {
+        let found = (first..first + FAULT_SEEDS).find_map(|seed| {
+            Some((seed, run(seed, Some(fault)).err().filter(|why| why.contains(expected))?))
+        });
+        let (seed, why) = found.unwrap_or_else(|| panic!("{fault:?} is not found"));
+        println!("found {fault:?}: {why:.200}");
+        assert_eq!(run(seed, None).err(), None, "it fails without the fault");
+    }
+}
