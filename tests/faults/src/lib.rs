@@ -8,6 +8,7 @@ mod driver;
 mod engine;
 mod failover;
 mod historical;
+mod operator;
 mod replay;
 mod wal;
 
@@ -16,6 +17,7 @@ pub use driver::DriverFault;
 pub use engine::EngineFault;
 pub use failover::FailoverFault;
 pub use historical::{MUTANTS, Mutant};
+pub use operator::OperatorFault;
 #[cfg(feature = "planting")]
 pub use planting::{plant, plant_fault, planted_fault};
 pub use replay::ReplayFault;
@@ -57,6 +59,7 @@ macro_rules! fault_sets {
 
 fault_sets!(
     Historical(Mutant),
+    Operator(OperatorFault),
     Engine(EngineFault),
     Failover(FailoverFault),
     Replay(ReplayFault),
