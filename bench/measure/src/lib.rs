@@ -9,6 +9,7 @@ pub mod disks;
 #[rustfmt::skip]
 mod deprecated;
 mod baseline;
+mod cgroups;
 mod cleanup;
 mod duration;
 mod error;
@@ -21,6 +22,7 @@ pub mod machine;
 mod median;
 mod mount;
 mod outputs;
+mod pauses;
 mod progress;
 pub mod report;
 mod root;
@@ -37,6 +39,8 @@ mod work_dir;
 pub use aligned::{AlignedBuffer, BLOCK};
 pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
+#[doc(hidden)]
+pub use cgroups::Cgroups;
 pub use cleanup::{PanicCleanup, install_cleanup_hook};
 pub use deprecated::*;
 pub use duration::{parse_duration, parse_duration_or_zero};
@@ -46,6 +50,8 @@ pub use latencies::{Latencies, Summary};
 pub use median::median;
 pub use mount::Mount;
 pub use outputs::{check_outputs, check_outputs_beside, write_output};
+#[doc(hidden)]
+pub use pauses::{PauseMonitor, Pauses};
 pub use progress::Progress;
 pub use root::{DirLocation, Root, read_trimmed};
 pub use saved::{Format, SavedReport, read_text};

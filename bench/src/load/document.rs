@@ -28,6 +28,9 @@ pub(crate) struct Document {
     pub(crate) load: Settings,
     pub(crate) ending: Ending,
     pub(crate) results: Results,
+    /// The pauses of the client's machine, if they can affect the results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pauses: Option<measure::Pauses>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -291,6 +294,7 @@ impl Document {
                 seed: plan.seed,
             },
             ending,
+            pauses: None,
             results: Results {
                 seconds,
                 requests,
@@ -405,11 +409,15 @@ impl Document {
         })
     }
 
+    pub(crate) fn pause_warning(&self) -> Option<String> {
+        self.pauses.as_ref()?.warning()
+    }
+
     /// Warnings about results that are valid but easy to misread.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let empty = self.results.counts.iter().find(|count| count.what == EMPTY_READS);
         let empty = empty.map(|Count { what, count }| format!("{} {what}", units::number(*count as f64)));
-        self.lag_warning().into_iter().chain(empty).collect()
+        self.lag_warning().into_iter().chain(empty).chain(self.pause_warning()).collect()
     }
 
     pub(crate) fn lost_a_server(&self) -> bool {

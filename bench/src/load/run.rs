@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use measure::{Latencies, Progress, Stop};
+use measure::{Latencies, PauseMonitor, Progress, Stop};
 
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{self, Driver, ThreadResult, ThreadShare};
@@ -84,7 +84,9 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     if let Some(stage) = stage {
         progress.stage(stage);
     }
+    let pause_monitor = PauseMonitor::start();
     let all = load(&plan, stop, progress)?;
+    let pauses = Some(pause_monitor.pauses()).filter(|pauses| pauses.warning().is_some());
     let LoadResult { stats, ending, cpu, process, started } = all;
     let verified = match &plan.kind {
         Kind::Stm(load) if load.verify && !matches!(ending, driver::Ending::Lost(_)) => {
@@ -100,6 +102,7 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     };
     let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
     document.results.verified = verified;
+    document.pauses = pauses;
     Ok(document)
 }
 

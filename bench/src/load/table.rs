@@ -131,6 +131,9 @@ pub(super) fn print(document: &Document) {
     if let Some(lag_warning) = document.lag_warning() {
         print_line(format_args!("CAUTION: {lag_warning}"));
     }
+    if let Some(pause_warning) = document.pause_warning() {
+        print_line(format_args!("pauses: {pause_warning}"));
+    }
     if let Some(complaint) = document.error_text() {
         print_line(format_args!("CAUTION: {complaint}"));
     }

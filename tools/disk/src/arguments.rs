@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use super::{compare, predict, qualify, recipes, report, watch};
+use super::{cluster, compare, predict, qualify, recipes, report, watch};
 
 /// Measures whether a disk is fast enough for a control plane.
 #[derive(Parser)]
@@ -31,6 +31,8 @@ pub(crate) enum Command {
     Watch(watch::Arguments),
     /// Compares several reports side by side.
     Compare(compare::Arguments),
+    /// Predicts a cluster's latencies from the reports of its disks and its round-trip times.
+    Cluster(cluster::Arguments),
     /// Shows a saved report as tables or as an HTML page.
     Report(report::Arguments),
     /// Runs the known recipes alternately with fio and shows the differences.

@@ -1,8 +1,9 @@
 //! `graven-disk`: measures whether a disk is fast enough for a control plane.
 //!
 //! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
-//! `report` and `compare` derive tables and HTML pages. `honesty` tests whether syncs are really durable. `watch`
-//! measures continuously with a light load, next to a live member.
+//! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
+//! of them. `honesty` tests whether syncs are really durable. `watch` measures
+//! continuously with a light load, next to a live member.
 //!
 //! All test files go to a private directory (`measure::WorkDir`), which is removed at the end, also after Ctrl-C or an
 //! error. Invalid requests are rejected before anything is written (`measure::guard`).
@@ -10,6 +11,7 @@
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
 mod arguments;
+mod cluster;
 mod commit;
 mod compare;
 mod disturb;
@@ -49,6 +51,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
         Command::BesideFio(arguments) => recipes::run_beside_fio(&arguments),
         Command::ServeMember(arguments) => predict::serve(&arguments),

@@ -158,7 +158,9 @@ impl TestLog {
                 return Ok(());
             }
             for chunk in batch.chunks(MAX_BATCH_RECORDS) {
-                sync.record(self.commit(chunk.len(), &mut cpu_wait)?);
+                if let Some(took) = self.commit(chunk.len(), &mut cpu_wait)? {
+                    sync.record(took);
+                }
                 done.extend_from_slice(chunk);
                 completions.put(&mut done);
             }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use measure::{Latencies, Timeline};
+use measure::{Latencies, PauseMonitor, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::cpu_wait::CpuWait;
@@ -13,6 +13,8 @@ use super::foreign_io::ForeignIo;
 const SMALL_BYTES: u64 = 64 << 10;
 /// Slower writes are recorded individually.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
+/// A shorter write cannot contain a pause that the monitor detects.
+const MIN_PAUSED_WRITE: Duration = Duration::from_millis(5);
 /// Only the slowest are kept. If all writes are slow, the per-second statistics show that.
 const MAX_SLOW_WRITES: usize = 50_000;
 /// A second with fewer small writes is unreliable.
@@ -74,6 +76,7 @@ pub(crate) struct Span {
 pub(crate) struct Series {
     started: Instant,
     others: ForeignIo,
+    pauses: PauseMonitor,
     seconds: Vec<Second>,
     long: SlowWrites,
     at: u32,
@@ -95,6 +98,7 @@ impl Series {
         Series {
             started,
             others: ForeignIo::on_device_of(dir),
+            pauses: PauseMonitor::start(),
             seconds: Vec::new(),
             long: SlowWrites::new(MAX_SLOW_WRITES),
             at: started.elapsed().as_secs() as u32,
@@ -129,14 +133,24 @@ impl Series {
         self.disturbed = disturbed;
     }
 
-    /// Records one durable write. `cpu_wait` belongs to the commit thread.
-    pub(super) fn record(&mut self, began: Instant, took: Duration, bytes: u64, cpu_wait: &mut CpuWait) {
+    /// Records one durable write. `cpu_wait` belongs to the commit thread. Returns `false` for a write that says
+    /// nothing about the disk, because the machine was paused for most of its time.
+    pub(super) fn record(
+        &mut self,
+        began: Instant,
+        took: Duration,
+        bytes: u64,
+        cpu_wait: &mut CpuWait,
+    ) -> bool {
         let at = (began + took).saturating_duration_since(self.started);
         if at.as_secs() as u32 > self.at {
             self.cpu_waited += cpu_wait.since_last();
             self.close(at.as_secs() as u32);
         }
         self.syncs += 1;
+        if took >= MIN_PAUSED_WRITE && self.pauses.paused_since(began) > took / 2 {
+            return false;
+        }
         self.writing += took;
         self.timeline.record_at(at, took);
         self.longest = self.longest.max(took);
@@ -152,6 +166,7 @@ impl Series {
                 cpu_ms: cpu.as_secs_f64() * 1e3,
             });
         }
+        true
     }
 
     /// Discards the device activity since the last write.

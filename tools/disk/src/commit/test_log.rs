@@ -78,8 +78,8 @@ impl TestLog {
         (stats.bytes, stats.syncs)
     }
 
-    /// Commits `records` records with one durable write and returns its latency.
-    pub(super) fn commit(&mut self, records: usize, cpu_wait: &mut CpuWait) -> Result<Duration> {
+    /// Commits `records` records with one durable write and returns its latency, unless a pause distorted it.
+    pub(super) fn commit(&mut self, records: usize, cpu_wait: &mut CpuWait) -> Result<Option<Duration>> {
         let entry = Entry { index: self.index + 1, term: 1, kind: 0, data: self.records(records) };
         let hard_state = HardState { term: 1, vote: 1, commit: self.index };
         let bytes = entry.data.len() as u64;
@@ -88,13 +88,13 @@ impl TestLog {
         self.log.append(&wal::Batch { entries, hard_state: Some(hard_state) }).map_err(failed)?;
         let took = began.elapsed();
         self.index += 1;
-        self.series.record(began, took, bytes, cpu_wait);
+        let is_valid = self.series.record(began, took, bytes, cpu_wait);
         self.unreleased += bytes;
         if self.unreleased >= RELEASE_BYTES {
             self.unreleased = 0;
             self.log.release_before(self.index)?;
         }
-        Ok(took)
+        Ok(is_valid.then_some(took))
     }
 
     /// Waits for work left by earlier loads: log maintenance, and deferred file system work such as freeing space.

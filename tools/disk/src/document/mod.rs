@@ -109,7 +109,12 @@ impl Document {
 
     /// Reads a file written by [`Document::write`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
-        let mut document: Document = FORMAT.read(path)?.parse()?;
+        let saved = FORMAT.read(path)?;
+        if let Some(kind) = saved.kind().filter(|kind| *kind != "qualify") {
+            let name = path.display();
+            return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));
+        }
+        let mut document: Document = saved.parse()?;
         let commit = document.commit.iter_mut().map(|commit| &mut commit.method);
         let prediction = document.prediction.iter_mut().map(|prediction| &mut prediction.method);
         commit.chain(prediction).for_each(normalize_method);

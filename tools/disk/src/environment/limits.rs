@@ -1,10 +1,8 @@
-//! The cgroup limits of this process. Version 2 has one hierarchy, and version 1 has one per controller.
-
-use std::path::{Path, PathBuf};
+//! The cgroup limits of this process.
 
 use measure::disks::DeviceStack;
 use measure::units::bytes;
-use measure::{Root, read_trimmed as read};
+use measure::{Cgroups, Root, read_trimmed as read};
 
 use super::{Fact, Level};
 
@@ -18,57 +16,11 @@ const MEMORY: &str =
 const NO_LIMIT: u64 = 1 << 60;
 
 pub(super) fn facts(root: &Root, stack: &DeviceStack) -> Vec<Fact> {
-    let groups = Groups::of(root);
+    let groups = Cgroups::of(root);
     vec![io(&groups, stack), cpu(&groups), memory(&groups)]
 }
 
-/// The directories of this process's cgroups and their ancestors. All their limits apply.
-#[derive(Debug, Default)]
-struct Groups {
-    unified: Vec<PathBuf>,
-    io: Vec<PathBuf>,
-    cpu: Vec<PathBuf>,
-    memory: Vec<PathBuf>,
-}
-
-impl Groups {
-    fn of(root: &Root) -> Groups {
-        let mut groups = Groups::default();
-        for line in root.read("proc/self/cgroup").unwrap_or_default().lines() {
-            let mut parts = line.splitn(3, ':');
-            let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next()) else {
-                continue;
-            };
-            let top = "sys/fs/cgroup";
-            if controllers.is_empty() {
-                // Version 2 is mounted either alone or under `unified`, next to version 1.
-                let base = root.path(top);
-                let base = if base.join("cgroup.controllers").exists() { base } else { base.join("unified") };
-                groups.unified = with_ancestors(&base, path);
-                continue;
-            }
-            for (controller, dirs) in
-                [("blkio", &mut groups.io), ("cpu", &mut groups.cpu), ("memory", &mut groups.memory)]
-            {
-                if controllers.split(',').any(|found| found == controller) {
-                    // The mount has the name of all its controllers (`cpu,cpuacct`) or of this one only.
-                    let together = root.path(top).join(controllers);
-                    let base = if together.exists() { together } else { root.path(top).join(controller) };
-                    *dirs = with_ancestors(&base, path);
-                }
-            }
-        }
-        groups
-    }
-}
-
-/// In a container, parts of the cgroup path may not be mounted. They are skipped.
-fn with_ancestors(base: &Path, path: &str) -> Vec<PathBuf> {
-    let own = Path::new(path.trim_start_matches('/'));
-    own.ancestors().map(|part| base.join(part)).filter(|dir| dir.exists()).collect()
-}
-
-fn io(groups: &Groups, stack: &DeviceStack) -> Fact {
+fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
     let mut limits = Vec::new();
     for dir in &groups.unified {
         for line in read(&dir.join("io.max")).unwrap_or_default().lines() {
@@ -102,7 +54,7 @@ fn concerns(stack: &DeviceStack, device: &str) -> bool {
     stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
 }
 
-fn cpu(groups: &Groups) -> Fact {
+fn cpu(groups: &Cgroups) -> Fact {
     let mut min_cpus: Option<f64> = None;
     let mut take = |quota: Option<f64>, period: Option<f64>| {
         if let (Some(quota), Some(period)) = (quota, period)
@@ -128,7 +80,7 @@ fn cpu(groups: &Groups) -> Fact {
     }
 }
 
-fn memory(groups: &Groups) -> Fact {
+fn memory(groups: &Cgroups) -> Fact {
     let unified = groups.unified.iter().map(|dir| dir.join("memory.max"));
     let v1 = groups.memory.iter().map(|dir| dir.join("memory.limit_in_bytes"));
     let limits = unified.chain(v1).filter_map(|file| read(&file)?.parse::<u64>().ok());

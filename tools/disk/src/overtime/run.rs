@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use measure::units::rounded;
-use measure::{Latencies, Progress, Result, Timeline};
+use measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, findings};
@@ -38,9 +38,17 @@ pub(crate) struct OverTime {
     pub(crate) seconds: Vec<Second>,
     pub(crate) long: Vec<SlowWrite>,
     pub(crate) findings: Vec<Finding>,
+    /// The pauses of the machine during the steady load. Older reports lack them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pauses: Option<Pauses>,
 }
 
 impl OverTime {
+    /// Describes the pauses of the machine, if they matter.
+    pub(crate) fn pause_warning(&self) -> Option<String> {
+        self.pauses.as_ref()?.warning()
+    }
+
     /// The share of seconds with this kind of interference. Seconds disturbed on purpose are not counted.
     pub(crate) fn unreliable(&self, doubt: Interference) -> f64 {
         let seconds = self.seconds.iter().filter(|second| second.doubt != Some(Interference::Disturbed));
@@ -85,7 +93,9 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     progress.stage(&format!("steady load, {} records/s", rounded(rate)));
 
     log.series.phase("time");
+    let monitor = PauseMonitor::start();
     let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
+    let pauses = Some(monitor.pauses());
     let seconds = log.series.seconds().to_vec();
     let mut long = log.series.long();
     let findings = findings(&seconds, &long);
@@ -101,5 +111,6 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         seconds,
         long,
         findings,
+        pauses,
     })
 }

@@ -45,6 +45,7 @@ fn conditions(time: &OverTime) -> Vec<String> {
     shares
         .filter(|(share, _)| *share > 0.0)
         .map(|(share, text)| format!("in {} of the seconds {text}", percent(share)))
+        .chain(time.pause_warning())
         .collect()
 }
 

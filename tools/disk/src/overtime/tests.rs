@@ -227,6 +227,7 @@ fn finds_the_slowest_write_even_if_it_was_not_kept() {
         // All kept writes are longer than the expected result.
         long: vec![write(0.1, 3_000.0, 0.0), write(2.1, 700.0, 650.0)],
         findings: Vec::new(),
+        pauses: None,
     };
     assert_eq!(time.longest_ms(), 80.0, "excludes disturbed writes and CPU waits");
     time.seconds.push(second(4, 450.0, None));

@@ -92,6 +92,8 @@ struct Figures {
     backend_p99_us: Measurement,
     put_p99_us: Measurement,
     longest_us: Option<f64>,
+    /// The longest pause of the machine, or 0 if its pauses do not matter.
+    pause_us: f64,
     puts: Option<f64>,
     quick: bool,
 }
@@ -132,6 +134,7 @@ impl Figures {
         });
         let knee = document.commit.as_ref().map(|commit| commit.knee.map_or(0.0, |knee| knee.per_second));
         let server = document.prediction.as_ref().and_then(|prediction| prediction.at(1_000));
+        let pauses = time.and_then(|time| time.pauses.as_ref()).filter(|pauses| pauses.warning().is_some());
         Figures {
             sync_p99_us: sync(0.99, SAMPLES_P99),
             sync_p999_us: sync(0.999, SAMPLES_P999),
@@ -140,6 +143,7 @@ impl Figures {
                 Measurement::percentile(time.steady.total(), 0.99, SAMPLES_P99, "records")
             }),
             longest_us: time.map(|time| time.longest_ms() * 1e3),
+            pause_us: pauses.map_or(0.0, |pauses| pauses.longest_ms * 1e3),
             puts: knee.map(|knee| server.map_or(knee, |server| server.per_second.min(knee))),
             quick: document.quick,
         }
@@ -192,6 +196,7 @@ fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
              their effect"
         ));
     }
+    doubts.extend(time.pause_warning());
     for finding in &time.findings {
         if let Finding::Fall { at, .. } = finding {
             doubts.push(format!(
@@ -264,6 +269,16 @@ fn etcd(figures: &Figures) -> Size {
     )
 }
 
+/// A put includes the pauses of the machine. The disk is not unfit if a pause can explain the excess.
+fn put_latency(figures: &Figures) -> Requirement {
+    let mut requirement = at_most("p99 of a put under steady load", figures.put_p99_us, PUT_P99_US);
+    if figures.put_p99_us.figure().is_some_and(|p99| p99 > PUT_P99_US && p99 - figures.pause_us <= PUT_P99_US)
+    {
+        requirement.fitness = Fitness::CouldNotTell;
+    }
+    requirement
+}
+
 fn kubernetes(nodes: u32, figures: &Figures) -> Size {
     let puts = kubernetes_puts(nodes) * HEADROOM;
     size(
@@ -271,7 +286,7 @@ fn kubernetes(nodes: u32, figures: &Figures) -> Size {
         vec![
             at_least("puts/s, the lower of knee and server", figures.puts, puts),
             at_most("p99 of a log sync under steady load", figures.sync_p99_us, SYNC_P99_US),
-            at_most("p99 of a put under steady load", figures.put_p99_us, PUT_P99_US),
+            put_latency(figures),
             at_most("longest sync", figures.longest_us, STALL_US),
         ],
     )
@@ -326,6 +341,7 @@ mod tests {
             seconds: (0..10).map(second).collect(),
             long: Vec::new(),
             findings: Vec::new(),
+            pauses: None,
         });
         document
     }
@@ -400,6 +416,14 @@ mod tests {
         assert_eq!(backend(120, 2_000), (Fitness::CouldNotTell, "120 syncs are too few".to_owned()));
         assert_eq!(backend(5, 20_000), (Fitness::CouldNotTell, "5 syncs are too few".to_owned()));
         assert_eq!(backend(0, 1), (Fitness::CouldNotTell, "not measured".to_owned()));
+    }
+
+    #[test]
+    fn a_pause_of_the_machine_does_not_make_the_disk_unfit() {
+        let put = |pause_us| {
+            put_latency(&Figures { put_p99_us: Some(90e3).into(), pause_us, ..Figures::default() })
+        };
+        assert_eq!([put(20e3).fitness, put(80e3).fitness], [Fitness::Unfit, Fitness::CouldNotTell]);
     }
 
     #[test]

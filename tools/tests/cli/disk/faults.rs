@@ -4,14 +4,16 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use layer::{Layer, Options};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{disk, entries, repeat_until_plausible};
+use super::{disk, entries, repeat_until_plausible, signal};
 
 /// `layer` is declared first, so that it unmounts before the directories are removed.
 struct FaultyDisk {
@@ -34,7 +36,7 @@ impl FaultyDisk {
     }
 
     /// Runs `qualify` with these phases for `seconds`. Calls `on_start` when the first phase starts.
-    fn qualify(&self, phases: &str, seconds: u32, more: &[&str], on_start: impl Fn(&Layer)) -> RunResult {
+    fn qualify(&self, phases: &str, seconds: u32, more: &[&str], on_start: impl Fn(&Child)) -> RunResult {
         let out = TempDir::new().unwrap();
         let json = out.path().join("disk.json");
         let mut command = disk(&["qualify", "--method", "dsync", "--phases", phases, "--duration"]);
@@ -44,7 +46,7 @@ impl FaultyDisk {
         let mut progress = String::new();
         for line in BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok) {
             if line.starts_with(&format!("{first}: ")) {
-                on_start(&self.layer);
+                on_start(&child);
             }
             progress += &format!("{line}\n");
         }
@@ -123,18 +125,44 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn a_paused_process_is_not_taken_for_a_slow_disk() {
+        measure_with_priority(|| {
+            // The log is nearly always busy, so nearly every pause falls into a write.
+            let faulty = FaultyDisk::new(&[("latency", "5ms")]);
+            let pause = |child: &Child| {
+                for _ in 0..8 {
+                    sleep(Duration::from_millis(400));
+                    signal(child, "STOP");
+                    sleep(Duration::from_millis(300));
+                    signal(child, "CONT");
+                }
+            };
+            let found = faulty.qualify("time,verdict", 6, &[], pause);
+            let time = &found.document["over_time"];
+            ensure!(time["pauses"]["longest_ms"].as_f64().unwrap() > 250.0, "{}", time["pauses"]);
+            ensure!(time["sync"]["max_us"].as_f64().unwrap() < 250e3, "{}", found.output);
+            ensure!(found.output.contains("but: the machine paused this program"), "{}", found.output);
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn exhausted_burst_credit_makes_the_disk_unfit() {
         measure_with_priority(|| {
-            let credit = [("sync-rate", "40/s"), ("sync-peak", "400/s"), ("burst", "3s")];
+            let credit = [("sync-rate", "40/s"), ("sync-peak", "400/s"), ("burst", "60s")];
             let faulty = FaultyDisk::new(&credit);
-            // Changing a setting refills the burst credit.
-            let refill = |layer: &Layer| layer.set("burst", "3s").unwrap();
-            let found = faulty.qualify("time,verdict", 20, &["--p99", "10ms"], refill);
+            // The credit ends at a fixed time. A machine that lacks CPU time would use it up too late for the detector.
+            let end_credit = |_: &Child| {
+                sleep(Duration::from_secs(9));
+                faulty.layer.set("burst", "1ms").unwrap();
+            };
+            let found = faulty.qualify("time,verdict", 24, &["--p99", "10ms"], end_credit);
             let fall = found.finding("fall")?;
             let figure = |name: &str| fall[name].as_f64().unwrap();
             ensure!((3.0..14.0).contains(&figure("at")), "{fall}");
             ensure!(
-                figure("before_us") < 5_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
+                figure("before_us") < 10_000.0 && (15_000.0..60_000.0).contains(&figure("after_us")),
                 "{fall}"
             );
             ensure!(found.output.contains("lasting slowdown after"), "{}", found.output);

@@ -1,6 +1,7 @@
 //! Tests of `graven-disk`.
 
 mod bad_input;
+mod cluster;
 mod compare;
 mod faults;
 mod honesty;
