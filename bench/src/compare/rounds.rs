@@ -244,6 +244,9 @@ impl Rounds<'_> {
             server.check_after_failure()?;
             return Err(Error::Runtime(format!("{}: {error_text}", server.first().name)));
         }
+        if let Some(warning) = measured.as_ref().ok().and_then(load::Document::pause_warning) {
+            measure::note(format_args!("{}, {}: {warning}", server.first().name, plan.kind.name()));
+        }
         measured
     }
 

@@ -27,6 +27,8 @@ pub(crate) fn expected(name: &str) -> String {
 pub(crate) fn fields(document: &Value) -> String {
     let mut found = Vec::new();
     walk(document, "", &mut found);
+    // Only a run on a busy machine has these.
+    found.retain(|field| !field.starts_with(".pauses."));
     found.sort();
     found.dedup();
     found.join("\n") + "\n"
