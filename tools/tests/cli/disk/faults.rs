@@ -137,7 +137,7 @@ mod timed {
                     signal(child, "CONT");
                 }
             };
-            let found = faulty.qualify("time,verdict", 6, &[], pause);
+            let found = faulty.qualify("time,verdict", 10, &[], pause);
             let time = &found.document["over_time"];
             ensure!(time["pauses"]["longest_ms"].as_f64().unwrap() > 250.0, "{}", time["pauses"]);
             ensure!(time["sync"]["max_us"].as_f64().unwrap() < 250e3, "{}", found.output);
