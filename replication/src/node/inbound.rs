@@ -68,7 +68,7 @@ impl Node {
     }
 
     /// Whether the sender of a ReadIndex request and this leader are a quorum. Both were then in this term after the read
-    /// had begun, so no later leader was elected before it.
+    /// had begun, so no later leader was elected before it. Rule shortcut-in-same-term, rule shortcut-needs-quorum.
     fn confirms_leadership(&self, request: &Message) -> bool {
         let is_voter = |member| self.membership.voters.contains(&member);
         request.reader_term() == self.term()

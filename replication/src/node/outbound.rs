@@ -21,6 +21,7 @@ impl Node {
             || self.raw.has_ready()
     }
 
+    /// Rule read-after-own-commit: until then, the commit index may be behind that of an earlier leader.
     fn can_start_read_index(&self) -> bool {
         self.reads.has_queued() && self.is_leader() && self.raw.raft.commit_to_current_term()
     }
@@ -115,7 +116,8 @@ impl Node {
         self.raw.store().range(first, count).map(shared_with_raft)
     }
 
-    /// Reports that all outputs up to `number` are durable.
+    /// Reports that all outputs up to `number` are durable. Rule leader-counts-durable: only then does a leader count
+    /// itself towards the quorum of their entries.
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raw.on_persist_ready(number);

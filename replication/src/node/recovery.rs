@@ -13,6 +13,9 @@
 //! 4. After it applies an entry of such a term, it has all earlier committed entries and votes again.
 //!
 //! Only the fact that the member is recovering is stored. After a crash it restarts at step 1.
+//!
+//! `tests/model` checks steps 1 to 3 as rule follow-from-fence, step 4 as rule recover-until-applied, and the ban on
+//! votes as rule no-vote-while-recovering.
 
 use std::collections::VecDeque;
 

@@ -54,7 +54,7 @@ pub struct Maintainer {
     compacting_since: Option<Instant>,
     /// The log is durable up to this index.
     log_durable: u64,
-    /// A checkpoint that waits until the log is durable up to its applied index.
+    /// A checkpoint that waits until the log is durable up to its applied index (rule checkpoint-after-log).
     held_checkpoint: Option<(u64, BackgroundWrite)>,
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,

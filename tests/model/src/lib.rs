@@ -1,0 +1,101 @@
+//! Models of all that Graven adds to raft, checked exhaustively with stateright.
+//!
+//! `replication` checks safety, and `election` that elections are neither needless nor split. Both take the name of one
+//! rule to leave out, and a test for each rule shows that a property then fails.
+
+#![cfg(test)]
+
+mod election;
+mod instances;
+mod names;
+mod replication;
+mod rules;
+
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use stateright::{Checker, HasDiscoveries, Model};
+
+use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
+use instances::{bad_links, commits, failover, lost_log, promotion, reads, resends};
+use replication::{NO_DOUBLED_WRITE, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication};
+use rules::Rule;
+
+/// Visits every reachable state, and fails with the shortest run that violates a property.
+#[expect(clippy::print_stdout, reason = "the number of states is the result")]
+fn verify<M>(name: &str, model: M)
+where
+    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>
+        + Send
+        + Sync
+        + 'static,
+{
+    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    if let Some((property, path)) = checker.discoveries().into_iter().next() {
+        panic!("{name}: violates \"{property}\" after {:?}", path.into_actions());
+    }
+    println!("{name}: {} states", checker.unique_state_count());
+}
+
+fn assert_violates<M>(property: &'static str, model: M)
+where
+    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>
+        + Send
+        + Sync
+        + 'static,
+{
+    let checker = model.checker().finish_when(HasDiscoveries::AnyOf([property].into())).spawn_bfs().join();
+    assert!(checker.discovery(property).is_some(), "\"{property}\" holds without the rule");
+}
+
+#[test]
+fn small_instances_keep_all_properties() {
+    instances::small().into_iter().for_each(|(name, model)| verify(name, model));
+    for voters in [3, 5] {
+        verify(&format!("failover of {voters}"), failover(voters));
+        verify(&format!("bad links of {voters}"), bad_links(voters));
+    }
+}
+
+#[test]
+#[ignore = "run by tests/campaigns model"]
+fn large_instances_keep_all_properties() {
+    instances::large().into_iter().for_each(|(name, model)| verify(name, model));
+}
+
+/// Defines one test for each rule, and the list of all rules.
+macro_rules! removals {
+    ($($test:ident: $rule:ident, $model:ident $instance:expr, $property:expr;)*) => {
+        const RULES: &[Rule] = &[$(Rule::$rule),*];
+        $(
+            #[test]
+            fn $test() {
+                assert_violates($property, $model { without: Some(Rule::$rule), ..$instance });
+            }
+        )*
+    };
+}
+
+removals! {
+    needs_vote_only_if_lost: VoteOnlyIfLost, Election bad_links(3), NOT_DEPOSED;
+    needs_best_log_first: BestLogFirst, Election failover(3), NO_SPLIT_VOTE;
+    needs_all_or_wait: AllOrWait, Election failover(5), NO_SPLIT_VOTE;
+    needs_bind_to_term: BindToTerm, Replication resends(), NO_DOUBLED_WRITE;
+    needs_append_in_bound_term: AppendInBoundTerm, Replication resends(), NO_DOUBLED_WRITE;
+    needs_resend_after_later_term: ResendAfterLaterTerm, Replication resends(), NO_DOUBLED_WRITE;
+    needs_no_resend_after_snapshot: NoResendAfterSnapshot, Replication resends(), NO_DOUBLED_WRITE;
+    needs_current_rejection: CurrentRejection, Replication resends(), NO_DOUBLED_WRITE;
+    needs_announce_durable: AnnounceDurable, Replication commits(), NO_LOST_WRITE;
+    needs_announce_to_quorum: AnnounceToQuorum, Replication promotion(), NO_LOST_WRITE;
+    needs_commit_own_durable: CommitOwnDurable, Replication commits(), NO_LOST_WRITE;
+    needs_commit_in_leader_term: CommitInLeaderTerm, Replication commits(), ONE_LOG;
+    needs_read_covers_announced: ReadCoversAnnounced, Replication reads(), NO_STALE_READ;
+    needs_shortcut_in_same_term: ShortcutInSameTerm, Replication reads(), NO_STALE_READ;
+    needs_shortcut_needs_quorum: ShortcutNeedsQuorum, Replication promotion(), NO_STALE_READ;
+    needs_read_after_own_commit: ReadAfterOwnCommit, Replication reads(), NO_STALE_READ;
+    needs_leader_counts_durable: LeaderCountsDurable, Replication commits(), NO_LOST_WRITE;
+    needs_checkpoint_after_log: CheckpointAfterLog, Replication commits(), ONE_LOG;
+    needs_no_vote_while_recovering: NoVoteWhileRecovering, Replication lost_log(), NO_LOST_WRITE;
+    needs_follow_from_fence: FollowFromFence, Replication lost_log(), NO_LOST_WRITE;
+    needs_recover_until_applied: RecoverUntilApplied, Replication lost_log(), NO_LOST_WRITE;
+}

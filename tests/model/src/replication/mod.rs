@@ -1,0 +1,252 @@
+//! Raft with Graven's additions: commits at followers, resent writes, the ReadIndex shortcut, applying before the own
+//! write, and recovery from a lost log.
+//!
+//! A [`Term`] holds everything that its leader and its followers have ever sent. A member can take any part of that at
+//! any later time, repeatedly or never, which covers delayed, reordered, duplicated and lost messages. Only a proposal
+//! arrives at most once.
+//!
+//! A member applies an entry when it knows that the entry is committed, even if its own disk lacks it. A membership
+//! change is applied in a step of its own. Term and vote are durable at once.
+//!
+//! A run starts with member 0 as the leader of term 1, and one entry that all members have committed.
+
+mod log;
+mod raft;
+mod read;
+mod write;
+
+use stateright::{Model, Property};
+
+use crate::rules::Rule;
+use log::{Kind, Log};
+use read::{Read, ReadStep};
+use write::{Write, WriteStep};
+
+pub(crate) const ONE_LOG: &str = "all members apply the same entries, and each term has one leader";
+pub(crate) const NO_LOST_WRITE: &str = "a later leader has every applied entry";
+pub(crate) const NO_DOUBLED_WRITE: &str = "a write is applied at most once, and never if it was rejected";
+pub(crate) const NO_STALE_READ: &str = "a read sees every entry that was applied before it began";
+
+const MAX_MEMBERS: usize = 5;
+const MAX_LEADERS: usize = 4;
+
+/// A set of members, as a bit mask.
+type Members = u8;
+
+fn has(set: Members, member: usize) -> bool {
+    set & 1 << member != 0
+}
+
+/// How often each event can still happen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Budget {
+    pub(crate) elections: u8,
+    /// Entries beyond the first of each term, the write and the membership change.
+    pub(crate) entries: u8,
+    pub(crate) crashes: u8,
+    pub(crate) lost_logs: u8,
+    pub(crate) snapshots: u8,
+    /// How often the write is sent.
+    pub(crate) sends: u8,
+    pub(crate) rejections: u8,
+}
+
+/// The bounds and features of one instance.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Replication {
+    /// Members that are not voters are learners.
+    pub(crate) members: usize,
+    pub(crate) voters: Members,
+    /// The voters after the membership change, if there is one.
+    pub(crate) new_voters: Option<Members>,
+    pub(crate) budget: Budget,
+    pub(crate) has_read: bool,
+    pub(crate) has_announcements: bool,
+    /// Whether a write to the disk is a step of its own.
+    pub(crate) has_slow_disks: bool,
+    /// Whether each vote is a step of its own. Otherwise an election is one step, and succeeds.
+    pub(crate) has_slow_votes: bool,
+    pub(crate) without: Option<Rule>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Role {
+    #[default]
+    Follower,
+    Candidate(Members),
+    Leader,
+    /// It has lost its log, and trusts no leader below the fence.
+    Recovering {
+        fence: Option<u8>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Member {
+    term: u8,
+    role: Role,
+    log: Log,
+    disk: Log,
+    commit: u8,
+    has_applied_change: bool,
+}
+
+impl Member {
+    fn durable(&self) -> u8 {
+        self.log.common_len(self.disk)
+    }
+}
+
+/// The messages of a term that has had a leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Term {
+    /// 0 in an unused slot.
+    number: u8,
+    leader: u8,
+    log: Log,
+    commit: u8,
+    acknowledged: [u8; MAX_MEMBERS],
+    announced: [u8; MAX_MEMBERS],
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct State {
+    members: [Member; MAX_MEMBERS],
+    terms: [Term; MAX_LEADERS],
+    budget: Budget,
+    write: Write,
+    read: Read,
+    /// The entries that any member has applied, and the highest term in which one was applied first.
+    applied: Log,
+    applied_in: u8,
+    has_diverged: bool,
+}
+
+impl State {
+    fn terms(&self) -> impl Iterator<Item = &Term> {
+        self.terms.iter().take_while(|term| term.number != 0)
+    }
+
+    /// The slot of the member's term, if that has had a leader.
+    fn slot_of(&self, member: usize) -> Option<usize> {
+        self.terms().position(|term| term.number == self.members[member].term)
+    }
+
+    /// The slot of the member's term, if it is the leader.
+    fn led_by(&self, member: usize) -> Option<usize> {
+        self.slot_of(member).filter(|_| self.members[member].role == Role::Leader)
+    }
+}
+
+/// What a member does next.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Step {
+    Campaign {
+        after_fence: bool,
+    },
+    Vote {
+        candidate: usize,
+    },
+    Win,
+    /// Campaigns, gets these votes, and wins.
+    Elect {
+        after_fence: bool,
+        votes: Members,
+    },
+    Append,
+    AppendChange,
+    /// Receives the first entries of a leader's log. Without new entries this is a heartbeat.
+    Receive {
+        slot: usize,
+        len: u8,
+    },
+    InstallSnapshot {
+        slot: usize,
+    },
+    Sync,
+    Commit(u8),
+    Announce,
+    ApplyChange,
+    Crash {
+        has_checkpoint: bool,
+    },
+    LoseLog,
+    SetFence {
+        leader: usize,
+    },
+    Read(ReadStep),
+    Write(WriteStep),
+}
+
+impl Replication {
+    fn follows(&self, rule: Rule) -> bool {
+        self.without != Some(rule)
+    }
+
+    /// The voters in the membership that the member has applied.
+    fn voters_of(&self, member: &Member) -> Members {
+        self.new_voters.filter(|_| member.has_applied_change).unwrap_or(self.voters)
+    }
+
+    fn is_quorum(&self, member: &Member, set: Members) -> bool {
+        let voters = self.voters_of(member);
+        (set & voters).count_ones() > voters.count_ones() / 2
+    }
+
+    fn members_that(&self, condition: impl Fn(usize) -> bool) -> Members {
+        (0..self.members).filter(|member| condition(*member)).map(|member| 1 << member).sum()
+    }
+}
+
+impl Model for Replication {
+    type State = State;
+    type Action = (usize, Step);
+
+    fn init_states(&self) -> Vec<State> {
+        let mut log = Log::default();
+        log.push(1, Kind::Other);
+        let mut state = State { budget: self.budget, applied: log, applied_in: 1, ..State::default() };
+        let member = Member { term: 1, log, disk: log, commit: 1, ..Member::default() };
+        state.members[..self.members].fill(member);
+        state.members[0].role = Role::Leader;
+        state.terms[0] = Term { number: 1, log, commit: 1, ..Term::default() };
+        vec![state]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<(usize, Step)>) {
+        for id in 0..self.members {
+            let mut add = |step| actions.push((id, step));
+            self.raft_steps(state, id, &mut add);
+            self.read_steps(state, id, &mut |step| add(Step::Read(step)));
+            self.write_steps(state, id, &mut |step| add(Step::Write(step)));
+        }
+    }
+
+    fn next_state(&self, state: &State, (id, step): (usize, Step)) -> Option<State> {
+        let mut next = *state;
+        self.step(&mut next, id, step)?;
+        self.complete_step(&mut next, id);
+        (next != *state).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Replication>> {
+        vec![
+            Property::always(ONE_LOG, |_, state: &State| {
+                let agrees = |member: &Member| {
+                    member.commit <= member.log.len()
+                        && state.applied.starts_with(member.log.prefix(member.commit))
+                };
+                !state.has_diverged && state.members.iter().all(agrees)
+            }),
+            Property::always(NO_LOST_WRITE, |_, state: &State| {
+                state
+                    .terms()
+                    .all(|term| term.number <= state.applied_in || term.log.starts_with(state.applied))
+            }),
+            Property::always(NO_DOUBLED_WRITE, |_, state: &State| {
+                state.applied.indexes_of(Kind::Write).count() <= usize::from(!state.write.was_rejected())
+            }),
+            Property::always(NO_STALE_READ, |_, state: &State| state.read != Read::Stale),
+        ]
+    }
+}
