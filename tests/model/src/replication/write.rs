@@ -49,7 +49,10 @@ impl Write {
     }
 
     fn waits_at(&self, id: usize) -> bool {
-        matches!(self.caller, Caller::Waiting { member, .. } | Caller::Resending { member } if usize::from(member) == id)
+        match self.caller {
+            Caller::Waiting { member, .. } | Caller::Resending { member } => usize::from(member) == id,
+            _ => false,
+        }
     }
 
     pub(super) fn abandon_at(&mut self, id: usize) {

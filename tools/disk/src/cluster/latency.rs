@@ -3,7 +3,8 @@
 //! | request | waits for |
 //! |---|---|
 //! | put at the leader | the fastest quorum among the leader's sync and each follower's round trip plus sync |
-//! | put at a follower | a round trip to the leader, plus the above. If the two are a quorum and distant, at most a round trip plus the slower of their two syncs |
+//! | put at a follower | a round trip to the leader, plus the above |
+//! | the same, if the two are a quorum and distant | at most a round trip plus the slower of their two syncs |
 //! | read at the leader | the round trips to the nearest quorum |
 //! | read at a follower | a round trip to the leader, plus the above unless the two are a quorum |
 
