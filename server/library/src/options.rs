@@ -44,6 +44,20 @@ impl Options {
         self
     }
 
+    /// Turns compression of the log and the database on or off, like the server's `--compression`. It is on by default.
+    /// Releases without compression reject a directory that was once opened with it.
+    pub fn compression(mut self, is_enabled: bool) -> Options {
+        self.member.compression = self.member.compression.enabled(is_enabled);
+        self
+    }
+
+    /// Never compresses the keys with this prefix, so that sizes reveal nothing about their values, like the server's
+    /// `--uncompressed-prefixes`. Each call adds a prefix to `/registry/secrets/`.
+    pub fn uncompressed_prefix(mut self, prefix: impl AsRef<[u8]>) -> Options {
+        self.member.compression = self.member.compression.with_uncompressed_prefix(prefix.as_ref());
+        self
+    }
+
     /// For Graven's own tests and benchmarks: replaces the disk or the clock. This is not part of the stable API.
     #[doc(hidden)]
     pub fn member_options(mut self, change: impl FnOnce(&mut local::Options)) -> Options {
@@ -77,6 +91,7 @@ impl fmt::Debug for Options {
         f.debug_struct("Options")
             .field("retention", &self.retention)
             .field("wal_dir", &self.member.wal_dir)
+            .field("compression", &self.member.compression.is_enabled())
             .finish_non_exhaustive()
     }
 }

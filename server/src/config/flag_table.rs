@@ -351,6 +351,18 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Most memory for responses that are being built or sent; 0 is half of the memory, from 128 MiB to 8 GiB.",
     ),
+    own(
+        "compression",
+        Bool,
+        "true",
+        "Compress the log, the database and the streams to other Graven members.",
+    ),
+    own(
+        "uncompressed-prefixes",
+        Text,
+        "",
+        "Comma-separated prefixes of keys that are never compressed, besides /registry/secrets/.",
+    ),
     own("console", Bool, "false", "Serve a read-only web console below /console/ on the client port."),
     own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),

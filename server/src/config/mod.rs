@@ -54,6 +54,7 @@ pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
 pub use slow::SlowThresholds;
 pub use storage::Storage;
+pub(crate) use storage::compression;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
 

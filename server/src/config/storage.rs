@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use engine::CheckpointPolicy;
+use state::compression::Compression;
 
 use super::command_line::Flags;
 use super::default_dir::{self, Start};
@@ -43,6 +44,8 @@ pub struct Storage {
     pub disk_stall_warning: Option<Duration>,
     /// Whether to convert the data directory in place if it is etcd's.
     pub adopt_etcd_data: bool,
+    /// What is compressed in the log, the database and the streams to peers.
+    pub compression: Compression,
 }
 
 impl Storage {
@@ -88,8 +91,15 @@ impl Storage {
             scrub_interval: nonzero(flags.duration("scrub-interval")),
             disk_stall_warning: nonzero(flags.duration("disk-stall-warning")),
             adopt_etcd_data,
+            compression: compression(flags.bool("compression"), flags.text("uncompressed-prefixes")),
         })
     }
+}
+
+/// `prefixes` are separated by commas. Spaces around each are dropped: with them it would silently match no key.
+pub(crate) fn compression(is_enabled: bool, prefixes: &str) -> Compression {
+    let prefixes = prefixes.split(',').map(str::trim).filter(|prefix| !prefix.is_empty());
+    prefixes.fold(Compression::default().enabled(is_enabled), Compression::with_uncompressed_prefix)
 }
 
 /// A segment must fit two entries of the maximum size, and is written in whole blocks.

@@ -65,7 +65,10 @@ area! {
         scrub_interval: Option<Duration>, disk_stall_warning: Option<Duration>,
     }
     renamed {}
-    from options { adopt_etcd_data: options.adopt_etcd_data }
+    from options {
+        adopt_etcd_data: options.adopt_etcd_data,
+        compression: config::compression(!options.skip_compression, options.uncompressed_prefixes.unwrap_or("")),
+    }
 }
 
 impl Clients {
@@ -137,9 +140,11 @@ pub struct StartOptions {
     pub console: bool,
     pub response_memory_bytes: u64,
     pub skip_request_counts: bool,
-    // The struct is `Copy`, so these two live as long as the process.
+    skip_compression: bool,
+    // The struct is `Copy`, so these live as long as the process.
     auto_join: Option<&'static AutoJoinFlags>,
     users_file: Option<&'static str>,
+    uncompressed_prefixes: Option<&'static str>,
 }
 
 impl StartOptions {
@@ -152,6 +157,8 @@ impl StartOptions {
             console: flags.bool("console"),
             response_memory_bytes: flags.uint("response-memory-bytes"),
             skip_request_counts: !flags.bool("count-requests"),
+            skip_compression: !flags.bool("compression"),
+            uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
         }
@@ -192,6 +199,7 @@ mod tests {
             "", "--allow-outdated-etcd", "--adopt-etcd-data", "--reported-version 3.6.0", "--console", "--auto-join",
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
             "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
+            "--compression=false", "--uncompressed-prefixes /a/,/b/",
         ];
         for line in lines {
             let flags = flags(line);

@@ -118,7 +118,7 @@ pub(super) fn assemble(
         // The replay of a long log writes checkpoints.
         if opener.is_long().map_err(|error| add_paths(error, &data_dir))? {
             opener = opener.verify().map_err(|error| add_paths(error, &data_dir))?;
-            data_dir.raise_format()?;
+            data_dir.raise_format_for(&config.storage.compression)?;
         }
         let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         links.follow(&handles.members);
@@ -127,7 +127,7 @@ pub(super) fn assemble(
             .reject_duplicate(&handles.members, &config.name)
             .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))?;
         // The driver writes to the log.
-        data_dir.raise_format()?;
+        data_dir.raise_format_for(&config.storage.compression)?;
         decision.keep();
         let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members)?;
         let transport = RaftTransport::new(

@@ -50,7 +50,8 @@ pub(super) fn open(
     let mut replication = replication_config(config, &first, &data_dir, hosting);
     let file = DatabaseFile::InDirectory(hosting.file_setup(config));
     // Before the disk is measured, which creates a file.
-    let stored = Stored::find(&data_dir, Arc::clone(&io), file)?;
+    let stored =
+        Stored::find(&data_dir, Arc::clone(&io), file)?.with_compression(&config.storage.compression);
     replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),

@@ -15,6 +15,7 @@ pub mod apply;
 pub mod auth;
 pub mod cluster;
 pub mod compaction;
+pub mod compression;
 pub mod data_dir;
 mod deprecated;
 pub mod events;

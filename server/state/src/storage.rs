@@ -17,6 +17,7 @@ use engine::{OsFile, Store, SystemBucket};
 use replication::{LogOpener, Position};
 use tracing::{info, warn};
 
+use crate::compression::Compression;
 use crate::data_dir::{DataDir, DataDirError};
 
 /// Why the log and the database cannot be opened.
@@ -96,6 +97,7 @@ pub struct Stored<'d> {
     pub applied: Position,
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
+    compression: Compression,
 }
 
 impl<'d> Stored<'d> {
@@ -132,7 +134,15 @@ impl<'d> Stored<'d> {
             }
         };
         let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
-        Ok(Stored { data_dir, io, file, has_log, applied: Position { index, term }, restored })
+        let compression = Compression::default().enabled(false);
+        Ok(Stored { data_dir, io, file, has_log, applied: Position { index, term }, restored, compression })
+    }
+
+    /// Sets what the log and the database compress; by default nothing. The caller must call
+    /// [`DataDir::raise_format_for`] before it writes to either.
+    #[must_use]
+    pub fn with_compression(self, compression: &Compression) -> Stored<'d> {
+        Stored { compression: compression.clone(), ..self }
     }
 
     /// Reads the headers of the log, or creates it.
@@ -151,7 +161,7 @@ impl<'d> Stored<'d> {
             DatabaseFile::InDirectory(configure) => {
                 let file = configure(open_file(data_dir, OsFile::open)?);
                 data_dir.sync_entries()?;
-                info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
+                info!(path = %path.display(), direct_io = file.is_direct(), compression = self.compression.is_enabled(), "opened the database's file");
                 Arc::new(file)
             }
         };

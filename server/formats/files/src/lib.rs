@@ -16,13 +16,17 @@ pub use durable::{
     create_dirs_on, create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_atomic_on,
     write_synced,
 };
-pub use lock::{LockError, create_marker, create_marker_on, lock_existing, lock_or_create};
+pub use lock::{
+    LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
+};
 pub use optional_calls::OptionalCall;
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";
-/// The directory format that this release writes, and the newest that it reads.
+/// The format of a new directory, and of one that has never held compressed data.
 pub const FORMAT: u32 = 2;
+/// The format of a directory that may hold compressed data, and the newest that this release reads.
+pub const COMPRESSED_FORMAT: u32 = 3;
 /// The lock file in a separate log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
@@ -40,7 +44,7 @@ const MAX_MARKER_BYTES: u64 = 4096;
 /// the new number.
 pub const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
 
-const _: () = assert!(FORMAT < 10, "the format is one digit");
+const _: () = assert!(COMPRESSED_FORMAT < 10, "the format is one digit");
 
 /// The directory with a member's whole state, except for a separate log.
 pub fn member(data_dir: &Path) -> PathBuf {
@@ -104,7 +108,11 @@ pub fn is_of_another_restore(applied_index: u64, revision: i64, restored: Option
 
 /// The contents of a new directory's marker.
 pub fn new_marker() -> String {
-    format!("{FIRST_LINE}\nformat {FORMAT}\n")
+    marker_text(FORMAT)
+}
+
+fn marker_text(format: u32) -> String {
+    format!("{FIRST_LINE}\nformat {format}\n")
 }
 
 /// Why a directory's marker is rejected.
@@ -117,7 +125,7 @@ pub enum MarkerError {
     #[error("{0}")]
     Damaged(&'static str),
     /// A newer Graven wrote it.
-    #[error("the directory has format {0}; this release reads up to {FORMAT}")]
+    #[error("the directory has format {0}; this release reads up to {COMPRESSED_FORMAT}")]
     Newer(u32),
 }
 
@@ -126,6 +134,12 @@ pub enum MarkerError {
 /// # Errors
 /// If the marker is unreadable, corrupt or too new.
 pub fn check_marker(marker: impl Read) -> Result<(), MarkerError> {
+    read_format(marker).map(drop)
+}
+
+/// Like [`check_marker`], and returns the format.
+#[doc(hidden)]
+pub fn read_format(marker: impl Read) -> Result<u32, MarkerError> {
     let mut text = Vec::new();
     marker.take(MAX_MARKER_BYTES).read_to_end(&mut text)?;
     let text = String::from_utf8(text).map_err(|_| MarkerError::Damaged("not text"))?;
@@ -136,8 +150,8 @@ pub fn check_marker(marker: impl Read) -> Result<(), MarkerError> {
     let format = lines.next().and_then(|line| line.strip_prefix("format "));
     match format.and_then(|number| number.parse::<u32>().ok()) {
         None | Some(0) => Err(MarkerError::Damaged("the second line is not \"format N\"")),
-        Some(found) if found > FORMAT => Err(MarkerError::Newer(found)),
-        Some(_) => Ok(()),
+        Some(found) if found > COMPRESSED_FORMAT => Err(MarkerError::Newer(found)),
+        Some(found) => Ok(found),
     }
 }
 
@@ -154,7 +168,7 @@ mod tests {
             (b"", "the first line"),
             (b"graven data directory\n", "the second line"),
             (b"graven data directory\nformat 0\n", "the second line"),
-            (b"graven data directory\nformat 3\n", "has format 3"),
+            (b"graven data directory\nformat 4\n", "has format 4"),
         ] {
             let message = check_marker(text).unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");

@@ -58,12 +58,18 @@ pub fn create_marker(data_dir: &Path) -> Result<File, LockError> {
 
 /// Like [`create_marker`], on any disk.
 pub fn create_marker_on(disk: &dyn Disk, data_dir: &Path) -> Result<File, LockError> {
+    create_marker_with_format(disk, data_dir, crate::FORMAT)
+}
+
+/// Like [`create_marker_on`], for a directory that already has `format`.
+#[doc(hidden)]
+pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<File, LockError> {
     let marker = crate::marker(data_dir);
     let temporary = marker.with_file_name(NEW_MARKER);
     let file = open_locked(disk, &temporary, OpenOptions::new().create(true).mode(0o600))?;
     let write = || {
         disk.truncate(&file)?;
-        disk.write_at(&file, 0, crate::new_marker().as_bytes())?;
+        disk.write_at(&file, 0, crate::marker_text(format).as_bytes())?;
         disk.sync(&file)?;
         // The lock belongs to the file, not to its name.
         rename_synced_on(disk, &temporary, &marker)

@@ -74,7 +74,8 @@ const ONLY_FLAGS: [&str; 7] = [
 ];
 
 /// Settings that are lists in a file and comma-separated in a flag.
-const LISTS: [&str; 6] = [
+const LISTS: [&str; 7] = [
+    "uncompressed-prefixes",
     "log-outputs",
     "cipher-suites",
     "discovery-endpoints",

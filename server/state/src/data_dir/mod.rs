@@ -28,9 +28,11 @@
 //! |---|---|
 //! | 1 | each log entry holds many requests, in Graven's own encoding |
 //! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
+//! | 3 | the log and the database may hold compressed data |
 //!
-//! A member opens both formats and writes format 2. It raises the number before it writes to the log, so that an older
-//! version rejects the directory.
+//! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
+//! version rejects the directory: to 3 if it compresses, otherwise to 2. The number is never lowered. A restore, an
+//! import and a takeover write nothing compressed, and create format 2.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _};
@@ -39,9 +41,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use files::{Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
+use files::{COMPRESSED_FORMAT, Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
 use tracing::{info, warn};
 use wal::Directory;
+
+use crate::compression::Compression;
 
 /// Why a data directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +87,7 @@ pub enum DataDirError {
         reason: String,
     },
     /// A newer Graven wrote it.
-    #[error("data directory {path} has format {found}; this version reads up to format {FORMAT}")]
+    #[error("data directory {path} has format {found}; this version reads up to format {COMPRESSED_FORMAT}")]
     Newer {
         /// The path given.
         path: PathBuf,
@@ -260,16 +264,21 @@ impl DataDir {
         files::database(&self.path)
     }
 
-    /// Sets the markers to the current format, which versions of an older format reject, and adds the one in `member/`
+    /// Raises the markers to format 2, which versions of an older format reject, and adds the one in `member/`
     /// to the directory of an earlier release.
     pub fn raise_format(&self) -> Result<(), DataDirError> {
         for (file, marker) in &self.markers {
-            raise_marker(&*self.disk, marker).map_err(failed("write", file))?;
+            raise_marker(&*self.disk, marker, FORMAT).map_err(failed("write", file))?;
         }
         let own = files::marker(&self.path);
         if self.created_marker.get().is_none() && self.markers.iter().all(|(file, _)| *file != own) {
+            // The new marker takes precedence, so it must never state a lower format, even after a crash.
+            let mut format = FORMAT;
+            for (file, marker) in &self.markers {
+                format = format.max(stated_format(marker).map_err(failed("read", file))?);
+            }
             // The earlier marker suffices, and a member with a full disk must start so that clients can delete data.
-            match files::create_marker_on(&*self.disk, &self.path) {
+            match files::create_marker_with_format(&*self.disk, &self.path, format) {
                 Ok(marker) => {
                     self.created_marker.get_or_init(|| marker);
                     info!(path = %own.display(), "added the marker to the member directory");
@@ -278,6 +287,21 @@ impl DataDir {
                     warn!(%error, "cannot add the marker to the member directory; the next start retries")
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Like [`DataDir::raise_format`], but to format 3 if `compression` is on. Nothing compressed may be written to the
+    /// directory before this returns.
+    pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
+        self.raise_format()?;
+        if !compression.is_enabled() {
+            return Ok(());
+        }
+        let own = files::marker(&self.path);
+        let existing = self.markers.iter().map(|(file, marker)| (file, marker));
+        for (file, marker) in existing.chain(self.created_marker.get().map(|marker| (&own, marker))) {
+            raise_marker(&*self.disk, marker, COMPRESSED_FORMAT).map_err(failed("write", file))?;
         }
         Ok(())
     }
@@ -371,14 +395,23 @@ fn check_format(path: &Path, file: &Path, marker: &File) -> Result<(), DataDirEr
     })
 }
 
+/// 0 if the file is not a valid marker.
+fn stated_format(mut marker: &File) -> io::Result<u32> {
+    marker.rewind()?;
+    match files::read_format(marker) {
+        Err(MarkerError::Io(error)) => Err(error),
+        format => Ok(format.unwrap_or(0)),
+    }
+}
+
 /// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
-fn raise_marker(disk: &dyn Disk, mut marker: &File) -> io::Result<()> {
+fn raise_marker(disk: &dyn Disk, mut marker: &File, format: u32) -> io::Result<()> {
     let mut text = Vec::new();
     marker.rewind()?;
     marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
     // An editor may have put a carriage return at the end of the first line.
     let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
-    let digit = b'0' + FORMAT as u8;
+    let digit = b'0' + format as u8;
     if files::check_marker(&text[..]).is_err() {
         return Ok(());
     }

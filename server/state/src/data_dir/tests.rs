@@ -121,16 +121,35 @@ fn other_entries_are_accepted_and_unchanged() {
 }
 
 #[test]
+fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
+    let (on, off) = (Compression::default(), Compression::default().enabled(false));
+    for earlier in [None, Some("GRAVEN"), Some("member/GRAVEN")] {
+        let text = marker_text(2);
+        let tmp =
+            earlier.map_or_else(|| with_files(&[]), |name| with_files(&[(name, &text), ("member/db", "")]));
+        for (compression, format) in [(&off, 2), (&on, 3), (&off, 3)] {
+            DataDir::open(tmp.path(), None).unwrap().raise_format_for(compression).unwrap();
+            for marker in files::markers(tmp.path()) {
+                assert_eq!(fs::read_to_string(marker).unwrap(), marker_text(format), "{earlier:?}");
+            }
+        }
+    }
+    let tmp = with_files(&[("GRAVEN", &marker_text(3)), ("member/db", "")]);
+    DataDir::open(tmp.path(), None).unwrap().raise_format_for(&off).unwrap();
+    assert_eq!(fs::read_to_string(files::marker(tmp.path())).unwrap(), marker_text(3));
+}
+
+#[test]
 fn a_rejected_directory_is_unchanged() {
-    let newer = marker_text(3);
+    let newer = marker_text(4);
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
             &[("member/snap/db", "")],
             "it belongs to etcd; take over what is in it with: gravenutl import --from /",
         ),
-        (&[("member/GRAVEN", &newer)], "has format 3"),
-        (&[("GRAVEN", &newer), ("member/db", "")], "has format 3"),
-        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 3"),
+        (&[("member/GRAVEN", &newer)], "has format 4"),
+        (&[("GRAVEN", &newer), ("member/db", "")], "has format 4"),
+        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 4"),
         (&[("member/GRAVEN", "hello\n")], "is corrupt: the first line"),
         (&[("member/GRAVEN", "graven data directory\n")], "is corrupt: the second line"),
         (&[("member/db", "")], "no member/GRAVEN file: put the missing files back"),

@@ -19,6 +19,7 @@ use super::shared::Shared;
 use super::{ChangeSink, Error, LocalMember, Options, alarms, directory, membership, tasks};
 use crate::auth::{AuthPolicy, ROOT};
 use crate::cluster::{self, ClusterOptions, Membership};
+use crate::compression::Compression;
 use crate::data_dir::DataDir;
 use crate::kv::{Header, RequestIds};
 use crate::lease::Lessor;
@@ -60,7 +61,7 @@ pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> 
     config.fail_stop = Arc::new(move |error| _ = failing.poison(failing.paths.of_failed_log(error)));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
     let machine = Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), options)?;
-    let driver = start(config, opener, machine, &shared, &data_dir)?;
+    let driver = start(config, opener, machine, &shared, &data_dir, &options.compression)?;
     wait_until_leader(&driver, &shared)?;
 
     let (proposer, ids) = (driver.proposer().clone(), RequestIds::new(identity.member_id, since_epoch()));
@@ -97,6 +98,7 @@ fn open_files(
         .clone()
         .map_or(DatabaseFile::InDirectory(OsFile::without_signal_handler), DatabaseFile::Given);
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
+    let stored = stored.with_compression(&options.compression);
     if !stored.has_log {
         directory::reject_joiner(paths)?;
     }
@@ -175,13 +177,14 @@ fn start(
     mut machine: Machine,
     shared: &Shared,
     data_dir: &DataDir,
+    compression: &Compression,
 ) -> Result<Driver<Machine>, Error> {
     let (paths, id) = (&shared.paths, opener.identity().member_id);
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
     // The replay of a long log writes checkpoints.
     if opener.is_long().map_err(failed)? {
         opener = opener.verify().map_err(failed)?;
-        data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+        data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(&mut machine);
     shared.check()?;
@@ -195,7 +198,7 @@ fn start(
     )?;
     alarms::reject_corrupt(shared)?;
     // The driver writes to the log.
-    data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+    data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     replication::start_with(config, log, machine, Box::new(NoPeers)).map_err(failed)
 }
 

@@ -8,6 +8,7 @@ use engine::{CheckpointPolicy, TimedSlice};
 
 use super::Error;
 use crate::compaction::AutoCompaction;
+use crate::compression::Compression;
 use crate::lease::Clock;
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
 use crate::{memory, wal_method};
@@ -48,6 +49,8 @@ pub struct Options {
     pub auto_defragment: bool,
     /// The interval of scrub passes, if scrubbing is on.
     pub scrub_interval: Option<Duration>,
+    /// What is compressed in the log and the database.
+    pub compression: Compression,
     /// When the database is written.
     pub checkpoints: CheckpointPolicy,
     /// The log's segments and write method. [`wal::Method::Auto`] uses the server's measurement, if there is one.
@@ -76,6 +79,7 @@ impl Default for Options {
             auto_compaction: AutoCompaction::Off,
             auto_defragment: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            compression: Compression::default(),
             checkpoints: CheckpointPolicy {
                 dirty_bytes: CheckpointPolicy::dirty_bytes_for(memory::bytes()),
                 ..CheckpointPolicy::default()

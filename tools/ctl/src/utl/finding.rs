@@ -89,5 +89,5 @@ pub(crate) mod remedy {
     pub(crate) const MODE: &str = "make it accessible to its owner only (chmod 0700)";
     pub(crate) const IMPORT: &str = "convert it with `gravenutl import`";
     pub(crate) const MARKER: &str =
-        "put the file back: \"graven data directory\" and \"format 2\", each on a line of its own";
+        "put the file back: \"graven data directory\" and \"format 3\", each on a line of its own";
 }

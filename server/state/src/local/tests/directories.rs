@@ -74,7 +74,10 @@ fn a_new_directory_has_the_default_member_of_the_server() {
         (own.name.as_str(), &own.peer_urls[..]),
         ("default", &["http://localhost:2380".to_owned()][..])
     );
-    assert_eq!(fs::read_to_string(dir.path().join("new/member/GRAVEN")).unwrap(), files::new_marker());
+    assert_eq!(
+        fs::read_to_string(dir.path().join("new/member/GRAVEN")).unwrap(),
+        "graven data directory\nformat 3\n"
+    );
 }
 
 #[test]

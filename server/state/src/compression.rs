@@ -1,0 +1,53 @@
+//! Which data a member compresses, in its log, its database and its streams to peers.
+//!
+//! The size of compressed data shows how much of it repeats what the compressor has seen before. A client that can
+//! write values and observe sizes could guess a secret that way, so secrets are never compressed.
+
+use std::sync::Arc;
+
+/// Where Kubernetes stores its Secrets.
+const SECRETS_PREFIX: &[u8] = b"/registry/secrets/";
+
+/// The settings of compression. They affect only what is written: compressed data is always readable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compression {
+    is_enabled: bool,
+    uncompressed_prefixes: Arc<[Vec<u8>]>,
+}
+
+impl Default for Compression {
+    fn default() -> Compression {
+        Compression { is_enabled: true, uncompressed_prefixes: Arc::new([SECRETS_PREFIX.to_vec()]) }
+    }
+}
+
+impl Compression {
+    /// Turns all compression on or off.
+    #[must_use]
+    pub fn enabled(self, is_enabled: bool) -> Compression {
+        Compression { is_enabled, ..self }
+    }
+
+    /// Adds a prefix whose keys and values are never compressed.
+    #[must_use]
+    pub fn with_uncompressed_prefix(self, prefix: impl Into<Vec<u8>>) -> Compression {
+        let prefixes = self.uncompressed_prefixes.iter().cloned().chain([prefix.into()]);
+        Compression { uncompressed_prefixes: prefixes.collect(), ..self }
+    }
+
+    /// Whether anything is compressed.
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// The prefixes whose keys and values are never compressed, including `/registry/secrets/`.
+    pub fn uncompressed_prefixes(&self) -> &[Vec<u8>] {
+        &self.uncompressed_prefixes
+    }
+
+    /// Whether `key` has one of the [uncompressed prefixes](Compression::uncompressed_prefixes).
+    pub fn is_secret(&self, key: &[u8]) -> bool {
+        self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+}
