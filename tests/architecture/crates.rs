@@ -30,7 +30,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/front/http2", ""),
     // The server only with the feature `server`.
     ("server/library", "api engine files server snapshot state"),
-    ("server/peers", "dial front replication tls"),
+    ("server/peers", "dial front replication tls wal"),
     ("server/proxy", "api dial discovery front listen pflag text tls"),
     ("server/state", "api engine files grpc mutants replication snapshot text wal"),
     ("server/support/dial", ""),

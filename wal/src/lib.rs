@@ -72,6 +72,9 @@
 //! segment id and the sector number, which shows whether this segment wrote the sector. The formats are documented in
 //! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
 //!
+//! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and stamps
+//! cover the stored bytes, and a frame is decompressed only after its checksum is verified.
+//!
 //! # Several writes in flight
 //!
 //! On a slow device that serves writes concurrently, up to [`MAX_WRITES_IN_FLIGHT`] are in flight (`depth.rs`). Four
@@ -146,6 +149,7 @@
 //! * *During creation:* the first segment gets its name after its header is durable. Until then there is no log.
 
 mod batch;
+mod compression;
 #[rustfmt::skip]
 mod deprecated;
 mod depth;
@@ -170,6 +174,8 @@ mod terms;
 mod write;
 
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
+#[doc(hidden)]
+pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 pub use deprecated::*;
 pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};

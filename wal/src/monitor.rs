@@ -25,6 +25,9 @@ struct Cells {
     durable: AtomicU64,
     /// Segments below this id are released, and may be overwritten at any time.
     oldest: AtomicU64,
+    /// The bytes of all frames before and after compression, without padding.
+    uncompressed_bytes: AtomicU64,
+    stored_bytes: AtomicU64,
 }
 
 /// The slot of [`SyncMonitor::begin`].
@@ -72,6 +75,17 @@ impl SyncMonitor {
     pub fn end(&self, latency: Duration) {
         self.0.began[SINGLE_SLOT].store(0, Ordering::Release);
         self.record_latency(latency);
+    }
+
+    /// The bytes of the log's frames since it was opened, before and after compression.
+    #[doc(hidden)]
+    pub fn frame_bytes(&self) -> (u64, u64) {
+        (self.0.uncompressed_bytes.load(Ordering::Relaxed), self.0.stored_bytes.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn count_frame(&self, uncompressed_bytes: u64, stored_bytes: u64) {
+        self.0.uncompressed_bytes.fetch_add(uncompressed_bytes, Ordering::Relaxed);
+        self.0.stored_bytes.fetch_add(stored_bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn begin_write(&self, sequence: u64, now: Instant) -> MonitoredWrite {

@@ -13,9 +13,10 @@ use mutants::fault;
 use crate::batch::{Entry, HardState};
 use crate::depth::MAX_WRITES_IN_FLIGHT;
 use crate::error::{Corruption, Error, Evidence};
-use crate::segment::frame::{self, FrameHeader, PayloadArena};
+use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::Lanes;
+use crate::segment::payload::{Decoded, PayloadDecoder};
 use crate::segment::sector::{BLOCK_LANES, LANE, Mark, SECTOR, offset_of};
 
 /// A frame with a valid checksum.
@@ -25,6 +26,8 @@ pub(crate) struct Frame {
     pub(crate) checksum: u32,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) entries: Vec<Entry>,
+    /// The bytes that compression has saved.
+    pub(crate) saved_bytes: u64,
 }
 
 /// How the frames of the newest segment end.
@@ -50,7 +53,7 @@ pub(crate) struct Scanned {
     pub(crate) header: SegmentHeader,
     pub(crate) frames: Vec<Frame>,
     pub(crate) lanes: Arc<Lanes>,
-    arena: PayloadArena,
+    payloads: PayloadDecoder,
     /// Position after the last frame.
     pub(crate) end: u64,
     /// Sequence and checksum of the last frame, in this or an earlier segment.
@@ -160,7 +163,7 @@ fn unscanned(path: &Path, header: SegmentHeader, lanes: Arc<Lanes>) -> Scanned {
         path: path.to_path_buf(),
         frames: Vec::new(),
         lanes,
-        arena: PayloadArena::default(),
+        payloads: PayloadDecoder::new(header.file_bytes),
         end: LANE as u64,
         sequence: header.sequence - 1,
         checksum: header.previous_checksum,
@@ -174,6 +177,7 @@ impl Scanned {
     /// Frees the contents. The segment can still be replayed, but not appended to.
     pub(crate) fn forget_lanes(&mut self) {
         self.lanes = Arc::new(Lanes::new(0));
+        self.payloads = PayloadDecoder::new(0);
     }
 
     /// Frees the contents, except the last block, which the next append rewrites.
@@ -209,9 +213,9 @@ impl Scanned {
         }
         let bytes = lanes.get(position, header.frame_bytes());
         let checksum = header.checksum_of(&bytes).map_err(|why| fail(why, Some(header), false))?;
-        let (hard_state, entries) =
-            header.decode_payload(&bytes, &mut self.arena).map_err(|why| fail(why, Some(header), true))?;
-        Ok(Frame { position, header, checksum, hard_state, entries })
+        let Decoded { hard_state, entries, saved_bytes } =
+            self.payloads.decode(&header, &bytes).map_err(|why| fail(why, Some(header), true))?;
+        Ok(Frame { position, header, checksum, hard_state, entries, saved_bytes })
     }
 
     /// Whether the next file proves that this segment's first frame was durable.

@@ -3,11 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::batch::{Entry, HardState};
 use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
-use crate::segment::frame::{self, FrameHeader, PayloadArena};
+use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES};
+use crate::segment::payload::Payload;
 use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
 use crate::write::{Encoded, Finished, Timer, Write};
 
@@ -32,6 +31,8 @@ pub(crate) struct Tail {
     pub(crate) end: u64,
     /// Lane bytes of the file.
     capacity: u64,
+    /// The bytes that compression has saved in this segment. They count as used: see `segment/payload.rs`.
+    saved_bytes: u64,
 }
 
 impl Tail {
@@ -45,14 +46,16 @@ impl Tail {
             buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
             spare_buffers: Vec::new(),
             end: 0,
+            saved_bytes: 0,
             capacity: lane_bytes(file_bytes),
         }
     }
 
     /// Continues after existing frames. `restore` fills the buffer with their last, partial block.
-    pub(crate) fn resume(&mut self, end: u64, restore: impl FnOnce(&mut AlignedBuffer)) {
+    pub(crate) fn resume(&mut self, end: u64, saved_bytes: u64, restore: impl FnOnce(&mut AlignedBuffer)) {
         restore(self.buffer.as_mut().expect("no write is in flight"));
         self.end = end;
+        self.saved_bytes = saved_bytes;
     }
 
     /// Switches to another file, and keeps the buffers. No write may be in flight.
@@ -60,6 +63,7 @@ impl Tail {
         (self.method, self.is_method_tentative) = (file.chosen(), true);
         (self.id, self.path, self.files) = (id, path, vec![file]);
         (self.end, self.capacity) = (0, lane_bytes(file_bytes));
+        self.saved_bytes = 0;
     }
 
     /// Makes sure that an open file is free for one more write.
@@ -76,7 +80,21 @@ impl Tail {
     }
 
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
-        frame::start_at(self.end) + frame_bytes <= self.capacity
+        self.used_bytes() + frame_bytes <= self.capacity
+    }
+
+    fn used_bytes(&self) -> u64 {
+        frame::start_at(self.end) + self.saved_bytes
+    }
+
+    /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until a
+    /// sixteenth of this segment is used.
+    pub(crate) fn expected_unused_bytes(&self, segment_bytes: u64) -> Option<u64> {
+        let used = self.used_bytes();
+        (used > self.capacity / 16).then(|| {
+            let written = u128::from(segment_bytes) * u128::from(self.end + self.end / 2) / u128::from(used);
+            segment_bytes.saturating_sub(written as u64)
+        })
     }
 
     /// Whether the next write shares no block with earlier ones.
@@ -92,12 +110,12 @@ impl Tail {
 
     /// Whether a frame would extend into the last eighth of the segment.
     pub(crate) fn reaches_last_eighth(&self, frame_bytes: u64) -> bool {
-        frame::start_at(self.end) + frame_bytes > self.capacity / 8 * 7
+        self.used_bytes() + frame_bytes > self.capacity / 8 * 7
     }
 
-    /// Lane bytes after the last frame.
+    /// Lane bytes that further frames may take, before compression.
     pub(crate) fn remaining(&self) -> u64 {
-        self.capacity.saturating_sub(frame::start_at(self.end))
+        self.capacity.saturating_sub(self.used_bytes())
     }
 
     pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
@@ -116,12 +134,7 @@ impl Tail {
     }
 
     /// Encodes a frame into the buffer, and moves past it.
-    pub(crate) fn encode(
-        &mut self,
-        header: &FrameHeader,
-        hard_state: Option<HardState>,
-        entries: &[Entry],
-    ) -> Encoded {
+    pub(crate) fn encode(&mut self, header: &FrameHeader, payload: &Payload<'_>) -> Encoded {
         let (previous_end, offset) = (self.end, block_offset(self.end));
         let position = frame::start_at(previous_end);
         self.end = position + header.frame_bytes();
@@ -132,7 +145,8 @@ impl Tail {
         buffer.grow((offset_of(self.end) - offset) as usize + SECTOR);
         let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, offset, previous_end);
         lanes.zero_until(position);
-        let checksum = header.write(&mut lanes, position, hard_state, entries);
+        let checksum = header.write(&mut lanes, position, payload);
+        self.saved_bytes += payload.saved_bytes();
         let bytes = lanes.finish(previous_end);
         Encoded { offset, bytes, checksum, previous_end, end: self.end }
     }
@@ -161,19 +175,6 @@ impl Tail {
             self.spare_buffers.push(buffer);
         }
         result
-    }
-
-    /// Decodes the entries of a write that has failed.
-    pub(crate) fn read_back(&self, write: &Finished, header: &FrameHeader) -> Vec<Entry> {
-        let first = write.encoded.offset / SECTOR as u64 * LANE as u64;
-        let position = frame::start_at(write.encoded.previous_end) - first;
-        let bytes = offset_of(position + header.frame_bytes()).next_multiple_of(SECTOR as u64);
-        let lanes = Lanes::new(bytes);
-        for (at, part) in write.buffer.as_ref()[..bytes as usize].chunks(PART_BYTES).enumerate() {
-            lanes.fill(at, self.id, part, ForeignSectors::Keep);
-        }
-        let frame = lanes.get(position, header.frame_bytes());
-        header.decode_payload(&frame, &mut PayloadArena::default()).expect("this process encoded the frame").1
     }
 }
 

@@ -176,6 +176,12 @@ impl Log {
         self.replayed
     }
 
+    /// From now on, compresses the entries whose data `filter` accepts.
+    #[doc(hidden)]
+    pub fn compress(&mut self, filter: wal::CompressionFilter) {
+        self.wal.compress(filter);
+    }
+
     fn from_recovered(
         config: &Config,
         io: &Arc<dyn wal::Io>,

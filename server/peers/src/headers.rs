@@ -13,6 +13,9 @@ pub(crate) const MIN_VERSION: &str = "X-Min-Cluster-Version";
 
 /// On a stream request: the snapshot compression that the requester accepts. etcd ignores it.
 pub(crate) const ACCEPT_COMPRESSION: &str = "X-Graven-Accept-Snapshot";
+/// On a stream request: the requester can read a compressed stream. On the response: the stream is compressed. etcd and
+/// earlier releases ignore it.
+pub(crate) const STREAM_COMPRESSION: &str = "X-Graven-Stream-Compression";
 /// On a snapshot: its compression.
 pub(crate) const ENCODING: &str = "Content-Encoding";
 pub(crate) const ZSTD: &str = "zstd";
@@ -36,6 +39,10 @@ pub(crate) fn is_compatible(headers: &HeaderMap, own_version: &str) -> bool {
 fn major_minor(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))
+}
+
+pub(crate) fn has_stream_compression(headers: &HeaderMap) -> bool {
+    text(headers, STREAM_COMPRESSION) == Some(ZSTD)
 }
 
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -22,7 +22,7 @@ use crate::peer::PeerKind;
 use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::Shared;
-use crate::stream_writer::MAX_UNSENT_BYTES;
+use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
 use crate::{duplicate, lock, snapshot, tasks};
 
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
@@ -39,6 +39,7 @@ impl Peers {
             options,
             max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
+            compression: Default::default(),
             clock_drift: OnceLock::new(),
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
@@ -53,6 +54,20 @@ impl Peers {
     /// message may exceed that. Call this before [`Peers::serve`].
     pub fn limit_unsent_entries(&self, bytes: usize) {
         self.0.max_unsent_entry_bytes.store(bytes.clamp(64 << 10, MAX_UNSENT_BYTES), Ordering::Relaxed);
+    }
+
+    /// Compresses the streams from and to the peers that agree. Only entries whose data `filter` accepts are compressed.
+    /// The counters get the bytes sent on such streams, before and after compression. Without a filter, neither streams
+    /// nor snapshots are compressed. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_compression(
+        &self,
+        filter: Option<wal::CompressionFilter>,
+        uncompressed_bytes: prometheus::IntCounter,
+        sent_bytes: prometheus::IntCounter,
+    ) {
+        let compression = filter.map(|filter| StreamCompression { filter, uncompressed_bytes, sent_bytes });
+        self.0.compression.get_or_init(|| compression);
     }
 
     /// Reports in `gauge` by how many seconds each peer's clock is ahead. Its one label is the peer's ID. Only the first

@@ -122,6 +122,6 @@ fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut obse
 }
 
 /// Advances a counter to a total that is kept elsewhere.
-fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
+pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
 }

@@ -36,6 +36,7 @@ pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;
+pub(crate) use metrics_scrape::advance_counter;
 pub(crate) use read_index::{ReadCaller, read_rejection};
 pub(crate) use read_threads::Start;
 pub use request_limits::RequestLimits;

@@ -128,6 +128,10 @@ families! {
     peer_clock_drift_seconds: GaugeVec "graven_peer_clock_drift_seconds" "How far a peer's clock is ahead of this member's, at least; negative if it is behind." ["To"] ;
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
+    peer_compressed_bytes_total: IntCounter "graven_peer_compressed_bytes_total" "Bytes of messages sent on compressed streams to peers, after compression." [] ;
+    peer_uncompressed_bytes_total: IntCounter "graven_peer_uncompressed_bytes_total" "Bytes of messages sent on compressed streams to peers, before compression." [] ;
+    wal_compressed_bytes_total: IntCounter "graven_wal_compressed_bytes_total" "Bytes appended to the log, after compression and without padding." [] ;
+    wal_uncompressed_bytes_total: IntCounter "graven_wal_uncompressed_bytes_total" "Bytes appended to the log, before compression." [] ;
     response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "Bytes of responses at which large requests wait: a quarter of the memory budget." [] ;
     response_memory_used_bytes: IntGauge "graven_response_memory_used_bytes" "Bytes of the budget in responses that are being built or are not yet sent." [] ;
     response_memory_waiting: IntGauge "graven_response_memory_waiting" "Requests and watch streams that wait for the memory budget." [] ;

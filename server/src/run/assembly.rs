@@ -8,7 +8,7 @@ use api::membershippb::Attributes;
 use front::loops::{Listener, PreparedLoops};
 use replication::{Apply as _, Driver, LogOpener};
 use state::data_dir::DataDir;
-use state::kv::StoreSizes;
+use state::kv::{StoreSizes, entry_filter};
 use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts};
 use tracing::info;
 
@@ -91,6 +91,8 @@ pub(super) fn assemble(
     let links = PeerLinks::new(config, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
+    let compression = entry_filter(&config.storage.compression);
+    connect_compression(compression.clone(), &links.peers, log_watch.clone(), &metrics);
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
     let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
@@ -120,7 +122,7 @@ pub(super) fn assemble(
             opener = opener.verify().map_err(|error| add_paths(error, &data_dir))?;
             data_dir.raise_format_for(&config.storage.compression)?;
         }
-        let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
+        let mut log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         links.follow(&handles.members);
         links.check()?;
         links
@@ -128,6 +130,9 @@ pub(super) fn assemble(
             .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))?;
         // The driver writes to the log.
         data_dir.raise_format_for(&config.storage.compression)?;
+        if let Some(filter) = compression {
+            log.compress(filter);
+        }
         decision.keep();
         let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members)?;
         let transport = RaftTransport::new(
@@ -171,6 +176,28 @@ pub(super) fn assemble(
         },
         loops,
     ))
+}
+
+/// Sets the compression of the streams to peers, and the metrics of their sizes and the log's.
+fn connect_compression(
+    filter: Option<wal::CompressionFilter>,
+    peers: &peers::Peers,
+    log: wal::SyncMonitor,
+    metrics: &Metrics,
+) {
+    let families = &metrics.private;
+    peers.set_compression(
+        filter,
+        families.peer_uncompressed_bytes_total.clone(),
+        families.peer_compressed_bytes_total.clone(),
+    );
+    let counters =
+        (families.wal_uncompressed_bytes_total.clone(), families.wal_compressed_bytes_total.clone());
+    metrics.on_scrape(move |_| {
+        let (uncompressed, compressed) = log.frame_bytes();
+        member::advance_counter(&counters.0, uncompressed);
+        member::advance_counter(&counters.1, compressed);
+    });
 }
 
 fn member_options(config: &Config, scrub: Option<ScrubParts>) -> member::Options {

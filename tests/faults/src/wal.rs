@@ -29,6 +29,10 @@ pub enum WalFault {
     CompletesOutOfOrder,
     /// Starts a write in a block that another write in flight covers.
     SharesBlocks,
+    /// Continues a compression context after a frame that was abandoned.
+    ContinuesContext,
+    /// Compresses the entries that the filter rejects.
+    CompressesSecrets,
     /// Claims in a frame that all earlier frames are durable, although some are in flight.
     OverstatesWatermark,
     /// Does not accept a later frame's watermark as proof that a frame was durable.

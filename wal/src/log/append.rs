@@ -39,7 +39,7 @@ impl Wal {
         if !write.start() {
             write.wait();
         }
-        self.begun = Some(write);
+        self.begun = Some((write, batch.entries.to_vec()));
         Ok(())
     }
 
@@ -47,7 +47,7 @@ impl Wal {
     /// measured up to the first call that finds it complete, so the caller should poll regularly while it does other
     /// work.
     pub fn is_writing(&mut self) -> bool {
-        self.begun.as_mut().is_some_and(|write| !write.has_ended())
+        self.begun.as_mut().is_some_and(|(write, _)| !write.has_ended())
     }
 
     /// Waits for the append in flight, if any, and returns the result as [`Wal::append`] would.
@@ -73,16 +73,14 @@ impl Wal {
 
     /// Finishes the append that [`Wal::begin`] started, and fails if the log is poisoned.
     pub(super) fn check_usable(&mut self) -> Result<(), Error> {
-        let Some(write) = self.begun.take() else {
+        let Some((write, entries)) = self.begun.take() else {
             return self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
         };
         let write = write.finish();
         if !write.result.as_ref().is_err_and(is_out_of_space) {
             return self.complete_finished(write).map(drop);
         }
-        // The caller of `begin` may no longer have the entries, so the retry reads them from the buffer.
         let (header, hard_state) = (self.in_flight[0].header, self.in_flight[0].hard_state);
-        let entries = self.tail.read_back(&write, &header);
         match self.complete_finished(write) {
             Err(Error::NoSegment { .. }) => {
                 self.write(&Content { before: header.before, entries: &entries, hard_state, seal: false })

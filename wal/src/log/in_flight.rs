@@ -4,16 +4,19 @@
 //! and all earlier ones are written.
 
 use std::io;
+use std::mem;
 use std::time::Duration;
 
 use mutants::fault;
 
 use super::{SegmentEnd, Wal, check_consecutive};
 use crate::batch::{Batch, Entry, HardState, Position};
+use crate::compression::CompressedBlock;
 use crate::depth::{DepthPolicy, Overlap, WriteDepth};
 use crate::error::Error;
 use crate::poison::Poison;
 use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
+use crate::segment::payload::Payload;
 use crate::segment::sector::offset_of;
 use crate::terms::runs;
 use crate::write::{Encoded, Finished, Timer, Write};
@@ -167,9 +170,11 @@ impl Wal {
         FrameHeader {
             has_hard_state: content.hard_state.is_some(),
             seal: content.seal,
+            is_compressed: false,
+            begins_context: false,
             length: match content.seal {
                 true => frame::SEAL_BYTES,
-                false => frame::payload_bytes(content.entries, content.hard_state).unwrap_or(u32::MAX),
+                false => Payload::plain(content.hard_state, content.entries).length(),
             },
             entries: content.entries.len() as u32,
             segment: self.tail.id,
@@ -195,8 +200,7 @@ impl Wal {
         if self.replaces_log {
             header.oldest = self.tail.id;
         }
-        header.length += self.padding(bytes, concurrency);
-        let encoded = self.tail.encode(&header, content.hard_state, content.entries);
+        let encoded = self.encode_in_tail(&mut header, content, concurrency);
         let overlap = match self.in_flight.front_mut() {
             None => Overlap::Alone,
             Some(oldest) => {
@@ -216,6 +220,35 @@ impl Wal {
             returned: false,
         });
         Ok(self.tail.lend(encoded, Timer::start(&self.options, header.sequence)))
+    }
+
+    /// Compresses, pads and encodes a frame that fits into the tail uncompressed, and completes its header.
+    fn encode_in_tail(
+        &mut self,
+        header: &mut FrameHeader,
+        content: &Content<'_>,
+        concurrency: Concurrency,
+    ) -> Encoded {
+        let (plain, plain_bytes) =
+            (Payload::plain(content.hard_state, content.entries), header.frame_bytes());
+        let mut payloads = mem::take(&mut self.payloads);
+        let mut payload = payloads.encode(plain);
+        let mut is_block_dropped = false;
+        if let Some(CompressedBlock { begins_context, .. }) = payload.block {
+            let compressed =
+                FrameHeader { is_compressed: true, begins_context, length: payload.length(), ..*header };
+            // Incompressible data grows by a few bytes.
+            is_block_dropped = !self.tail.fits(compressed.frame_bytes());
+            if is_block_dropped { payload = plain } else { *header = compressed }
+        }
+        self.options.watch.count_frame(plain_bytes, header.frame_bytes());
+        header.length += self.padding(header.frame_bytes(), concurrency);
+        let encoded = self.tail.encode(header, &payload);
+        if is_block_dropped {
+            payloads.reset();
+        }
+        self.payloads = payloads;
+        encoded
     }
 
     /// Pads long frames, and those that another write may overlap. On a full disk the rest of this segment may be the
@@ -302,6 +335,9 @@ impl Wal {
         self.counters.entries += u64::from(header.entries);
         self.options.watch.set_durable(self.sequence);
         self.maintainer.set_used_bytes(offset_of(encoded.end));
+        if let Some(bytes) = self.tail.expected_unused_bytes(self.options.segment_bytes) {
+            self.maintainer.set_unused_bytes(bytes);
+        }
         // A release during the write is recorded only by a later frame.
         let recorded = self.released.partition_point(|&id| id < header.oldest);
         fault!(WalFault::ReleasesWithEarlierFrame, let recorded = self.released.len());

@@ -27,6 +27,7 @@ use std::time::Duration;
 use mutants::fault;
 
 use crate::batch::{Entry, HardState, Metadata, Position};
+use crate::compression::CompressionFilter;
 use crate::depth::DepthPolicy;
 use crate::error::Error;
 use crate::io::Io;
@@ -35,6 +36,7 @@ use crate::options::Options;
 use crate::poison::Poison;
 use crate::recovery::SegmentInfo;
 use crate::segment::header::SegmentHeader;
+use crate::segment::payload::PayloadEncoder;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::tail::Tail;
 use crate::terms::Terms;
@@ -80,8 +82,9 @@ pub struct Wal {
     maintainer: Maintainer,
     /// The frames after the durable ones, oldest first.
     in_flight: VecDeque<InFlight>,
-    /// The write that [`Wal::begin`] started.
-    begun: Option<Write>,
+    /// The write that [`Wal::begin`] started, and its entries for a retry.
+    begun: Option<(Write, Vec<Entry>)>,
+    payloads: PayloadEncoder,
     /// The error of a frame in flight whose write failed for lack of space.
     out_of_space: Option<io::Error>,
     depth: DepthPolicy,
@@ -109,6 +112,12 @@ struct Counters {
 }
 
 impl Wal {
+    /// From now on, compresses the entries whose data `filter` accepts. Releases without compression cannot read such a
+    /// log. A segment holds as many entries as without compression, but fewer of its bytes are written.
+    pub fn compress(&mut self, filter: CompressionFilter) {
+        self.payloads.filter = Some(filter);
+    }
+
     /// Releases the segments whose entries are all before `index`. They are recycled once the next frame or seal has
     /// recorded the release.
     pub fn release_before(&mut self, index: u64) -> Result<(), Error> {
@@ -275,9 +284,21 @@ impl Wal {
         let before = SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
         self.tail.replace(id, preallocated.path, preallocated.file, file_bytes);
         self.tail.begin(&header);
+        self.reset_compression();
         (self.tail_closed, self.tail_has_space) = (false, true);
         self.segments.push_back(SegmentInfo::new(id, self.last));
         Ok(before)
+    }
+
+    /// A segment is read without the earlier ones, whose last frames may be lost.
+    fn reset_compression(&mut self) {
+        fault!(
+            WalFault::ContinuesContext,
+            if self.tail_closed {
+                return;
+            }
+        );
+        self.payloads.reset();
     }
 }
 

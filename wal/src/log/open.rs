@@ -19,6 +19,7 @@ use crate::recovery::read_ahead::{BatchConsumer, RecoveredBatch};
 use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo, is_open, restore_block};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
+use crate::segment::payload::PayloadEncoder;
 use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 use crate::terms::Terms;
@@ -100,6 +101,7 @@ impl Wal {
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,
+            payloads: PayloadEncoder::default(),
             out_of_space: None,
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,
@@ -157,7 +159,8 @@ impl Wal {
         let overwriting = file.keep_space(from / BLOCK as u64 * BLOCK as u64);
         let overwriting = overwriting.map_err(|source| failed_io("take space for", &newest.path, source))?;
         let mut tail = Tail::new(newest.header.id, newest.path.clone(), file, newest.header.file_bytes);
-        tail.resume(newest.end, |buffer| restore_block(&newest, buffer));
+        let saved_bytes = newest.frames.iter().map(|frame| frame.saved_bytes).sum();
+        tail.resume(newest.end, saved_bytes, |buffer| restore_block(&newest, buffer));
         let torn_tail = state.torn_tail;
         let (last, terms) = (state.last, state.terms);
 
@@ -208,6 +211,7 @@ impl Wal {
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,
+            payloads: PayloadEncoder::default(),
             out_of_space: None,
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,

@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     out_of_space: AtomicBool,
     stop: AtomicBool,
     used: AtomicU64,
+    /// The bytes at the end of a segment that compressed frames are not expected to reach.
+    unused: AtomicU64,
     /// Failed recycling steps. Only for statistics.
     failures: AtomicU64,
     next: Mutex<Option<NextSegment>>,
@@ -109,6 +111,10 @@ impl Shared {
 
     pub(super) fn set_used_bytes(&self, bytes: u64) {
         self.used.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_unused_bytes(&self, bytes: u64) {
+        self.unused.store(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn failures(&self) -> u64 {
@@ -311,7 +317,8 @@ impl SegmentAllocator {
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the
     /// clients of a member that has just started; `pace` applies when the appends catch up. If an append is waiting and
     /// the space is reserved, the rest stays unwritten. It reads as zeros too, and each first write there costs about
-    /// 50 us more, whereas filling it would take 0.1 s.
+    /// 50 us more, whereas filling it would take 0.1 s. The part that compressed frames are not expected to reach
+    /// stays unwritten too.
     fn fill_with_zeros(&self, path: &Path, file: &mut dyn File, pace: u64) -> Result<(), Failure> {
         let zeros = AlignedBuffer::new(FILL_BYTES.min(self.segment_bytes as usize));
         let direct = matches!(file.chosen().method, Method::DirectDsync | Method::Ring);
@@ -326,7 +333,8 @@ impl SegmentAllocator {
             }
             // After a full disk, rejected writes wait for this segment too.
             let is_awaited = self.shared.awaited.load(Ordering::Relaxed) || self.shared.is_out_of_space();
-            if is_awaited && file.takes_space() {
+            let is_enough = offset + self.shared.unused.load(Ordering::Relaxed) >= self.segment_bytes;
+            if (is_awaited || is_enough) && file.takes_space() {
                 break;
             }
             if pace > 0 && !is_awaited && !self.shared.unpaced.load(Ordering::Relaxed) {

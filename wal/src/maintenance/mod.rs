@@ -152,6 +152,11 @@ impl Maintainer {
         self.shared.set_used_bytes(bytes);
     }
 
+    /// Reports how many bytes at the end of the next segment need no zeros.
+    pub(crate) fn set_unused_bytes(&self, bytes: u64) {
+        self.shared.set_unused_bytes(bytes);
+    }
+
     pub(crate) fn next_segment(&self) -> NextSegment {
         self.shared.next()
     }

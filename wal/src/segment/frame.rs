@@ -1,12 +1,11 @@
 //! Frames: one per append, one checksum each, chained.
 
-use bytes::{Bytes, BytesMut};
-
 use mutants::fault;
 
 use super::Fields;
+use super::payload::Payload;
 use super::sector::{BLOCK_LANES, LANE, LaneWriter, position_seed};
-use crate::batch::{Entry, HardState, Position};
+use crate::batch::Position;
 
 const MAGIC: [u8; 4] = *b"gfrm";
 const VERSION: u8 = 1;
@@ -14,18 +13,18 @@ const VERSION: u8 = 1;
 pub(crate) const HEADER: usize = 72;
 /// Bytes after the payload: the frame's checksum.
 const TRAILER: usize = 4;
-const ENTRY_HEADER: usize = 16;
-const HARD_STATE_BYTES: usize = 24;
 
 const HARD_STATE: u8 = 1;
 const SEAL: u8 = 2;
+const COMPRESSED: u8 = 4;
+const BEGINS_CONTEXT: u8 = 8;
 
 /// The header of a frame.
 ///
 /// | bytes | |
 /// |---|---|
 /// | 4 | magic `gfrm` |
-/// | 1, 1, 2 | version, flags (1 hard state, 2 seal), zero |
+/// | 1, 1, 2 | version, flags (1 hard state, 2 seal, 4 compressed, 8 begins a context), zero |
 /// | 4, 4 | payload length with its padding, number of entries |
 /// | 8, 8 | segment id, sequence: one higher than the frame before, across segments |
 /// | 8 | watermark: highest sequence known durable when this was written |
@@ -34,14 +33,15 @@ const SEAL: u8 = 2;
 /// | 4 | checksum of the frame before |
 /// | 4 | CRC-32 of the frame's location (segment, position) and the 68 bytes above |
 ///
-/// Then the payload: the hard state if there is one (term, vote, commit), then each entry as length (4), kind (1),
-/// zeros (3), term (8), data; then zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a padded frame: up
-/// to the end of a block, see [`PADDED_FRAME_BYTES`]). Then 4 bytes CRC-32 of the header (its own checksum left out)
-/// and the payload. Since the header contains the previous frame's checksum, the checksums chain.
+/// Then the payload (`payload.rs`), and zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a padded
+/// frame: up to the end of a block, see [`PADDED_FRAME_BYTES`]). Then 4 bytes CRC-32 of the header (its own checksum
+/// left out) and the payload. Since the header contains the previous frame's checksum, the checksums chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) has_hard_state: bool,
     pub(crate) seal: bool,
+    pub(crate) is_compressed: bool,
+    pub(crate) begins_context: bool,
     pub(crate) length: u32,
     pub(crate) entries: u32,
     pub(crate) segment: u64,
@@ -52,16 +52,9 @@ pub(crate) struct FrameHeader {
     pub(crate) previous: u32,
 }
 
-/// Payload bytes of a batch, including padding; `None` if they overflow the length field.
-pub(crate) fn payload_bytes(entries: &[Entry], hard_state: Option<HardState>) -> Option<u32> {
-    let mut bytes = if hard_state.is_some() { HARD_STATE_BYTES as u64 } else { 0 };
-    for entry in entries {
-        bytes += ENTRY_HEADER as u64 + entry.data.len() as u64;
-    }
-    u32::try_from(
-        (bytes + TRAILER as u64 + HEADER as u64).next_multiple_of(8) - TRAILER as u64 - HEADER as u64,
-    )
-    .ok()
+/// The length of a payload with the zeros that align its frame.
+pub(super) fn aligned_length(bytes: u64) -> u64 {
+    (bytes + (HEADER + TRAILER) as u64).next_multiple_of(8) - (HEADER + TRAILER) as u64
 }
 
 /// Payload bytes of a seal, all zeros. They extend it into a further sector, whose stamp proves that the data in the
@@ -97,6 +90,8 @@ impl FrameHeader {
         bytes[..4].copy_from_slice(&MAGIC);
         bytes[4] = VERSION;
         bytes[5] = if self.has_hard_state { HARD_STATE } else { 0 } | if self.seal { SEAL } else { 0 };
+        bytes[5] |= if self.is_compressed { COMPRESSED } else { 0 };
+        bytes[5] |= if self.begins_context { BEGINS_CONTEXT } else { 0 };
         bytes[8..12].copy_from_slice(&self.length.to_le_bytes());
         bytes[12..16].copy_from_slice(&self.entries.to_le_bytes());
         let numbers = [
@@ -137,7 +132,10 @@ impl FrameHeader {
         let mut fields = Fields(&bytes[4..]);
         let version = fields.u8();
         let flags = fields.u8();
-        if version != VERSION || flags & !(HARD_STATE | SEAL) != 0 || fields.bytes(2) != [0, 0] {
+        if version != VERSION
+            || flags & !(HARD_STATE | SEAL | COMPRESSED | BEGINS_CONTEXT) != 0
+            || fields.bytes(2) != [0, 0]
+        {
             return Err("frame version or flags unknown");
         }
         let length = fields.u32();
@@ -156,6 +154,8 @@ impl FrameHeader {
         Ok(Self {
             has_hard_state: flags & HARD_STATE != 0,
             seal: flags & SEAL != 0,
+            is_compressed: flags & COMPRESSED != 0,
+            begins_context: flags & BEGINS_CONTEXT != 0,
             length,
             entries,
             segment,
@@ -182,71 +182,14 @@ impl FrameHeader {
         if stored == checksum.to_le_bytes() { Ok(checksum) } else { Err("frame checksum does not match") }
     }
 
-    /// Decodes the payload of a verified frame. The entries share one copy of the payload.
-    pub(crate) fn decode_payload(
-        &self,
-        frame: &[u8],
-        arena: &mut PayloadArena,
-    ) -> Result<(Option<HardState>, Vec<Entry>), &'static str> {
-        const SHORT: &str = "frame payload is shorter than its entries";
-        let payload = arena.take(&frame[HEADER..HEADER + self.length as usize]);
-        let mut at = 0;
-        let mut hard_state = None;
-        if self.has_hard_state {
-            let bytes = payload.get(..HARD_STATE_BYTES).ok_or(SHORT)?;
-            let mut fields = Fields(bytes);
-            hard_state = Some(HardState { term: fields.u64(), vote: fields.u64(), commit: fields.u64() });
-            at = HARD_STATE_BYTES;
-        }
-        if self.entries as usize > payload.len() / ENTRY_HEADER {
-            return Err(SHORT);
-        }
-        let mut entries = Vec::with_capacity(self.entries as usize);
-        for index in (self.before.index + 1..).take(self.entries as usize) {
-            let mut fields = Fields(payload.get(at..at + ENTRY_HEADER).ok_or(SHORT)?);
-            let length = fields.u32() as usize;
-            let kind = fields.u8();
-            fields.bytes(3);
-            let term = fields.u64();
-            at += ENTRY_HEADER;
-            let end = at.checked_add(length).filter(|&end| end <= payload.len()).ok_or(SHORT)?;
-            entries.push(Entry { index, term, kind, data: payload.slice(at..end) });
-            at = end;
-        }
-        if payload.len() - at >= BLOCK_LANES as usize || payload[at..].iter().any(|&b| b != 0) {
-            return Err("frame payload is longer than its entries");
-        }
-        Ok((hard_state, entries))
-    }
-
     /// Writes the whole frame into the lanes and returns its checksum.
-    pub(crate) fn write(
-        &self,
-        lanes: &mut LaneWriter<'_>,
-        position: u64,
-        hard_state: Option<HardState>,
-        entries: &[Entry],
-    ) -> u32 {
+    pub(crate) fn write(&self, lanes: &mut LaneWriter<'_>, position: u64, payload: &Payload<'_>) -> u32 {
         let header = self.encode(position);
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&header[..HEADER - 4]);
         lanes.put(&header);
         let begin = lanes.at();
-        if let Some(state) = hard_state {
-            let mut bytes = [0; HARD_STATE_BYTES];
-            for (slot, number) in bytes.chunks_exact_mut(8).zip([state.term, state.vote, state.commit]) {
-                slot.copy_from_slice(&number.to_le_bytes());
-            }
-            lanes.put(&bytes);
-        }
-        for entry in entries {
-            let mut bytes = [0; ENTRY_HEADER];
-            bytes[..4].copy_from_slice(&(entry.data.len() as u32).to_le_bytes());
-            bytes[4] = entry.kind;
-            bytes[8..].copy_from_slice(&entry.term.to_le_bytes());
-            lanes.put(&bytes);
-            lanes.put(&entry.data);
-        }
+        payload.write(lanes);
         let left = begin + self.length as usize - lanes.at();
         lanes.put(&[0; BLOCK_LANES as usize][..left]);
         // Hashes afterwards, because a few large updates are much faster than many small ones.
@@ -254,26 +197,6 @@ impl FrameHeader {
         let checksum = hasher.finalize();
         lanes.put(&checksum.to_le_bytes());
         checksum
-    }
-}
-
-/// Packs copies of payloads into shared allocations. Each is freed with its last entry.
-#[derive(Default)]
-pub(crate) struct PayloadArena(BytesMut);
-
-/// The size of a shared allocation, and so the most memory that one entry can pin.
-const ARENA_BYTES: usize = 64 << 10;
-
-impl PayloadArena {
-    fn take(&mut self, payload: &[u8]) -> Bytes {
-        if payload.len() > ARENA_BYTES / 4 {
-            return Bytes::copy_from_slice(payload);
-        }
-        if self.0.capacity() < payload.len() {
-            self.0 = BytesMut::with_capacity(ARENA_BYTES);
-        }
-        self.0.extend_from_slice(payload);
-        self.0.split().freeze()
     }
 }
 

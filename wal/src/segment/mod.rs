@@ -12,6 +12,7 @@ pub(crate) mod frame;
 pub(crate) mod header;
 pub(crate) mod lanes;
 pub(crate) mod name;
+pub(crate) mod payload;
 pub(crate) mod sector;
 
 /// The maximum length to which a segment is extended for one large batch.

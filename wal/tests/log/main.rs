@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 mod append;
+mod compression;
 mod corruption;
 mod crash;
 mod denied_ring;

@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
 
-use crate::support::{self, Model, entry, metadata, size};
+use crate::support::{self, Model, compress, entry, metadata, similar_data, size};
 
 enum Storage {
     Memory(Disk),
@@ -36,6 +36,9 @@ fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, step
     let mut recorded_before = released_before;
     for step in 0..steps {
         let what = format!("{what}, step {step}");
+        if seed % 2 == 1 {
+            compress(&mut wal);
+        }
         match rng.random_range(0..100) {
             0..70 => {
                 let mut first = wal.last_index() + 1;
@@ -46,7 +49,11 @@ fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, step
                 let entries: Vec<Entry> = (first..first + rng.random_range(0..5))
                     .map(|index| {
                         let max_bytes = [30, 300, 1600][rng.random_range(0..3)];
-                        entry(index, term, rng.random_range(0..max_bytes))
+                        let entry = entry(index, term, rng.random_range(0..max_bytes));
+                        match seed % 4 {
+                            1 => Entry { data: similar_data(index, entry.data.len()).into(), ..entry },
+                            _ => entry,
+                        }
                     })
                     .collect();
                 let hard_state = rng.random_bool(0.3).then(|| HardState {

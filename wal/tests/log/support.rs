@@ -48,6 +48,19 @@ pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     Entry { index, term, kind: (index % 3) as u8, data: Bytes::from(data) }
 }
 
+/// Data that compresses only against that of other calls.
+pub(crate) fn similar_data(number: u64, bytes: usize) -> Vec<u8> {
+    let mut data = vec![0; bytes];
+    ChaCha8Rng::seed_from_u64(0).fill_bytes(&mut data);
+    data.iter_mut().zip(number.to_le_bytes()).for_each(|(byte, own)| *byte = own);
+    data
+}
+
+/// Compresses all entries but a fifth, which stand for secrets.
+pub(crate) fn compress(wal: &mut Wal) {
+    wal.compress(Arc::new(|data| data.len() % 5 != 1));
+}
+
 pub(crate) fn append(wal: &mut Wal, entries: &[Entry]) -> Result<(), Error> {
     wal.append(&Batch { entries, hard_state: None })
 }

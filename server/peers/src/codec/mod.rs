@@ -3,6 +3,7 @@
 //! The raft-rs decoder never sees a peer's bytes: its fields from 13 on differ from etcd's, and it has no limits. This
 //! decoder allocates only for bytes that have arrived, never for a declared length or count.
 
+mod blocks;
 mod body;
 mod fields;
 pub(crate) mod message;
@@ -11,6 +12,7 @@ mod stream;
 
 use bytes::{Bytes, BytesMut};
 
+pub(crate) use blocks::{BlockDecoder, BlockEncoder};
 pub(crate) use body::BodyDecoder;
 pub use snapshot_header::SnapshotHeader;
 pub use stream::{Decoder, Encoder, StreamKind};

@@ -88,7 +88,7 @@ impl Server {
         {
             return;
         }
-        if let Some((wire, Stream { peer, kind, compression })) =
+        if let Some((wire, Stream { peer, kind, compression, accepts_blocks })) =
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
             let max_unsent_bytes = match kind {
@@ -96,8 +96,16 @@ impl Server {
                 // Raft does not resend forwarded proposals.
                 StreamKind::Messages => MAX_UNSENT_BYTES,
             };
-            let writer =
-                StreamWriter::new(wire, kind, compression, max_unsent_bytes, options, &self.shared.process);
+            let blocks = self.shared.stream_compression().filter(|_| accepts_blocks).cloned();
+            let writer = StreamWriter::new(
+                wire,
+                kind,
+                compression,
+                blocks,
+                max_unsent_bytes,
+                options,
+                &self.shared.process,
+            );
             peer.serve(kind, writer, options.write_timeout).await;
             self.shared.unreachable(peer.id);
         }

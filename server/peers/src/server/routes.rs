@@ -33,6 +33,8 @@ pub(crate) struct Stream {
     pub(crate) peer: Arc<Peer>,
     pub(crate) kind: StreamKind,
     pub(crate) compression: Compression,
+    /// The peer can read a compressed stream.
+    pub(crate) accepts_blocks: bool,
 }
 
 pub(crate) enum Outcome {
@@ -91,7 +93,11 @@ impl Server {
         if headers::id(&head.headers, headers::TO) != Some(self.shared.options.member_id) {
             return Err(Rejection::Receiver);
         }
-        Ok(Stream { peer, kind, compression: compression(head, headers::ACCEPT_COMPRESSION) })
+        let compression = match self.shared.compresses_snapshots() {
+            true => compression(head, headers::ACCEPT_COMPRESSION),
+            false => Compression::None,
+        };
+        Ok(Stream { peer, kind, compression, accepts_blocks: headers::has_stream_compression(&head.headers) })
     }
 
     async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {

@@ -18,6 +18,7 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::UNKNOWN_LABEL;
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
+use crate::stream_writer::StreamCompression;
 
 pub(crate) struct Shared {
     pub(crate) client: Client,
@@ -30,6 +31,8 @@ pub(crate) struct Shared {
     pub(crate) process: String,
     pub(crate) metrics: Metrics,
     pub(crate) clock_drift: OnceLock<GaugeVec>,
+    /// `Some(None)` turns off the compression of snapshots too.
+    pub(crate) compression: OnceLock<Option<StreamCompression>>,
     pub(crate) membership: Mutex<Membership>,
     pub(crate) log_limiter: LogLimiter,
     /// Present from `serve` until `stop`.
@@ -41,6 +44,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn stream_compression(&self) -> Option<&StreamCompression> {
+        self.compression.get()?.as_ref()
+    }
+
+    pub(crate) fn compresses_snapshots(&self) -> bool {
+        self.compression.get().is_none_or(Option::is_some)
+    }
+
     /// Spawns a task that is aborted when the transport stops. `None` if it already has.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
         let mut tasks = lock(&self.tasks);

@@ -16,15 +16,16 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use front::NetStream;
+use prometheus::IntCounter;
 use replication::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::unconstrained;
 use tokio::time;
 
 use self::unsent::{MIN_SHARED_BYTES, Unsent};
-use crate::codec::{Encoder, Output, StreamKind};
+use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
 use crate::error::Error;
-use crate::headers::{CLUSTER, PROCESS, VERSION};
+use crate::headers::{CLUSTER, PROCESS, STREAM_COMPRESSION, VERSION, ZSTD};
 use crate::lock;
 use crate::options::Options;
 
@@ -47,6 +48,14 @@ pub(crate) enum Compression {
     Zstd,
 }
 
+/// How this member compresses the streams that it writes.
+#[derive(Clone)]
+pub(crate) struct StreamCompression {
+    pub(crate) filter: wal::CompressionFilter,
+    pub(crate) uncompressed_bytes: IntCounter,
+    pub(crate) sent_bytes: IntCounter,
+}
+
 pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
     max_unsent_bytes: usize,
@@ -56,6 +65,8 @@ pub(crate) struct StreamWriter {
 struct State {
     wire: NetStream,
     encoder: Encoder,
+    /// Set if the stream is compressed.
+    blocks: Option<(BlockEncoder, StreamCompression)>,
     unsent: Unsent,
     /// When the socket last accepted bytes.
     progress: Instant,
@@ -68,13 +79,17 @@ impl StreamWriter {
         wire: NetStream,
         kind: StreamKind,
         compression: Compression,
+        blocks: Option<StreamCompression>,
         max_unsent_bytes: usize,
         options: &Options,
         process: &str,
     ) -> StreamWriter {
+        let agreement =
+            if blocks.is_some() { format!("{STREAM_COMPRESSION}: {ZSTD}\r\n") } else { String::new() };
+        let blocks = blocks.map(|settings| (BlockEncoder::new(settings.filter.clone()), settings));
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
-             Transfer-Encoding: chunked\r\n\r\n",
+             {agreement}Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
         let (encoder, mut unsent, task) = (Encoder::new(kind), Unsent::default(), Waker::noop().clone());
@@ -82,20 +97,40 @@ impl StreamWriter {
         StreamWriter {
             compression,
             max_unsent_bytes,
-            state: Mutex::new(State { wire, encoder, unsent, progress: Instant::now(), task, ended: None }),
+            state: Mutex::new(State {
+                wire,
+                encoder,
+                blocks,
+                unsent,
+                progress: Instant::now(),
+                task,
+                ended: None,
+            }),
         }
     }
 
     /// Never blocks, and works on any thread. Returns the number of bytes accepted and of messages dropped.
     pub(crate) fn send(&self, mut messages: impl Iterator<Item = Message>) -> (usize, usize) {
         let mut state = lock(&self.state);
-        let State { encoder, unsent, .. } = &mut *state;
+        let State { encoder, blocks, unsent, .. } = &mut *state;
         let before = unsent.len();
-        unsent.push_chunk(|out| {
-            while out.len() < self.max_unsent_bytes
-                && let Some(message) = messages.next()
-            {
-                encoder.encode_to(&message, out);
+        unsent.push_chunk(|out| match blocks {
+            None => {
+                while out.len() < self.max_unsent_bytes
+                    && let Some(message) = messages.next()
+                {
+                    encoder.encode_to(&message, out);
+                }
+            }
+            Some((blocks, settings)) => {
+                let (start, mut output) = (out.len(), blocks.output(out));
+                while output.out.len() + output.buffer().len() < self.max_unsent_bytes
+                    && let Some(message) = messages.next()
+                {
+                    encoder.encode_to(&message, &mut output);
+                }
+                settings.uncompressed_bytes.inc_by(output.finish() as u64);
+                settings.sent_bytes.inc_by((out.len() - start) as u64);
             }
         });
         let bytes = unsent.len() - before;
@@ -120,9 +155,16 @@ impl StreamWriter {
             let mut state = lock(&self.state);
             if state.unsent.is_empty() {
                 // Release the memory of a burst.
-                let State { encoder, unsent, .. } = &mut *state;
+                let State { encoder, blocks, unsent, .. } = &mut *state;
                 *unsent = Unsent::default();
-                unsent.push_chunk(|out| encoder.link_heartbeat(out.buffer()));
+                unsent.push_chunk(|out| match blocks {
+                    None => encoder.link_heartbeat(out.buffer()),
+                    Some((blocks, _)) => {
+                        let mut output = blocks.output(out);
+                        encoder.link_heartbeat(output.buffer());
+                        output.finish();
+                    }
+                });
             } else if state.progress.elapsed() > timeout {
                 return Error::Timeout;
             }

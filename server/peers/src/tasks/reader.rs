@@ -7,7 +7,7 @@ use replication::Message;
 use tokio::time::timeout;
 
 use crate::client::{Request, Response};
-use crate::codec::{DecodeError, Decoder, StreamKind};
+use crate::codec::{BlockDecoder, DecodeError, Decoder, StreamKind};
 use crate::error::Error;
 use crate::handlers::Raft;
 use crate::peer::Peer;
@@ -20,6 +20,9 @@ use crate::{admission, headers};
 
 /// As in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Messages from a compressed stream are delivered after this many bytes, even if the read has more.
+const MAX_DELIVERY_BYTES: usize = 256 << 10;
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
@@ -52,6 +55,10 @@ impl Reader<'_> {
             .header(headers::TO, &peer.label)
             .header(headers::ACCEPT_COMPRESSION, headers::ZSTD)
             .with_process(&shared.process);
+        let request = match shared.stream_compression() {
+            Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
+            None => request,
+        };
         let wire = shared.client.connect(&url).await?;
         let mut stream =
             StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
@@ -72,6 +79,7 @@ impl Reader<'_> {
     async fn read_stream(&mut self, mut stream: StreamReader) {
         let options = &self.shared.options;
         let mut decoder = Decoder::new(self.kind, options.max_message_bytes());
+        let mut blocks = headers::has_stream_compression(&stream.headers).then(BlockDecoder::default);
         let mut active = false;
         log::stream_established(self.peer, StreamEnd::Reader(self.kind));
         self.peer.set_process(self.kind, headers::text(&stream.headers, headers::PROCESS));
@@ -81,11 +89,14 @@ impl Reader<'_> {
                 self.peer.activate();
             }
             match stream.next().await {
-                Ok(Some(bytes)) => match self.deliver(&mut decoder, bytes) {
+                Ok(Some(bytes)) => match self.receive(blocks.as_mut(), &mut decoder, bytes) {
                     Ok(()) => self.was_malformed &= decoder.is_within_frame(),
                     Err(malformed) => break malformed.into(),
                 },
                 Ok(None) if decoder.is_within_frame() => break DecodeError::Garbled.into(),
+                Ok(None) if blocks.as_ref().is_some_and(BlockDecoder::is_within_block) => {
+                    break DecodeError::Garbled.into();
+                }
                 Ok(None) => break Error::Broken("EOF".to_owned()),
                 Err(error) => break error,
             }
@@ -101,10 +112,32 @@ impl Reader<'_> {
         }
     }
 
-    /// Delivers, in one batch, all messages that these bytes complete.
-    fn deliver(&self, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), DecodeError> {
+    /// Handles the bytes of one read. `blocks` is set if the stream is compressed.
+    fn receive(
+        &self,
+        blocks: Option<&mut BlockDecoder>,
+        decoder: &mut Decoder,
+        mut bytes: &[u8],
+    ) -> Result<(), DecodeError> {
         self.peer.received_bytes.inc_by(bytes.len() as u64);
-        decoder.feed(bytes);
+        let Some(blocks) = blocks else {
+            decoder.feed(bytes);
+            return self.deliver(decoder);
+        };
+        let mut undelivered = 0;
+        while let Some(frames) = blocks.decode(&mut bytes)? {
+            decoder.feed(frames);
+            undelivered += frames.len();
+            if undelivered >= MAX_DELIVERY_BYTES {
+                undelivered = 0;
+                self.deliver(decoder)?;
+            }
+        }
+        self.deliver(decoder)
+    }
+
+    /// Delivers all complete messages in one batch.
+    fn deliver(&self, decoder: &mut Decoder) -> Result<(), DecodeError> {
         let mut messages = Vec::new();
         let decoded = self.decode(decoder, &mut messages);
         if !messages.is_empty() && self.raft.deliver(messages) > 0 {

@@ -1,5 +1,6 @@
 //! Transports on loopback, connected to each other or to a raw HTTP client.
 
+mod compression;
 mod duplicates;
 mod frames;
 mod mutual_tls;

@@ -14,6 +14,7 @@ mod proposal;
 mod quota;
 pub mod range;
 pub mod record;
+mod secrets;
 mod sizes;
 pub mod sorted;
 pub mod txn;
@@ -40,6 +41,8 @@ pub use range::{
     append_one, append_response as append_range, append_within as append_range_within, effective_revision,
 };
 pub use record::{append_key, append_record};
+#[doc(hidden)]
+pub use secrets::entry_filter;
 pub use sizes::StoreSizes;
 pub use sorted::limit_of;
 pub use txn::{HEADER as TXN_HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};

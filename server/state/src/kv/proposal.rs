@@ -261,6 +261,12 @@ impl Proposal {
         }
     }
 
+    /// The operation and the request of an entry that has exactly one, and nothing unknown.
+    pub(super) fn sole_request(bytes: &[u8]) -> Option<(Operation, &[u8])> {
+        let parts = Parts::of(bytes).ok().filter(|parts| parts.unknown.is_none())?;
+        parts.request.map(|(operation, position)| (operation, &bytes[position]))
+    }
+
     /// Decodes the header of an entry.
     pub fn header(bytes: &[u8]) -> Result<Header<'_>, ProposalDecodeError> {
         Header::decode(Parts::of(bytes)?.header)
@@ -302,7 +308,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeError> {
+pub(super) fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeError> {
     let length = usize::try_from(decode_varint(bytes)?).map_err(|_| ProposalDecodeError::Malformed)?;
     bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
 }

@@ -21,7 +21,7 @@ use crate::auth::{AuthPolicy, ROOT};
 use crate::cluster::{self, ClusterOptions, Membership};
 use crate::compression::Compression;
 use crate::data_dir::DataDir;
-use crate::kv::{Header, RequestIds};
+use crate::kv::{Header, RequestIds, entry_filter};
 use crate::lease::Lessor;
 use crate::limits::batch_bytes;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
@@ -188,7 +188,7 @@ fn start(
     }
     let log = opener.replay(&mut machine);
     shared.check()?;
-    let (log, store) = (log.map_err(failed)?, machine.state().store());
+    let (mut log, store) = (log.map_err(failed)?, machine.state().store());
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     membership::check_sole(
         paths,
@@ -199,6 +199,9 @@ fn start(
     alarms::reject_corrupt(shared)?;
     // The driver writes to the log.
     data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
+    if let Some(filter) = entry_filter(compression) {
+        log.compress(filter);
+    }
     replication::start_with(config, log, machine, Box::new(NoPeers)).map_err(failed)
 }
 

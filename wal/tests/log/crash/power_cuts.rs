@@ -197,6 +197,11 @@ fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
 
 #[test]
 fn planted_faults_are_found() {
+    must_find(WalFault::ContinuesContext, 100, |seed| {
+        let (workload, number) = with_random_operation(6 * seed + 4)?;
+        workload.disk.fail_at(number, Fault::Full);
+        explore(workload, seed)
+    });
     must_find(Mutant::LogNotSynced, 40, run);
     for fault in [
         WalFault::KeepsOldHeader,

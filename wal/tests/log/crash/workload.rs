@@ -11,7 +11,7 @@ use wal::{
     RecoveredBatch, Start, Wal,
 };
 
-use crate::support::{Model, dir, metadata};
+use crate::support::{Model, compress, dir, metadata, similar_data};
 
 const MAX_ENTRIES: u64 = 3;
 
@@ -71,6 +71,11 @@ pub(crate) fn options(seed: u64) -> Options {
 
 pub(crate) fn overlaps(options: &Options) -> bool {
     options.segment_bytes == OVERLAPPING_SEGMENT
+}
+
+/// A third of the workloads compress their entries.
+fn compresses(options: &Options) -> bool {
+    options.spares == 2
 }
 
 /// Every second workload opens its log with streaming.
@@ -209,6 +214,9 @@ impl Workload {
     }
 
     fn step(&mut self, mut wal: Wal) -> Result<Wal, Error> {
+        if compresses(&self.options) {
+            compress(&mut wal);
+        }
         match self.rng.random_range(0..20) {
             0..8 if overlaps(&self.options) => self.overlap_writes(&mut wal)?,
             0..14 => self.append(&mut wal)?,
@@ -240,7 +248,14 @@ impl Workload {
 
     fn entry(&mut self, index: u64) -> Entry {
         let long = self.options.segment_bytes == LONG_SEGMENT;
-        entry(&mut self.rng, index, self.term, self.twin, long)
+        let entry = entry(&mut self.rng, index, self.term, self.twin, long);
+        if !compresses(&self.options) || index.is_multiple_of(4) {
+            return entry;
+        }
+        // Long enough to be compressed alone. It repeats earlier entries, and may end in zeros.
+        let mut data = similar_data(self.term << 1 | u64::from(self.twin), 300 + entry.data.len() / 2);
+        data.resize(data.len().max(1100), 0);
+        Entry { data: data.into(), ..entry }
     }
 
     /// Starts an append and does not finish it.

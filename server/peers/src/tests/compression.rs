@@ -1,0 +1,39 @@
+//! The agreement on compressed streams.
+
+use prometheus::IntCounter;
+
+use super::*;
+
+/// Turns compression on or off, and returns the counters of bytes before and after it.
+fn set_compression(member: &Member, is_on: bool) -> [IntCounter; 2] {
+    let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
+    let filter: wal::CompressionFilter = Arc::new(|data| !data.starts_with(b"secret"));
+    member.peers.set_compression(is_on.then_some(filter), before.clone(), after.clone());
+    [before, after]
+}
+
+#[test]
+fn a_stream_is_compressed_only_if_both_ends_agree() {
+    for (at_sender, at_receiver) in [(true, true), (true, false), (false, true)] {
+        let (one, two) = (Member::start(1), Member::start(2));
+        let [before, after] = set_compression(&one, at_sender);
+        set_compression(&two, at_receiver);
+        one.connect_to(&two);
+        wait_until("both streams are open", || one.peers.has_both_streams_to(2));
+        let mut proposal =
+            Message { entries: append(0, 3, 400_000).entries, ..message(MessageKind::Propose, 1, 2) };
+        proposal.term = 0;
+        proposal.entries.iter_mut().for_each(|entry| (entry.index, entry.term) = (0, 0));
+        proposal.entries[1].data = "secret".into();
+        for message in [append(0, 100, 5000), append(100, 1, 10), proposal] {
+            one.peers.send(vec![message.clone()]);
+            assert!(two.next_message() == message);
+        }
+        let sent = one.metrics.sent_bytes.with_label_values(&["2"]).get();
+        if at_sender && at_receiver {
+            assert!(before.get() > 1_300_000 && after.get() <= sent && sent < 10_000, "{sent}");
+        } else {
+            assert!(before.get() == 0 && sent > 1_300_000, "{sent}");
+        }
+    }
+}
