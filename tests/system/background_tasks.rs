@@ -121,3 +121,23 @@ async fn a_fragmented_database_is_defragmented_automatically() {
     await_metrics(&server, &["graven_auto_defragments_total"]);
     server.terminate().unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn flags_choose_what_the_log_compresses() {
+    for (flag, is_compressed) in [
+        ("--compression=true", true),
+        ("--compression=false", false),
+        ("--uncompressed-prefixes=/a/, /b/", false),
+    ] {
+        let server = Server::start(&[flag]).unwrap();
+        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+        clients.kv.put(put("/b/key", &[7; 100_000])).await.unwrap();
+        let page = metrics(&server);
+        assert!(page.value("graven_wal_uncompressed_bytes_total").unwrap() > 100_000.0, "{flag}");
+        assert_eq!(
+            page.value("graven_wal_compressed_bytes_total").unwrap() < 10_000.0,
+            is_compressed,
+            "{flag}"
+        );
+    }
+}

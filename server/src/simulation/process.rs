@@ -127,7 +127,8 @@ impl Process {
                 Observed::new(applier, Arc::clone(&handles.authorizer), port.clone(), host.disk.clone());
             let config = config(host, settings, seed);
             let io = Arc::new(host.disk.fake.clone());
-            let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
+            let mut log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
+            log.compress(::state::kv::entry_filter(&Default::default()).expect("compression is the default"));
             let mut stepper = Stepper::new(&config, log, state, Box::new(port.clone()))?;
             stepper.set_write_depth(settings.write_depth);
             let raft = RaftHandles {

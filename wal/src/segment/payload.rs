@@ -223,3 +223,37 @@ impl Arena {
         self.0.split().freeze()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Position;
+
+    /// Decodes a compressed frame with one entry of `length` bytes and an empty block, whose checksum was valid.
+    fn error_for(length: u32, begins_context: bool) -> &'static str {
+        let frame = [&[0; frame::HEADER][..], &length.to_le_bytes(), &[2, 1], &[0; 14]].concat();
+        let header = FrameHeader {
+            has_hard_state: false,
+            seal: false,
+            is_compressed: true,
+            begins_context,
+            length: (ENTRY_HEADER + BLOCK_HEADER) as u32,
+            entries: 1,
+            segment: 1,
+            sequence: 1,
+            watermark: 0,
+            oldest: 1,
+            before: Position::default(),
+            previous: 0,
+        };
+        PayloadDecoder::new(8192).decode(&header, &frame).err().unwrap()
+    }
+
+    #[test]
+    fn declared_lengths_and_contexts_are_checked() {
+        assert!(error_for(8193, true).contains("more data than its segment"));
+        assert!(error_for(u32::MAX, true).contains("more data than its segment"));
+        assert!(error_for(8192, true).contains("declared length"));
+        assert!(error_for(8192, false).contains("has not begun"));
+    }
+}

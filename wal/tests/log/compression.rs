@@ -1,13 +1,14 @@
 //! What compression saves, what it leaves alone, and how much a segment holds. `crash` and `model` cover faults.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fake_disk::Disk;
+use fake_disk::{Disk, Hooked, Operation, Outcome};
 use mutants::WalFault;
-use wal::{Entry, Error, Wal};
+use wal::{Entry, Error, Fill, Options, Start, Wal};
 
 use crate::crash::must_find;
-use crate::support::{append, compress, contents, create, dir, entry, open, options, similar_data};
+use crate::support::{append, compress, contents, create, dir, entry, metadata, open, options, similar_data};
 
 fn similar(index: u64, bytes: usize) -> Entry {
     Entry { index, term: 1, kind: 2, data: similar_data(index, bytes).into() }
@@ -95,4 +96,28 @@ fn the_size_does_not_show_whether_a_guess_of_a_secret_is_right() {
     };
     check(0).unwrap();
     must_find(WalFault::CompressesSecrets, 1, check);
+}
+
+#[test]
+fn a_new_segment_is_filled_only_as_far_as_frames_are_expected() {
+    let fill_writes = |data: fn(u64) -> Entry| {
+        let writes = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&writes);
+        let io = Hooked::around(Disk::default(), move |operation, _| {
+            counted.fetch_add(usize::from(operation == Operation::Write), Ordering::Relaxed);
+            Ok(Outcome::Proceed)
+        });
+        let options = Options { fill: Fill::Zeros { pace: 0 }, ..options(2 << 20) };
+        let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+        compress(&mut wal);
+        writes.store(0, Ordering::Relaxed);
+        while wal.stats().rotations < 2 {
+            let next = data(wal.last_index() + 1);
+            append(&mut wal, &[next]).unwrap();
+        }
+        writes.load(Ordering::Relaxed)
+    };
+    // A segment takes eight writes of zeros.
+    assert_eq!(fill_writes(|index| similar(index, 50_000)), 2);
+    assert_eq!(fill_writes(|index| Entry { index, ..entry(3 * index + 1, 1, 50_000) }), 16);
 }

@@ -140,7 +140,9 @@ impl BlockDecoder {
                 PLAIN => self.plain_bytes_left = length as usize,
                 CONTINUES | BEGINS => return self.decompress(input, kind, length),
                 _ => {
-                    return Err(DecodeError::Contradiction("an unknown type of block in a compressed stream"));
+                    return Err(DecodeError::Contradiction(
+                        "an unknown type of block in a compressed stream",
+                    ));
                 }
             }
             self.partial.clear();

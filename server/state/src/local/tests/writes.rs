@@ -157,3 +157,24 @@ fn close_completes_or_rejects_every_writer() {
     drop(member);
     assert_eq!(open(dir.path()).reader().view().revision() as u64, 1 + acknowledged.into_inner());
 }
+
+#[test]
+fn the_log_is_compressed_except_for_secrets() {
+    for is_enabled in [true, false] {
+        let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+        options.compression = options.compression.enabled(is_enabled).with_uncompressed_prefix("/vault/");
+        let member = try_open(dir.path(), options).unwrap();
+        let keys = [("/public", b'p'), ("/vault/a", b'v'), ("/registry/secrets/a", b's')];
+        for (key, byte) in keys {
+            put(&member, key, &[byte; 2000]).unwrap();
+        }
+        kill(member);
+        let log = std::fs::read(files::wal(dir.path()).join("0000000000000001.wal")).unwrap();
+        let member = open(dir.path());
+        for (key, byte) in keys {
+            let is_plain = log.windows(100).any(|bytes| bytes == [byte; 100]);
+            assert_eq!(is_plain, !is_enabled || key != "/public", "{key}");
+            assert_eq!(get(&member, key).unwrap(), [byte; 2000]);
+        }
+    }
+}
