@@ -27,10 +27,10 @@ pub use maintenance::{
 };
 pub use mmap::{ForkDetector, Map};
 pub use mvcc::{
-    Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, Changes, Checkpoint,
-    CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, ExportedRecords,
+    Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
+    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord, ExportedRecords,
     ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head, HeldView, History,
     Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer,
     OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent,
-    StoredChange, SystemBucket, View, Write, applied, audit, check, inspect,
+    StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };

@@ -35,8 +35,10 @@ pub(crate) const AUTH_ROLES: Bucket = Bucket(11);
 pub(crate) const DROPPED: Bucket = Bucket(12);
 /// Lease id BE8 + revision of a long key's newest record -> nothing: the long keys attached to a lease.
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
+/// Dictionary id BE8 + part -> a dictionary of compressed values, or its reference count.
+pub(crate) const DICTIONARIES: Bucket = Bucket(14);
 
-pub(crate) const ALL: [(Bucket, &str); 14] = [
+pub(crate) const ALL: [(Bucket, &str); 15] = [
     (KEYS, "keys"),
     (REVISIONS, "revisions"),
     (META, "meta"),
@@ -51,6 +53,7 @@ pub(crate) const ALL: [(Bucket, &str); 14] = [
     (AUTH_ROLES, "auth_roles"),
     (DROPPED, "dropped"),
     (LONG_LEASE_KEYS, "long_lease_keys"),
+    (DICTIONARIES, "dictionaries"),
 ];
 
 const _: () = assert!(ALL.len() <= BUCKETS);

@@ -144,23 +144,44 @@ impl Tree {
         (self.early.waiting, self.early.pages, self.early.longest_run) = (VecDeque::new(), 0, 0);
     }
 
-    /// Starts an early write of about `bytes` bytes, oldest values first. Returns `None` if a checkpoint or early write
-    /// is in progress, a change is unpublished, the queue is empty, or the tree is poisoned.
+    #[cfg(test)]
     pub(crate) fn begin_early(&mut self, bytes: usize) -> Option<EarlyWrite> {
+        self.begin_early_except(bytes, |_, _| false)
+    }
+
+    /// Starts an early write of about `bytes` bytes, oldest values first. Returns `None` if a checkpoint or early write
+    /// is in progress, a change is unpublished, the queue is empty, or the tree is poisoned. The values that `is_held`
+    /// selects by bucket and key stay in the queue.
+    pub(crate) fn begin_early_except(
+        &mut self,
+        bytes: usize,
+        is_held: impl Fn(Bucket, &[u8]) -> bool,
+    ) -> Option<EarlyWrite> {
         self.take_back_borrowed();
         // Only published arena pages are immutable: see `mmap`.
         if self.early.waiting.is_empty() || self.write_in_progress || !self.is_published() {
             return None;
         }
         self.check_usable().ok()?;
-        let (mut values, mut pages) = (Vec::new(), 0);
+        let (mut values, mut pages, mut held) = (Vec::new(), 0, Vec::new());
         while pages * PAGE_BYTES < bytes
             && let Some(candidate) = self.early.waiting.pop_front()
         {
-            pages += candidate.pages;
-            values.extend(self.current_value(candidate).filter(|value| !contains_slot(&values, value.slot)));
+            let value = self.current_value(&candidate);
+            if value.as_ref().is_some_and(|value| value.run.pages() as usize == candidate.pages)
+                && is_held(candidate.bucket, &candidate.key)
+            {
+                held.push(candidate);
+                continue;
+            }
+            self.early.pages -= candidate.pages;
+            let is_new = |value: &EarlyValue| !is_held(value.bucket, &value.key) && !contains_slot(&values, value.slot);
+            if let Some(value) = value.filter(is_new) {
+                pages += value.run.pages() as usize;
+                values.push(value);
+            }
         }
-        self.early.pages -= pages;
+        held.into_iter().rev().for_each(|candidate| self.early.waiting.push_front(candidate));
         if values.is_empty() {
             return None;
         }
@@ -204,8 +225,8 @@ impl Tree {
     }
 
     /// The current value under the candidate's key, if it is a run in the arena.
-    fn current_value(&self, candidate: Candidate) -> Option<EarlyValue> {
-        let Candidate { bucket, key, .. } = candidate;
+    fn current_value(&self, candidate: &Candidate) -> Option<EarlyValue> {
+        let (bucket, key) = (candidate.bucket, candidate.key.clone());
         // An error means a bad file page. The next read that needs the page reports it.
         let run = self.bucket(bucket).run(&key).ok()??;
         Some(EarlyValue { bucket, key, run, slot: run.page.slot()? })

@@ -87,6 +87,12 @@ impl Tree {
         self.shared.check_corruption()
     }
 
+    /// Whether a checkpoint, its swap or an early write is in progress.
+    pub(crate) fn has_background_write(&mut self) -> bool {
+        self.take_back_borrowed();
+        self.write_in_progress
+    }
+
     /// Whether a checkpoint could start if there were published changes.
     pub(crate) fn may_checkpoint(&mut self) -> bool {
         self.take_back_borrowed();

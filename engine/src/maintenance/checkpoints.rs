@@ -248,7 +248,7 @@ impl Schedule {
         self.retry.is_some()
     }
 
-    fn had_space(&self) -> bool {
+    pub(super) fn had_space(&self) -> bool {
         self.retry.is_none() && !self.extents_out_of_space
     }
 

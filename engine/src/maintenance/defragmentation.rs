@@ -1,8 +1,9 @@
 //! The stages of one defragmentation run.
 //!
-//! A run first repacks the extents that compaction has left sparse. It then moves pages from the end of the file into
-//! holes. Both stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is
-//! free. So a run alternates between slices and checkpoints while the store keeps serving.
+//! A run first repacks the extents that compaction has left sparse. A requested run then has the background writer
+//! rewrite all values by the current compression settings. Last, it moves pages from the end of the file into holes.
+//! All stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is free.
+//! So a run alternates between slices and checkpoints while the store keeps serving.
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -21,12 +22,17 @@ pub const READ_AHEAD_BYTES: usize = 16 << 20;
 pub(crate) struct Defragmentation {
     stage: Stage,
     needs_checkpoint: bool,
+    /// Set until the rewrite of the values begins, if one is wanted.
+    pub(super) rewrites_values: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
     /// Repacking, with the bytes repacked since the last checkpoint.
     Repack(usize),
+    Rewrite,
+    /// The checkpoint that frees the extents from before the rewrite.
+    Free,
     Move,
 }
 
@@ -41,6 +47,8 @@ impl Defragmentation {
     pub(crate) fn wants_slice(&self, store: &Store) -> bool {
         let blocked = match self.stage {
             Stage::Repack(_) => store.repack_awaits_read_ahead(),
+            Stage::Rewrite => store.is_rewriting_values(),
+            Stage::Free => false,
             Stage::Move => store.defragment_awaits_read_ahead(),
         };
         !self.needs_checkpoint && !blocked
@@ -49,6 +57,7 @@ impl Defragmentation {
     pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         match self.stage {
             Stage::Repack(_) => store.repack_read_ahead(DEAD_PERCENT),
+            Stage::Rewrite | Stage::Free => None,
             Stage::Move => store.defragment_read_ahead(),
         }
     }
@@ -71,8 +80,7 @@ impl Defragmentation {
                 let bytes = pages * PAGE_BYTES;
                 *packed += bytes;
                 if store.repack_slice(DEAD_PERCENT, bytes)?.done {
-                    store.defragment_begin()?;
-                    self.stage = Stage::Move;
+                    self.end_repacking(store)?;
                     Defragment::More
                 } else if *packed >= MAX_REPACKED_BYTES {
                     Defragment::NeedsCheckpoint
@@ -80,10 +88,38 @@ impl Defragmentation {
                     Defragment::More
                 }
             }
+            Stage::Rewrite => {
+                self.stage = Stage::Free;
+                Defragment::NeedsCheckpoint
+            }
+            Stage::Free => {
+                self.begin_moving(store)?;
+                Defragment::More
+            }
+            Stage::Move if self.rewrites_values => {
+                self.end_repacking(store)?;
+                Defragment::More
+            }
             Stage::Move => store.defragment_slice(pages)?,
         };
         store.publish();
         self.needs_checkpoint = moved == Defragment::NeedsCheckpoint;
         Ok(moved)
+    }
+
+    fn end_repacking(&mut self, store: &mut Store) -> Result<(), Error> {
+        if std::mem::take(&mut self.rewrites_values) {
+            store.rewrite_values()?;
+            if store.is_rewriting_values() {
+                self.stage = Stage::Rewrite;
+                return Ok(());
+            }
+        }
+        self.begin_moving(store)
+    }
+
+    fn begin_moving(&mut self, store: &mut Store) -> Result<(), Error> {
+        self.stage = Stage::Move;
+        store.defragment_begin()
     }
 }

@@ -72,6 +72,7 @@ impl Defragmenter {
         let requested = std::mem::take(&mut self.requested);
         if let Some(run) = &mut self.run {
             if requested {
+                run.steps.rewrites_values |= run.automatic.is_some();
                 (run.automatic, run.not_before) = (None, now);
             }
             return None;
@@ -82,7 +83,8 @@ impl Defragmenter {
             return None;
         }
         let automatic = (!requested).then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
-        let steps = Defragmentation::default();
+        let mut steps = Defragmentation::default();
+        steps.rewrites_values = requested;
         self.run = Some(Run { steps, automatic, not_before: now, begun: now, before });
         Some(DefragmentStarted { automatic: !requested, before })
     }

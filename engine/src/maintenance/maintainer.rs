@@ -30,6 +30,9 @@ use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store}
 /// verification of a page. Reads that touch 1 GiB in this time spend about 2 % of one core on checksums.
 pub const VERIFICATION_LIFETIME: Duration = Duration::from_secs(5);
 
+/// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
+const MAX_POSTPONEMENTS: u32 = 32;
+
 /// The maintenance state of one store.
 pub struct Maintainer {
     schedule: Schedule,
@@ -45,6 +48,8 @@ pub struct Maintainer {
     swapping: bool,
     /// A swap has just ended, so its memory can be released.
     release: bool,
+    /// The compression jobs that have run since a checkpoint became due.
+    postponed: u32,
 }
 
 /// The input of [`Maintainer::step`].
@@ -132,6 +137,7 @@ impl Maintainer {
             reading: false,
             swapping: false,
             release: false,
+            postponed: 0,
         }
     }
 
@@ -380,16 +386,29 @@ impl Maintainer {
         let mut backlog = store.checkpoint_backlog();
         // The end of a compaction that removes nothing changes neither a page nor the applied index.
         backlog.entries = backlog.entries.max(u64::from(!store.is_checkpointed()));
-        if self.schedule.is_due(now, backlog, urgency)
-            && let Some(checkpoint) = self.begin_checkpoint(store, now)
-        {
-            return Some(checkpoint);
+        if self.schedule.is_due(now, backlog, urgency) {
+            let may_wait = !is_urgent && self.postponed < MAX_POSTPONEMENTS && self.schedule.had_space();
+            if may_wait
+                && store.has_values_to_compress()
+                && let Some(extents) = store.begin_extents(EXTENTS_BYTES)
+            {
+                self.postponed += 1;
+                self.writing = true;
+                return Some(BackgroundWrite::Extents(extents));
+            }
+            self.postponed = 0;
+            if let Some(checkpoint) = self.begin_checkpoint(store, now) {
+                return Some(checkpoint);
+            }
         }
         let repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
-        let extents =
-            self.schedule.extents_are_due(backlog, repacking).then(|| store.begin_extents(EXTENTS_BYTES));
+        let is_due = self.schedule.extents_are_due(backlog, repacking) || (store.is_rewriting_values() && self.schedule.had_space());
+        let mut extents = is_due.then(|| store.begin_extents(EXTENTS_BYTES)).flatten();
+        if extents.is_none() && repacking && self.schedule.extents_are_due(store.checkpoint_backlog(), true) {
+            extents = store.begin_extents_as_they_are(EXTENTS_BYTES);
+        }
         let is_defragmenting = self.is_defragmenting();
-        let extents = extents.flatten().or_else(|| self.growth.begin(store, now, is_defragmenting));
+        let extents = extents.or_else(|| self.growth.begin(store, now, is_defragmenting));
         let writing = extents.map(BackgroundWrite::Extents);
         self.writing = writing.is_some();
         writing

@@ -20,6 +20,7 @@ impl Contents<'_> {
         self.audit_records(&mut findings)?;
         self.audit_dropped(&mut findings)?;
         self.audit_leases(leased, &mut findings)?;
+        self.audit_compression(&mut findings)?;
         findings.truncate(MAX_FINDINGS);
         Ok(findings)
     }

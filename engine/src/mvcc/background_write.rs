@@ -1,8 +1,10 @@
-//! Background writes: checkpoints and early writes of extents.
+//! Background writes: checkpoints, and the compression and early writes of extents.
 
+use super::compression::{Job, JobDone};
 use super::store::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
 use crate::error::Error;
+use crate::schema::{self, Bucket};
 
 /// A job for a background thread, which calls [`BackgroundWrite::run`]. Dropping the job aborts it. The next job can
 /// start only after the store has received the result of this one.
@@ -49,23 +51,40 @@ impl BackgroundWrite {
 }
 
 /// An early write of closed extents. They never change, so they need not stay in memory until the next checkpoint.
-pub struct ExtentWrite(Box<btree::EarlyWrite>);
+///
+/// With compression, it also compresses the next batch of extents, which a later write then stores.
+pub struct ExtentWrite {
+    early: Option<Box<btree::EarlyWrite>>,
+    compression: Option<Box<Job>>,
+}
 
 /// The result of an [`ExtentWrite`], for [`Store::end_extents`].
-pub struct ExtentWriteDone(Box<btree::EarlyWriteDone>);
+pub struct ExtentWriteDone {
+    early: Option<Box<btree::EarlyWriteDone>>,
+    compression: Option<Box<JobDone>>,
+}
 
 impl ExtentWrite {
+    fn of(early: btree::EarlyWrite) -> ExtentWrite {
+        ExtentWrite { early: Some(Box::new(early)), compression: None }
+    }
+
     /// Reads the extents back while they are still being written. Only for a store that is not yet serving, because it
     /// would delay WAL syncs.
     pub fn with_overlapped_read_back(mut self) -> ExtentWrite {
-        self.0.overlap_read_back = true;
+        if let Some(early) = &mut self.early {
+            early.overlap_read_back = true;
+        }
         self
     }
 
     /// Writes the extents and reads them back. The next checkpoint makes them durable. Errors are as in
     /// [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<ExtentWriteDone, Error> {
-        self.0.run(pace).map(|done| ExtentWriteDone(Box::new(done)))
+        // Compression is first, because its view should be short-lived, and its failure must return the free pages.
+        let compression = self.compression.map(|job| job.run(pace)).transpose()?.map(Box::new);
+        let early = self.early.map(|early| early.run(pace)).transpose()?.map(Box::new);
+        Ok(ExtentWriteDone { early, compression })
     }
 }
 
@@ -74,12 +93,28 @@ impl Store {
     /// write is in progress, no extent is waiting, or a change is unpublished.
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
-        self.tree.begin_early(bytes).map(|early| ExtentWrite(Box::new(early)))
+        if self.tree.has_background_write() {
+            return None;
+        }
+        let waiting = self.compressor.waiting_from().map(|from| from.to_key());
+        // A dictionary grows, so only checkpoints write it.
+        let is_held = |bucket: Bucket, key: &[u8]| match bucket {
+            schema::REVISIONS => waiting.is_some_and(|from| *key >= from[..]),
+            _ => bucket == schema::DICTIONARIES,
+        };
+        let early = self.tree.begin_early_except(bytes, is_held).map(Box::new);
+        let compression = self.begin_compression(bytes).map(Box::new);
+        (early.is_some() || compression.is_some()).then_some(ExtentWrite { early, compression })
+    }
+
+    /// Like [`Store::begin_extents`], without waiting for compression.
+    pub(crate) fn begin_extents_as_they_are(&mut self, bytes: usize) -> Option<ExtentWrite> {
+        self.tree.begin_early_except(bytes, |_, _| false).map(ExtentWrite::of)
     }
 
     /// Starts a write without extents, which only grows the file to its reserve.
     pub(crate) fn begin_growth(&mut self) -> Option<ExtentWrite> {
-        self.tree.begin_growth().map(|early| ExtentWrite(Box::new(early)))
+        self.tree.begin_growth().map(ExtentWrite::of)
     }
 
     /// While the file cannot grow: the bytes that writes may add. The remaining free pages are reserved for deletions
@@ -91,6 +126,7 @@ impl Store {
 
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].
     pub fn end_extents(&mut self, done: ExtentWriteDone) -> Result<(), Error> {
-        self.tree.end_early(*done.0)
+        done.early.map_or(Ok(()), |early| self.tree.end_early(*early))?;
+        done.compression.map_or(Ok(()), |job| self.end_compression(*job))
     }
 }

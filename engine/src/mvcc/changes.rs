@@ -2,7 +2,7 @@
 
 use super::contents::{Contents, inconsistent};
 use super::records::Records;
-use super::{ChangeKind, Revision};
+use super::{ChangeKind, Revision, StoredRecord};
 use crate::error::Error;
 
 /// A change read from the history.
@@ -18,8 +18,23 @@ pub struct StoredChange<'v> {
     pub record: &'v [u8],
 }
 
+/// A change whose value is not yet decompressed.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ChangeRef<'v> {
+    /// The revision of the change.
+    pub revision: Revision,
+    /// Put or delete.
+    pub kind: ChangeKind,
+    /// The changed key.
+    pub key: &'v [u8],
+    /// For [`Contents::read_record`].
+    pub record: StoredRecord<'v>,
+}
+
 /// The changes from a main revision on, ascending.
 pub struct Changes<'v> {
+    contents: Contents<'v>,
     records: Records<'v>,
     done: bool,
 }
@@ -27,17 +42,23 @@ pub struct Changes<'v> {
 impl<'v> Contents<'v> {
     /// Every change whose main revision is at least `from`, which must not be below the compact revision.
     pub fn changes(&self, from: i64) -> Changes<'v> {
-        Changes { records: self.records(Revision::new(from.max(0), 0)), done: false }
+        Changes { contents: *self, records: self.records(Revision::new(from.max(0), 0)), done: false }
     }
 }
 
 impl<'v> Changes<'v> {
-    fn step(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
+    /// The next change. Unlike the iterator, this decompresses nothing.
+    pub fn try_next(&mut self) -> Result<Option<ChangeRef<'v>>, Error> {
         let Some(record) = self.records.try_next()? else { return Ok(None) };
         let revision = record.revision;
         let key = record.key().ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
         let kind = if record.is_tombstone() { ChangeKind::Delete } else { ChangeKind::Put };
-        Ok(Some(StoredChange { revision, kind, key, record: record.event() }))
+        Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored() }))
+    }
+
+    fn step(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
+        let Some(ChangeRef { revision, kind, key, record }) = self.try_next()? else { return Ok(None) };
+        Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
     }
 }
 

@@ -55,6 +55,7 @@ fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Res
             history.dropped_records += u64::from(dropped.records);
             Ok(())
         }
+        schema::DICTIONARIES => super::compression::check_entry(key, value),
         _ => Ok(()),
     }
 }

@@ -14,8 +14,9 @@
 
 use mutants::fault;
 
+use super::compression::Usage;
 use super::contents::{decode_head, inconsistent};
-use super::extent::HEAD_BYTES;
+use super::extent::{AS_APPENDED, HEAD_BYTES};
 use super::{Revision, Store, StoreEvent, records};
 use crate::btree::Weight;
 use crate::error::Error;
@@ -179,10 +180,12 @@ impl Store {
         let contents = self.contents();
         let bucket = contents.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(next.to_number())? else { return Ok((0, 1)) };
-        if found.value().len() > EXTENT_MAX_BYTES {
-            // The extent is one record, so it need not be read and verified.
+        let has_compressed = contents.has_compressed_values() && found.weight() != AS_APPENDED;
+        if found.value().len() > EXTENT_MAX_BYTES && !has_compressed {
+            // The extent is one plain record, so it need not be read and verified.
             let (first, bytes) = (records::first_of(found)?, found.value().len() - HEAD_BYTES);
             if first == next {
+                self.compressor.extent_changed(first);
                 self.state.history_bytes = self.state.history_bytes.saturating_sub(bytes as u64);
                 self.tree.delete(schema::REVISIONS, &first.to_key())?;
             }
@@ -194,18 +197,28 @@ impl Store {
         let here = obsolete.partition_point(|revision| *revision <= last).max(1);
         let mut dropped = contents.dropped(first)?.unwrap_or_default();
         let before = dropped.clone();
+        let (mut saved, mut usage) = (0, Usage::default());
         for revision in &obsolete[..here] {
-            if let Some(index) = extent.find(*revision) {
-                dropped.add(index, extent.record_bytes(index));
+            if let Some(index) = extent.find(*revision)
+                && dropped.add(index, extent.record_bytes(index))
+                && has_compressed
+            {
+                saved += records::record_in(&extent, index)?.as_stored().saved_bytes()? as u64;
             }
         }
         let (removed, all) = (dropped.records - before.records, dropped.records as usize == extent.len());
         if removed == 0 {
             return Ok((0, here));
         }
+        if all && has_compressed {
+            usage.count_extent(&extent, -1)?;
+        }
+        self.compressor.extent_changed(first);
+        self.state.saved_bytes = self.state.saved_bytes.saturating_sub(saved);
         self.state.history_bytes =
-            self.state.history_bytes.saturating_sub((dropped.bytes - before.bytes).into());
+            self.state.history_bytes.saturating_sub(u64::from(dropped.bytes - before.bytes) + saved);
         if all {
+            self.update_references(&usage)?;
             self.state.update_dropped_bytes(first, before.bytes, 0)?;
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;

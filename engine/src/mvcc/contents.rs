@@ -5,13 +5,14 @@ use std::ops::Bound;
 use bytes::Bytes;
 use mutants::fault;
 
+use super::compression::Retained;
 use super::extent::Location;
 use super::head::{Newest, StoredHead};
 use super::prefetch::prefetch_record;
 use super::record::{Event, KeyValue, Record};
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use super::state::State;
-use super::{Head, KeyValueRef, Revision, SystemBucket};
+use super::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket};
 use crate::btree::{BucketView, CopyingCursor, Cursor, OpenBytes, ReadTxn, Tree, Trust, Value};
 use crate::error::Error;
 use crate::schema::{self, Bucket};
@@ -45,8 +46,8 @@ pub struct Contents<'v> {
     source: Source<'v>,
     trust: Trust,
     revision: i64,
-    compact: i64,
-    dropped_bytes: u64,
+    state: &'v State,
+    retained: &'v Retained,
 }
 
 /// A published state, or the writer's working state.
@@ -57,18 +58,17 @@ enum Source<'v> {
 }
 
 impl<'v> Contents<'v> {
-    pub(crate) fn published(txn: &'v ReadTxn, state: &State) -> Self {
-        Contents::of(Source::Published(txn), state.revision, state)
+    pub(crate) fn published(txn: &'v ReadTxn, state: &'v State, retained: &'v Retained) -> Self {
+        Contents::of(Source::Published(txn), state.revision, state, retained)
     }
 
     /// `revision` is that of the running write, or the state's.
-    pub(crate) fn of_writer(tree: &'v Tree, revision: i64, state: &State) -> Self {
-        Contents::of(Source::Writer(tree), revision, state).verifying()
+    pub(crate) fn of_writer(tree: &'v Tree, revision: i64, state: &'v State, retained: &'v Retained) -> Self {
+        Contents::of(Source::Writer(tree), revision, state, retained).verifying()
     }
 
-    fn of(source: Source<'v>, revision: i64, state: &State) -> Self {
-        let State { compact, dropped_bytes, .. } = *state;
-        Contents { source, trust: Trust::Unexpired, revision, compact, dropped_bytes }
+    fn of(source: Source<'v>, revision: i64, state: &'v State, retained: &'v Retained) -> Self {
+        Contents { source, trust: Trust::Unexpired, revision, state, retained }
     }
 
     /// The current revision.
@@ -78,7 +78,7 @@ impl<'v> Contents<'v> {
 
     /// The oldest revision that can be read; -1 when nothing was ever compacted.
     pub fn compact_revision(&self) -> i64 {
-        self.compact
+        self.state.compact
     }
 
     /// Validates `at` and returns the revision to read. 0 or less means the current revision.
@@ -86,7 +86,7 @@ impl<'v> Contents<'v> {
         match at {
             ..=0 => Ok(self.revision),
             _ if at > self.revision => Err(RevisionError::Future { current_revision: self.revision }),
-            _ if at < self.compact => Err(RevisionError::Compacted { compact_revision: self.compact }),
+            _ if at < self.state.compact => Err(RevisionError::Compacted { compact_revision: self.state.compact }),
             _ => Ok(at),
         }
     }
@@ -165,7 +165,32 @@ impl<'v> Contents<'v> {
 
     /// Bytes of dropped records that still occupy their extents.
     pub(crate) fn dropped_bytes(&self) -> u64 {
-        self.dropped_bytes
+        self.state.dropped_bytes
+    }
+
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.state.saved_bytes
+    }
+
+    /// About how much of the file `bytes` bytes of history take.
+    pub(crate) fn stored_share_of(&self, bytes: u64) -> u64 {
+        let State { history_bytes, saved_bytes, .. } = *self.state;
+        let saved = u128::from(bytes) * u128::from(saved_bytes) / u128::from(history_bytes.max(saved_bytes).max(1));
+        bytes - saved as u64
+    }
+
+    /// Whether any extent has a compressed value.
+    pub(crate) fn has_compressed_values(&self) -> bool {
+        self.state.compressed
+    }
+
+    pub(crate) fn retained(&self) -> &'v Retained {
+        self.retained
+    }
+
+    /// The same contents, for bytes that the caller verifies by other means.
+    pub(crate) fn trusting(self) -> Self {
+        Contents { trust: Trust::Unexpired, ..self }
     }
 
     /// Whether reads accept any verification that has not expired.
@@ -255,7 +280,7 @@ impl<'v> Contents<'v> {
             version: kv.version,
             lease: kv.lease,
         };
-        Ok(Some(KeyState { head, stored: Stored::Event(record.event()), is_first: false }))
+        Ok(Some(KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false }))
     }
 
     /// The key's newest record at or below `at`, for a head that is newer than `at`. `None` if there is none, or if it
@@ -321,7 +346,7 @@ impl<'v> Contents<'v> {
     /// A record that compaction may have dropped.
     fn record_if_kept(&self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
         match self.find_record(revision)? {
-            None if revision.main > self.compact => Err(missing(revision)),
+            None if revision.main > self.state.compact => Err(missing(revision)),
             found => Ok(found),
         }
     }
@@ -349,6 +374,15 @@ pub(crate) enum Stored<'v> {
     At(Location),
     /// The event, which was already read to find the state.
     Event(&'v [u8]),
+    /// The same, with a compressed value.
+    Compressed(&'v [u8]),
+}
+
+impl<'v> Stored<'v> {
+    #[inline]
+    pub(crate) fn of(event: &'v [u8], is_compressed: bool) -> Stored<'v> {
+        if is_compressed { Stored::Compressed(event) } else { Stored::Event(event) }
+    }
 }
 
 impl<'v> KeyState<'v> {
@@ -383,13 +417,74 @@ impl<'k, 'v> Item<'k, 'v> {
         Item { key, head, contents, stored }
     }
 
-    /// The stored, encoded `mvccpb.KeyValue`.
+    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`](super::View).
     #[inline]
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {
             Stored::Event(event) => Ok(event),
-            Stored::At(location) => Ok(self.contents.event(self.key, &self.head, location)?.bytes),
+            _ => self.contents.retain_record(self.stored_record()?),
         }
+    }
+
+    /// Like [`Item::record`], but a compressed value is decompressed into `buffer`.
+    #[inline]
+    pub fn read_record<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], Error>
+    where
+        'v: 'b,
+    {
+        match self.stored {
+            Stored::Event(event) => Ok(event),
+            _ => self.contents.read_record(self.stored_record()?, buffer),
+        }
+    }
+
+    /// Like [`Item::key_value`], but a compressed value is decompressed into `buffer`.
+    #[inline]
+    pub fn read_key_value<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<KeyValueRef<'b>, Error>
+    where
+        'v: 'b,
+    {
+        let mut event = self.event()?;
+        if event.is_compressed {
+            event = self.parse(self.contents.read_record(self.as_stored(event.bytes), buffer)?)?;
+        }
+        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
+    }
+
+    /// The record, without decompressing it.
+    #[inline]
+    pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
+        Ok(self.as_stored(match self.stored {
+            Stored::Event(event) | Stored::Compressed(event) => event,
+            Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
+        }))
+    }
+
+    /// The length of the value, without decompressing it.
+    pub fn value_len(&self) -> Result<usize, Error> {
+        let event = self.event()?;
+        Ok(self.as_stored(event.bytes).compressed_value_len()?.unwrap_or(event.value.len()))
+    }
+
+    #[inline]
+    fn as_stored(&self, event: &'v [u8]) -> StoredRecord<'v> {
+        StoredRecord { revision: Revision::new(self.head.modified, self.head.sub), event }
+    }
+
+    #[inline]
+    fn event(&self) -> Result<Event<'v>, Error> {
+        match self.stored {
+            Stored::At(location) => self.contents.event(self.key, &self.head, location),
+            Stored::Event(event) | Stored::Compressed(event) => self.parse(event),
+        }
+    }
+
+    #[inline]
+    fn parse<'b>(&self, event: &'b [u8]) -> Result<Event<'b>, Error> {
+        let revision = self.head.modified;
+        Event::parse(event, revision)
+            .filter(|event| event.key == self.key)
+            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
     }
 
     /// The value.
@@ -400,25 +495,21 @@ impl<'k, 'v> Item<'k, 'v> {
     /// The key and the value, both borrowed from the view.
     #[inline]
     pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
-        let revision = self.head.modified;
-        let event = match self.stored {
-            Stored::At(location) => self.contents.event(self.key, &self.head, location)?,
-            Stored::Event(event) => {
-                Event::parse(event, revision).filter(|event| event.key == self.key).ok_or_else(|| {
-                    inconsistent(format_args!("the record of revision {revision} is malformed"))
-                })?
-            }
-        };
+        let mut event = self.event()?;
+        if event.is_compressed {
+            event = self.parse(self.contents.retain_record(self.as_stored(event.bytes))?)?;
+        }
         Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
     }
 
     /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with
     /// it.
     pub fn copy_value(&self) -> Result<Vec<u8>, Error> {
-        let copy = self.value()?.to_vec();
+        let mut buffer = Vec::new();
+        let copy = self.read_key_value(&mut buffer)?.value.to_vec();
         let revision = self.head.modified;
         match self.contents.verifying().get(self.key, revision)? {
-            Some(stored) if stored.value()? == copy => Ok(copy),
+            Some(stored) if stored.read_key_value(&mut buffer)?.value == copy => Ok(copy),
             _ => Err(inconsistent(format_args!(
                 "the record of revision {revision} changed while it was copied"
             ))),

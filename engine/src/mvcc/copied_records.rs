@@ -17,6 +17,8 @@ pub(crate) struct CopiedRecords<'v> {
     /// The dropped records of the current extent.
     dropped: Option<Dropped>,
     index: usize,
+    /// The current record with its value decompressed; empty if it is stored plain or not yet needed.
+    plain: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
@@ -34,13 +36,14 @@ impl<'v> Contents<'v> {
     /// Every record from `from` on that was not dropped.
     pub(crate) fn copied_records(&self, from: Revision) -> CopiedRecords<'v> {
         let cursor = self.copying_cursor(schema::REVISIONS);
-        CopiedRecords { contents: *self, cursor, position: Position::Before(from), dropped: None, index: 0 }
+        CopiedRecords { contents: *self, cursor, position: Position::Before(from), dropped: None, index: 0, plain: Vec::new() }
     }
 }
 
 impl CopiedRecords<'_> {
     /// Moves to the first or the next record.
     pub(crate) fn advance(&mut self) -> Result<(), Error> {
+        self.plain.clear();
         match self.position {
             Position::Before(from) => self.seek(from)?,
             _ => self.index += 1,
@@ -62,8 +65,20 @@ impl CopiedRecords<'_> {
         Ok(())
     }
 
-    /// The current record; `None` after the last one.
-    pub(crate) fn current(&self) -> Result<Option<Record<'_>>, Error> {
+    /// The current record, with its value decompressed; `None` after the last one.
+    pub(crate) fn current(&mut self) -> Result<Option<Record<'_>>, Error> {
+        let mut plain = std::mem::take(&mut self.plain);
+        if self.contents.has_compressed_values()
+            && plain.is_empty()
+            && let Some(record) = self.stored()?
+        {
+            self.contents.read_record(record.as_stored(), &mut plain)?;
+        }
+        self.plain = plain;
+        Ok(self.stored()?.map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
+    }
+
+    fn stored(&self) -> Result<Option<Record<'_>>, Error> {
         self.extent()?.map(|extent| record_in(&extent, self.index)).transpose()
     }
 

@@ -14,8 +14,8 @@ use crate::schema;
 const LEASE_BYTES: u64 = 32;
 
 impl Store {
-    /// Bytes of the leases and of the records that compaction has not dropped, published or not. etcd's file needs more
-    /// than this for the same data. Cheap.
+    /// Bytes of the leases and of the records that compaction has not dropped, published or not, before compression.
+    /// etcd's file needs more than this for the same data. Cheap.
     pub fn data_bytes(&self) -> u64 {
         let leases = self.tree.bucket(schema::LEASE).root.count;
         self.state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
@@ -24,8 +24,10 @@ impl Store {
 
 impl Contents<'_> {
     /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
-    /// history is shorter. It reads no records, and one page per hundred extents.
+    /// history is shorter. It reads no records, and one page per hundred extents. Compressed extents count by the
+    /// average ratio of the store.
     pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
+        let bytes = self.stored_share_of(bytes);
         let mut cursor = self.cursor(schema::REVISIONS);
         let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
         let (mut found, mut total) = (cursor.seek(&from)?, 0);
@@ -51,7 +53,7 @@ pub(super) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Err
         bytes += cursor.value_len().saturating_sub(HEAD_BYTES) as u64;
         found = cursor.next()?;
     }
-    Ok(bytes.saturating_sub(state.dropped_bytes))
+    Ok(bytes.saturating_sub(state.dropped_bytes).saturating_add(state.saved_bytes))
 }
 
 #[cfg(test)]

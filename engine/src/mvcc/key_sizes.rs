@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
 use super::head::Newest;
 use super::record::{KeyValue, Record};
-use super::{End, KeyRange, Revision, varint};
+use super::{End, KeyRange, Revision, StoredRecord, varint};
 use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::schema;
@@ -137,7 +137,8 @@ impl<'v> Contents<'v> {
 fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
     let kv = KeyValue::parse(event)
         .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))?;
-    Ok((kv.key, (kv.key.len() + kv.value.len()) as i64))
+    let compressed = if kv.is_compressed { StoredRecord { revision, event }.compressed_value_len()? } else { None };
+    Ok((kv.key, (kv.key.len() + compressed.unwrap_or(kv.value.len())) as i64))
 }
 
 /// The length of the value in a key's first record. That record has no links, so the head knows all of its other bytes.

@@ -147,10 +147,13 @@ impl<'v> Contents<'v> {
         stored: Stored<'v>,
     ) -> Result<Item<'v, 'v>, Error> {
         let found = match stored {
-            Stored::At(location) => self.newest_event(&head, location)?.map(|event| (event.bytes, event.key)),
-            Stored::Event(event) => super::record::key_of(event).map(|key| (event, key)),
+            Stored::At(location) => {
+                let event = self.newest_event(&head, location)?;
+                event.map(|event| (Stored::of(event.bytes, event.is_compressed), event.key))
+            }
+            Stored::Event(event) | Stored::Compressed(event) => super::record::key_of(event).map(|key| (stored, key)),
         };
-        let (event, key) = found.ok_or_else(|| misplaced_record(&head))?;
+        let (stored, key) = found.ok_or_else(|| misplaced_record(&head))?;
         if !is_long(key) || key[..MAX_SHORT_KEY_BYTES] != entry[..MAX_SHORT_KEY_BYTES] {
             let revision = Revision::new(head.modified, head.sub);
             return Err(inconsistent(format_args!(
@@ -158,7 +161,7 @@ impl<'v> Contents<'v> {
                 display_key(key)
             )));
         }
-        Ok(Item::new(key, head, *self, Stored::Event(event)))
+        Ok(Item::new(key, head, *self, stored))
     }
 
     pub(super) fn long_lease_keys(&self, lease: i64, keys: &mut Vec<Bytes>) -> Result<(), Error> {

@@ -51,6 +51,11 @@
 //! record at or below its revision. That record is kept unless it is a tombstone, and a missing tombstone gives the
 //! same result.
 //!
+//! # Compression
+//!
+//! Closed extents are repacked with their larger values compressed (`compression/`). A read that returns a slice with
+//! the lifetime of its view keeps the decompressed record in that view. A read that takes a buffer keeps nothing.
+//!
 //! # Visibility
 //!
 //! One [`Store`] is the only writer. A [`Write`] is one request and sees its own changes. [`Store::publish`] makes a
@@ -73,6 +78,7 @@ mod background_write;
 mod changes;
 mod check;
 mod compaction;
+mod compression;
 mod contents;
 mod copied_records;
 mod data_bytes;
@@ -104,9 +110,10 @@ mod view;
 mod write;
 
 pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
-pub use changes::{Changes, StoredChange};
+pub use changes::{ChangeRef, Changes, StoredChange};
 pub use check::{History, check};
 pub use compaction::{CompactError, Slice};
+pub use compression::{Compression, StoredRecord};
 pub use contents::{Contents, Item, RevisionError};
 pub use defragment::Defragment;
 pub(crate) use etcd_records::to_etcd;

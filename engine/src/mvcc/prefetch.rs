@@ -139,14 +139,19 @@ impl<'v> Prefetch<'v> {
         let Some(key) = self.keys.get(self.next) else { return Ok(None) };
         let len = match (key.stored, key.record) {
             (Stored::At(location), _) if key.is_first => Some(Record::first_event_len(location.len)),
-            (_, Some(bytes)) => Record::parse(Revision::default(), bytes).map(|record| record.event().len()),
+            (_, Some(bytes)) => Record::parse(Revision::default(), bytes).and_then(|record| {
+                match contents.has_compressed_values() {
+                    true => record.as_stored().plain_len().ok(),
+                    false => Some(record.event().len()),
+                }
+            }),
             _ => None,
         };
         if let Some(len) = len {
             self.next += 1;
             return Ok(Some((key.head, len)));
         }
-        self.take(contents)?.map(|item| Ok((item.head, item.record()?.len()))).transpose()
+        self.take(contents)?.map(|item| Ok((item.head, item.stored_record()?.plain_len()?))).transpose()
     }
 
     /// Returns the next key. For a short key, an error in its record is deferred until the caller reads the record.
@@ -161,7 +166,7 @@ impl<'v> Prefetch<'v> {
         if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
             && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
-            return Ok(Some(Item::new(event.key, *head, contents, Stored::Event(event.bytes))));
+            return Ok(Some(Item::new(event.key, *head, contents, Stored::of(event.bytes, event.is_compressed))));
         }
         leaf.key(*index, &mut self.key);
         if is_long(&self.key) {
@@ -179,6 +184,7 @@ impl<'v> Prefetch<'v> {
         self.prefetch_records();
         if let Some(BatchKey { leaf, index, head, record: Some(record), .. }) = self.keys.get(self.next)
             && let Some(event) = Record::event_of(record, head.modified)
+            && !event.is_compressed
             && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
             self.next += 1;

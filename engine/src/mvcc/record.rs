@@ -9,8 +9,8 @@
 //!                 key and mod for a tombstone
 //! ```
 //!
-//! For a put the event is exactly what etcd stores. For a tombstone etcd stores the key alone, which is the
-//! event's first field: its stored form is a prefix of the event.
+//! For a put the event is exactly what etcd stores, unless its value is compressed. For a tombstone etcd stores the key
+//! alone, which is the event's first field: its stored form is a prefix of the event.
 //!
 //! The n-th record of a key (n is its ordinal) is on level l if 16^l divides n. The chain of previous records is level
 //! 0. A search for an old revision follows the highest level that does not overshoot, then the next lower one, with at
@@ -19,7 +19,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::head::{Head, SKIP_LEVELS, Skips};
-use super::{Revision, varint};
+use super::{Revision, StoredRecord, varint};
 
 const TOMBSTONE: u8 = 1;
 const CREATES: u8 = 2;
@@ -31,8 +31,10 @@ const KEY: u8 = 0x0a;
 const CREATE: u8 = 0x10;
 const MOD: u8 = 0x18;
 const VERSION: u8 = 0x20;
-const VALUE: u8 = 0x2a;
+pub(crate) const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
+/// Stands in the place of `VALUE`: see `compression`.
+pub(crate) const COMPRESSED_VALUE: u8 = 0x3a;
 
 /// The maximum size of a record without key and value: flags, eight pointers, six tags, lengths and numbers.
 pub(crate) const OVERHEAD_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20 + 6 + 6 * 10;
@@ -104,15 +106,17 @@ fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
 pub(crate) struct Event<'v> {
     pub(crate) bytes: &'v [u8],
     pub(crate) key: &'v [u8],
+    /// Empty if the value is compressed.
     pub(crate) value: &'v [u8],
+    pub(crate) is_compressed: bool,
 }
 
 impl<'v> Event<'v> {
     /// `None` unless the bytes are exactly one event with the main revision `modified`.
     #[inline(always)]
     pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
-        let KeyValue { key, value, .. } = KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
-        Some(Event { bytes, key, value })
+        let KeyValue { key, value, is_compressed, .. } = KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
+        Some(Event { bytes, key, value, is_compressed })
     }
 }
 
@@ -169,7 +173,21 @@ impl<'v> Record<'v> {
         self.event
     }
 
-    /// The `KeyValue` as etcd stores it.
+    pub(crate) fn as_stored(&self) -> StoredRecord<'v> {
+        StoredRecord { revision: self.revision, event: self.event }
+    }
+
+    pub(crate) fn with_event(self, event: &'v [u8]) -> Record<'v> {
+        Record { event, ..self }
+    }
+
+    /// Appends the bytes before the event.
+    pub(crate) fn put_links(&self, out: &mut Vec<u8>) {
+        out.push(self.flags);
+        out.extend_from_slice(self.links);
+    }
+
+    /// The `KeyValue` as etcd stores it, except that the value may be compressed.
     pub(crate) fn stored(&self) -> Option<&'v [u8]> {
         if !self.is_tombstone() {
             return Some(self.event);
@@ -220,7 +238,9 @@ pub(crate) struct KeyValue<'v> {
     pub(crate) create: i64,
     pub(crate) modified: i64,
     pub(crate) version: i64,
+    /// Empty if the value is compressed.
     pub(crate) value: &'v [u8],
+    pub(crate) is_compressed: bool,
     pub(crate) lease: i64,
 }
 
@@ -234,9 +254,21 @@ impl<'v> KeyValue<'v> {
         let modified = take_number(rest, MOD)?;
         let version = take_number(rest, VERSION)?;
         let value = take_bytes(rest, VALUE)?;
+        let is_compressed = value.is_empty() && !take_bytes(rest, COMPRESSED_VALUE)?.is_empty();
         let lease = take_number(rest, LEASE)?;
-        rest.is_empty().then_some(KeyValue { key, create, modified, version, value, lease })
+        rest.is_empty().then_some(KeyValue { key, create, modified, version, value, is_compressed, lease })
     }
+}
+
+/// Splits an event before the place of its value field. This reads only the start of the event.
+#[inline]
+pub(crate) fn split_at_value(event: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut rest = event;
+    take_bytes(&mut rest, KEY)?;
+    for tag in [CREATE, MOD, VERSION] {
+        take_number(&mut rest, tag)?;
+    }
+    Some(event.split_at(event.len() - rest.len()))
 }
 
 /// The key in an event.

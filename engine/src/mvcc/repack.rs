@@ -8,8 +8,9 @@
 use mutants::fault;
 
 use super::compaction::Slice;
-use super::contents::{Contents, inconsistent};
-use super::extent::{Dropped, ExtentBuilder, HEAD_BYTES, REPACKED};
+use super::compression::Usage;
+use super::contents::{Contents, inconsistent, parse_record};
+use super::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, REPACKED};
 use super::{Revision, Store, records};
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
@@ -25,16 +26,21 @@ const MAX_GROUP_EXTENTS: usize = 32;
 
 /// Extents that are repacked together.
 #[derive(Default)]
-pub(super) struct Group {
+pub(crate) struct Group {
     /// The extents to remove, with their dropped records.
     old: Vec<(Revision, Option<Dropped>)>,
     builder: ExtentBuilder,
     new: Vec<(Revision, Vec<u8>)>,
+    /// How the references to dictionaries change, and the bytes that compression saves.
+    usage: Usage,
+    saved_bytes: i64,
+    /// Whether a record was added with [`Group::push_compressed`].
+    pub(super) uses_dictionary: bool,
 }
 
 impl Group {
     /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
-    fn take(&mut self, extent: &super::extent::Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
+    fn take(&mut self, extent: &Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
         let first = extent.first;
         let bytes = |index| {
             extent
@@ -50,17 +56,54 @@ impl Group {
         for index in 0..extent.len() {
             let skip = has(index);
             fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
-            if skip {
-                continue;
-            }
             let (revision, bytes) = bytes(index)?;
-            if !self.builder.accepts(revision, bytes) {
-                self.flush();
+            match skip {
+                true => self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?,
+                false => self.push(revision, bytes),
             }
-            self.builder.push(revision, bytes);
         }
-        self.old.push((first, dropped));
+        self.remove(first, dropped);
         Ok(true)
+    }
+
+    /// Adds an extent to those that are removed. The keys must ascend.
+    pub(super) fn remove(&mut self, first: Revision, dropped: Option<Dropped>) {
+        self.old.push((first, dropped));
+    }
+
+    pub(super) fn removes(&self, first: Revision) -> bool {
+        self.old.binary_search_by_key(&first, |(first, _)| *first).is_ok()
+    }
+
+    /// Accounts for an old extent whose compressed records are not kept as they are.
+    pub(super) fn remove_compressed(&mut self, extent: &Extent<'_>, dropped: Option<&Dropped>) -> Result<(), Error> {
+        for index in (0..extent.len()).filter(|index| dropped.is_none_or(|dropped| !dropped.has(*index))) {
+            self.saved_bytes -= records::record_in(extent, index)?.as_stored().saved_bytes()? as i64;
+        }
+        self.usage.count_extent(extent, -1)
+    }
+
+    pub(super) fn push(&mut self, revision: Revision, bytes: &[u8]) {
+        if !self.builder.accepts(revision, bytes) {
+            self.flush();
+        }
+        self.builder.push(revision, bytes);
+    }
+
+    /// Adds a record that was just compressed.
+    pub(super) fn push_compressed(&mut self, revision: Revision, bytes: &[u8]) -> Result<(), Error> {
+        let record = parse_record(revision, bytes)?.as_stored();
+        self.usage.count(record, 1)?;
+        self.saved_bytes += record.saved_bytes()? as i64;
+        self.uses_dictionary = true;
+        self.push(revision, bytes);
+        Ok(())
+    }
+
+    /// `None` if the group removes nothing.
+    pub(super) fn finish(mut self) -> Option<Group> {
+        self.flush();
+        (!self.old.is_empty()).then_some(self)
     }
 
     /// The first revision after the group's last extent key.
@@ -127,9 +170,12 @@ impl Store {
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.
-    fn replace(&mut self, group: Group) -> Result<usize, Error> {
+    pub(super) fn replace(&mut self, group: Group) -> Result<usize, Error> {
         let mut removed = 0;
+        self.update_references(&group.usage)?;
+        self.state.saved_bytes = self.state.saved_bytes.saturating_add_signed(group.saved_bytes);
         for (first, dropped) in group.old {
+            self.compressor.extent_changed(first);
             if let Some(dropped) = &dropped {
                 self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
             }

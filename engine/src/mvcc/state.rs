@@ -3,12 +3,14 @@
 //! ```text
 //! version u32 | revision i64 | compact i64 | scan main i64 | scan sub i64 | applied index u64 | term u64
 //!             | sweep main i64 | sweep sub i64 | dropped bytes u64 | history bytes u64
+//!             | saved bytes u64 | flags u64
 //! ```
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero. The version is 3 at
 //! first. It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys. It is 5
 //! after the first user or role, because older releases would not enforce authentication. Older releases
-//! write zero for the history bytes, which are then counted when the store is opened.
+//! write zero for the history bytes, which are then counted when the store is opened. The version is 6 while any value
+//! is compressed. Only then are the last two words used: the flags are 1 for long keys and 2 for users.
 
 use super::Revision;
 use super::contents::inconsistent;
@@ -33,6 +35,8 @@ const VERSION: u32 = 3;
 const VERSION_WITH_LONG_KEYS: u32 = 4;
 /// Version 4, and the store may have users and roles.
 const VERSION_WITH_USERS: u32 = 5;
+/// Version 5, and the store has compressed values.
+const VERSION_WITH_COMPRESSION: u32 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
@@ -47,8 +51,12 @@ pub(crate) struct State {
     pub(crate) sweep: Revision,
     /// Bytes of dropped records that still occupy their extents.
     pub(crate) dropped_bytes: u64,
-    /// Bytes of the records that are not dropped, with their directory entries.
+    /// Bytes of the records that are not dropped, with their directory entries, before compression.
     pub(crate) history_bytes: u64,
+    /// The part of `history_bytes` that compression saves.
+    pub(crate) saved_bytes: u64,
+    /// Whether any extent has a compressed value.
+    pub(crate) compressed: bool,
     /// Whether a long key was ever put.
     pub(crate) long_keys: bool,
     /// Whether a user or a role was ever stored.
@@ -64,6 +72,8 @@ impl State {
         sweep: Revision::END,
         dropped_bytes: 0,
         history_bytes: 0,
+        saved_bytes: 0,
+        compressed: false,
         long_keys: false,
         users: false,
     };
@@ -97,6 +107,7 @@ impl State {
     pub(crate) fn encode(&self) -> UserMeta {
         let mut meta: UserMeta = [0; _];
         let version = match (self.users, self.long_keys) {
+            _ if self.compressed => VERSION_WITH_COMPRESSION,
             (true, _) => VERSION_WITH_USERS,
             (false, true) => VERSION_WITH_LONG_KEYS,
             (false, false) => VERSION,
@@ -113,6 +124,8 @@ impl State {
             self.sweep.sub as u64,
             self.dropped_bytes,
             self.history_bytes,
+            self.saved_bytes,
+            if self.compressed { u64::from(self.long_keys) | u64::from(self.users) << 1 } else { 0 },
         ];
         for (chunk, word) in meta[4..].chunks_exact_mut(8).zip(words) {
             chunk.copy_from_slice(&word.to_le_bytes());
@@ -125,8 +138,8 @@ impl State {
             return Ok(State::NEW);
         }
         let version = u32::from_le_bytes(meta[..4].try_into().expect("four bytes"));
-        if version > VERSION_WITH_USERS {
-            return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_USERS });
+        if version > VERSION_WITH_COMPRESSION {
+            return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_COMPRESSION });
         }
         if version < VERSION {
             return Err(Error::OlderFormat { found: version, supported: VERSION });
@@ -135,7 +148,7 @@ impl State {
             .chunks_exact(8)
             .map(|word| u64::from_le_bytes(word.try_into().expect("chunks of eight bytes")));
         let mut word = || words.next().expect("the user meta holds more words than the state");
-        let state = State {
+        let mut state = State {
             revision: word() as i64,
             compact: word() as i64,
             scan: Revision::new(word() as i64, word() as i64),
@@ -143,9 +156,15 @@ impl State {
             sweep: Revision::new(word() as i64, word() as i64),
             dropped_bytes: word(),
             history_bytes: word(),
+            saved_bytes: word(),
+            compressed: version == VERSION_WITH_COMPRESSION,
             long_keys: version >= VERSION_WITH_LONG_KEYS,
             users: version == VERSION_WITH_USERS,
         };
+        if state.compressed {
+            let flags = word();
+            (state.long_keys, state.users) = (flags & 1 != 0, flags & 2 != 0);
+        }
         let valid = state.revision >= FIRST_REVISION
             && (NEVER_COMPACTED..=state.revision).contains(&state.compact)
             && state.scan >= Revision::new(0, 0)
@@ -183,6 +202,8 @@ mod tests {
             sweep: Revision::new(99, 1),
             dropped_bytes: 123_456,
             history_bytes: 654_321,
+            saved_bytes: 0,
+            compressed: false,
             long_keys: false,
             users: false,
         };
@@ -197,9 +218,14 @@ mod tests {
         assert_eq!(State::decode(&State::NEW.encode()).unwrap(), State::NEW);
         assert!(State::decode(&State { compact: 901, ..state }.encode()).is_err());
         assert!(State::decode(&State { revision: 0, ..state }.encode()).is_err());
+        for plain in [state, long, users] {
+            let compressed = State { compressed: true, saved_bytes: 7, ..plain };
+            assert_eq!(State::decode(&compressed.encode()).unwrap(), compressed);
+            assert_eq!(compressed.encode()[0], 6, "releases without compression reject it");
+        }
         let mut newer = state.encode();
-        newer[0] = 6;
-        assert!(matches!(State::decode(&newer), Err(Error::NewerFormat { found: 6, supported: 5 })));
+        newer[0] = 7;
+        assert!(matches!(State::decode(&newer), Err(Error::NewerFormat { found: 7, supported: 6 })));
         let mut older = state.encode();
         older[0] = 2;
         assert!(matches!(State::decode(&older), Err(Error::OlderFormat { found: 2, supported: 3 })));

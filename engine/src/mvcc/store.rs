@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use mutants::fault;
 
 use super::append::Tail;
+use super::compression::{Compressor, Retained};
 use super::contents::{Contents, inconsistent};
 use super::data_bytes::count_history_bytes;
 use super::read_ahead::ReadAheadWindows;
@@ -130,6 +131,9 @@ pub struct Store {
     /// A write was dropped unfinished after a change, so the tree holds a partial request.
     pub(crate) abandoned: bool,
     pub(super) observer: Option<Observer>,
+    pub(super) compressor: Compressor,
+    /// The values that were decompressed through [`Store::contents`] since the last write or publish.
+    pub(super) retained: Retained,
 }
 
 impl Store {
@@ -152,7 +156,8 @@ impl Store {
             )));
         }
         fault!(Mutant::RevisionGoesBack, let state = {
-            let mut last = Contents::of_writer(&tree, newest, &state).records(Revision::new(newest, 0));
+            let retained = Retained::default();
+            let mut last = Contents::of_writer(&tree, newest, &state, &retained).records(Revision::new(newest, 0));
             let is_deletion = state.compact == newest && last.try_next()?.is_some_and(|r| r.is_tombstone());
             State { revision: state.revision - i64::from(is_deletion), ..state }
         });
@@ -173,6 +178,8 @@ impl Store {
             changes: Vec::new(),
             abandoned: false,
             observer: None,
+            compressor: Compressor::default(),
+            retained: Retained::default(),
         })
     }
 
@@ -184,11 +191,12 @@ impl Store {
     /// Replaces this store with `other`. Existing [`Reader`]s of this store switch to the views of `other`, starting
     /// with its published one. Existing views keep showing the old state until they are dropped, even if its file is
     /// replaced. The results of the old store's background writes are ignored. Readers obtained from `other` before
-    /// this call see no later views.
+    /// this call see no later views. The compression settings stay those of this store.
     pub fn install(&mut self, other: Store) {
         other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
+        self.set_compression(replaced.compressor.settings);
         let own = std::mem::replace(&mut self.reader, replaced.reader);
         self.reader.publish(own.view());
         if let Some(observer) = replaced.observer {
@@ -208,18 +216,20 @@ impl Store {
 
     /// The store's contents, including finished writes that are not yet published.
     pub fn contents(&self) -> Contents<'_> {
-        Contents::of_writer(&self.tree, self.state.revision, &self.state)
+        Contents::of_writer(&self.tree, self.state.revision, &self.state, &self.retained)
     }
 
     /// Begins a write: one applied request.
     pub fn begin(&mut self) -> Write<'_> {
         self.assert_no_partial_write();
+        self.retained.clear();
         Write::new(self)
     }
 
     /// Makes all finished writes visible to readers. Call it once per batch.
     pub fn publish(&mut self) {
         self.assert_no_partial_write();
+        self.retained.clear();
         let state = self.state;
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable, ..state });
         self.tree.set_meta(state.encode());
@@ -284,7 +294,7 @@ impl Store {
     /// change is unpublished. In the last case, retry after [`Store::publish`].
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         self.assert_no_partial_write();
-        if !self.tree.may_checkpoint() || self.state != self.published || !self.tree.is_published() {
+        if !self.tree.may_checkpoint() || !self.is_published() {
             return None;
         }
         fault!(EngineFault::TailNotInCheckpoint, self.tail = None);
@@ -393,6 +403,11 @@ impl Store {
         let file_bytes = self.tree.file_bytes();
         let in_use_bytes = self.tree.in_use_bytes().min(file_bytes);
         Sizes { file_bytes, in_use_bytes, live_bytes: in_use_bytes.saturating_sub(self.state.dropped_bytes) }
+    }
+
+    /// Whether the newest view has every change.
+    pub(super) fn is_published(&self) -> bool {
+        self.state == self.published && self.tree.is_published()
     }
 
     pub(super) fn assert_no_partial_write(&self) {

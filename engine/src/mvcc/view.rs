@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 
+use super::compression::Retained;
 use super::contents::{Contents, Item, RevisionError};
 use super::state::State;
 use super::{Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, KeyValueRef, Range, SystemBucket};
@@ -15,9 +16,18 @@ use crate::error::Error;
 /// An immutable, published state of the store. Cheap to clone. It pins its pages until it is dropped.
 ///
 /// Its methods are those of [`Contents`]. Every `at` is a revision that [`View::check`] accepted, or 0.
-#[derive(Clone)]
+///
+/// A compressed value that is read as a slice of the view stays in memory until this `View` is dropped. A clone starts
+/// without these copies. [`Item::read_record`] and [`Changes::try_next`] read any amount with bounded memory.
 pub struct View {
     published: Arc<Published>,
+    pub(super) retained: Retained,
+}
+
+impl Clone for View {
+    fn clone(&self) -> View {
+        View { published: Arc::clone(&self.published), retained: Retained::default() }
+    }
 }
 
 struct Published {
@@ -27,7 +37,7 @@ struct Published {
 
 impl View {
     pub(crate) fn new(txn: ReadTxn, state: State) -> View {
-        View { published: Arc::new(Published { txn, state }) }
+        View { published: Arc::new(Published { txn, state }), retained: Retained::default() }
     }
 
     pub(crate) fn txn(&self) -> &ReadTxn {
@@ -37,7 +47,7 @@ impl View {
     /// The contents of this view, in the same form as a running write offers them.
     pub fn contents(&self) -> Contents<'_> {
         let Published { txn, state } = &*self.published;
-        Contents::published(txn, state)
+        Contents::published(txn, state, &self.retained)
     }
 
     /// The newest revision in this view.
@@ -167,7 +177,7 @@ impl Reader {
 
     /// The newest published view.
     pub fn view(&self) -> View {
-        View { published: self.newest.load_full() }
+        View { published: self.newest.load_full(), retained: Retained::default() }
     }
 
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may

@@ -17,6 +17,14 @@ pub enum EngineFault {
     BitmapLost,
     /// Repacking loses a record that is still needed.
     RepackLosesRecord,
+    /// A dictionary is deleted with the first record that names it, not with the last.
+    DictionaryFreedEarly,
+    /// What a dictionary has learned is not stored with the records that need it.
+    DictionaryNotStored,
+    /// Values under the uncompressed prefixes are sampled and compressed.
+    SecretSampled,
+    /// Compressed extents replace ones that have changed since they were read.
+    StaleCompressionAdopted,
     /// A repacked extent is not marked as repacked.
     RepackedAsAppended,
     /// The continuation of a repacked extent is not marked as repacked.

@@ -13,3 +13,10 @@ mod restart;
 mod script;
 mod scripts;
 mod with_wal;
+
+/// Settings that compress even the little data of a test.
+pub(crate) fn compression() -> engine::Compression {
+    let mut settings = engine::Compression::except(["/registry/secrets/"]);
+    settings.min_batch_bytes = 16 << 10;
+    settings
+}

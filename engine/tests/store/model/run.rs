@@ -214,6 +214,7 @@ impl Run {
                     };
                     let mut value = vec![0; lengths[self.rng.random_range(0..10)]];
                     self.rng.fill(&mut value[..]);
+                    make_compressible(&mut value);
                     let lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
                     Op::Put { key, value, lease }
                 }
@@ -340,6 +341,10 @@ impl Run {
             };
         }
         let bytes = self.rng.random_range(0..200_000);
+        if bytes % 32 == 0 {
+            self.store.rewrite_values().map_err(text)?;
+            self.publish()?;
+        }
         let extents = self.store.begin_extents(bytes).map(BackgroundWrite::Extents);
         let writing =
             extents.or_else(|| self.store.begin_checkpoint().map(Box::new).map(BackgroundWrite::Checkpoint));
@@ -387,7 +392,16 @@ fn shared(file: &std::fs::File) -> OsFile {
 }
 
 fn open(file: &std::fs::File) -> Result<Store, Error> {
-    Store::open(Arc::new(shared(file)), Options::default())
+    let mut store = Store::open(Arc::new(shared(file)), Options::default())?;
+    store.set_compression(Some(crate::fault_tests::compression()));
+    Ok(store)
+}
+
+/// Makes three of four random values one of a few kinds, except for their first bytes.
+fn make_compressible(value: &mut [u8]) {
+    if let Some(([kind, ..], rest)) = value.split_at_mut_checked(16).filter(|(start, _)| start[1] % 4 != 0) {
+        ChaCha8Rng::seed_from_u64(u64::from(*kind % 4)).fill(rest);
+    }
 }
 
 fn apply_op(write: &mut Write<'_>, op: &Op) -> Check {

@@ -1,0 +1,60 @@
+//! Compression of values, one at a time, with dictionaries that the store learns from its own data.
+//!
+//! A write appends plain records, so apply and synced watchers pay nothing. Once enough closed extents have
+//! accumulated, the background writer compresses them before they are written (`job.rs`), and the store replaces them
+//! with fewer, repacked extents (`schedule.rs`). Only the value field of a record changes (`value.rs`). So keys, links
+//! and lengths are read without decompressing, and one value needs only its record and its dictionary.
+//!
+//! A dictionary is a series of sample values (`learn.rs`). It grows at its end while new kinds of values appear, and a
+//! record names the length that it was compressed with. A full dictionary is followed by a new one. A reader uses a
+//! dictionary in place, in the tree of its own view, so there is no cache and an old view keeps its dictionaries.
+//!
+//! # Crash safety
+//!
+//! New extents, their dictionary and its reference count (`dictionaries.rs`) enter the tree between two publishes. So a
+//! checkpoint contains all of them or none. A dictionary is deleted together with the last record that names it.
+
+mod dictionaries;
+mod job;
+mod learn;
+mod retained;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::sync::Arc;
+
+pub(crate) use dictionaries::{Usage, check_entry};
+pub(crate) use job::{Job, JobDone};
+pub(crate) use retained::Retained;
+pub(crate) use schedule::Compressor;
+pub use value::StoredRecord;
+
+/// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.
+const MIN_VALUE_BYTES: usize = 320;
+/// The maximum length of a dictionary.
+const MAX_DICTIONARY_BYTES: usize = 1 << 20;
+
+/// What a store compresses: see [`Store::set_compression`](crate::Store::set_compression).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compression {
+    /// The values of keys with these prefixes stay plain, and never enter a dictionary.
+    pub uncompressed_prefixes: Arc<[Vec<u8>]>,
+    /// Compression waits for this many bytes of new history, which are also what a dictionary learns from.
+    pub min_batch_bytes: usize,
+}
+
+impl Compression {
+    /// Compresses the values of all keys that have none of these prefixes.
+    pub fn except(prefixes: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Compression {
+        let uncompressed_prefixes = prefixes.into_iter().map(Into::into).collect();
+        Compression { uncompressed_prefixes, min_batch_bytes: 1 << 20 }
+    }
+
+    fn accepts(&self, key: &[u8], value_bytes: usize) -> bool {
+        mutants::fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
+        value_bytes >= MIN_VALUE_BYTES && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+}

@@ -1,0 +1,224 @@
+//! Which extents are compressed next, and the adoption of the results.
+//!
+//! Jobs follow the new history. A *rewrite* also passes over all older extents, while no new history is waiting. The
+//! store may change an extent while a job works on its copy. The job's group with that extent is then discarded.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mutants::fault;
+
+use super::{Compression, Job, JobDone};
+use crate::btree::Shortage;
+use crate::error::Error;
+use crate::limits::EXTENT_MIN_BYTES;
+use crate::mvcc::extent::AS_APPENDED;
+use crate::mvcc::records::{first_of, revision_of};
+use crate::mvcc::{Revision, Store};
+use crate::schema;
+
+/// The maximum of plain bytes in a job, plus one extent.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+/// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
+const MAX_RETRIES: u32 = 3;
+
+/// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
+static JOBS: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Default)]
+pub(crate) struct Compressor {
+    pub(crate) settings: Option<Compression>,
+    /// The extents from this key on are new: no job has visited them.
+    next: Revision,
+    /// The keys of the extents that the rewrite has yet to visit.
+    rewrite: Option<std::ops::Range<Revision>>,
+    min_dictionary: u64,
+    running: Option<Running>,
+    retries: u32,
+    /// The last job found nothing to compress.
+    was_useless: bool,
+}
+
+struct Running {
+    number: u64,
+    is_rewrite: bool,
+    /// The keys of the extents that were changed since the job began.
+    changed: Vec<Revision>,
+    extents: RangeInclusive<Revision>,
+}
+
+impl Compressor {
+    /// Call it for each extent that is removed, continued or gets dropped records.
+    pub(crate) fn extent_changed(&mut self, first: Revision) {
+        if let Some(running) = self.running.as_mut().filter(|running| running.extents.contains(&first))
+            && !running.changed.contains(&first)
+        {
+            running.changed.push(first);
+        }
+    }
+
+    /// The key from which extents wait for compression, so that writing them early would be wasted.
+    pub(crate) fn waiting_from(&self) -> Option<Revision> {
+        self.settings.as_ref().map(|_| self.next)
+    }
+}
+
+impl Store {
+    /// Sets what the writes of [`Store::begin_extents`] compress. A store that was just opened compresses nothing, and
+    /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too.
+    pub fn set_compression(&mut self, settings: Option<Compression>) {
+        let end = self.end_of_closed_extents();
+        let is_enough = settings.as_ref().is_some_and(|new| self.state.history_bytes >= new.min_batch_bytes as u64);
+        let rewrite = (is_enough && !self.state.compressed).then(|| Revision::default()..end);
+        // An error means a bad page. The next read that needs the page reports it.
+        let next = match rewrite {
+            None => self.start_of_plain_extents().unwrap_or(end),
+            Some(_) => end,
+        };
+        self.compressor = Compressor { settings, next, rewrite, ..Compressor::default() };
+    }
+
+    /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
+    /// of [`Store::begin_extents`] do the work.
+    pub fn rewrite_values(&mut self) -> Result<(), Error> {
+        if self.compressor.settings.is_some() || self.state.compressed {
+            let min_dictionary = self.contents().newest_dictionary()? + 1;
+            // The open extent may continue one with compressed records.
+            self.close_tail()?;
+            let (next, settings) = (self.end_of_closed_extents(), self.compressor.settings.take());
+            let rewrite = Some(Revision::default()..next);
+            self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
+        }
+        Ok(())
+    }
+
+    /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
+    pub fn is_rewriting_values(&self) -> bool {
+        self.compressor.rewrite.is_some()
+    }
+
+    /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
+    pub fn saved_bytes(&self) -> u64 {
+        self.state.saved_bytes
+    }
+
+    fn end_of_closed_extents(&self) -> Revision {
+        self.tail.map_or(Revision::new(self.state.revision + 1, 0), |tail| tail.first)
+    }
+
+    /// The first of the newest extents that are as appended, within one batch.
+    fn start_of_plain_extents(&self) -> Result<Revision, Error> {
+        let (mut start, mut bytes) = (self.end_of_closed_extents(), 0);
+        let bucket = self.tree.bucket(schema::REVISIONS);
+        while bytes < MAX_BATCH_BYTES
+            && let Some(found) = bucket.floor(start.to_number().saturating_sub(1))?
+            && found.weight() == AS_APPENDED
+        {
+            start = first_of(found)?;
+            bytes += found.value().len().max(1);
+        }
+        Ok(start)
+    }
+
+    /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
+    fn extents_in(&self, range: std::ops::Range<Revision>, max_bytes: usize) -> Result<(Vec<Revision>, usize), Error> {
+        let end = self.tail.map_or(range.end, |tail| tail.first.min(range.end));
+        let (mut cursor, mut keys, mut bytes) = (self.tree.cursor(schema::REVISIONS), Vec::new(), 0);
+        let mut found = cursor.seek(&range.start.to_key())?;
+        while found && bytes < max_bytes {
+            let (first, len) = (revision_of(cursor.key())?, cursor.value_len());
+            found = cursor.next()?;
+            // The next write continues a small last extent.
+            let is_growing = !found && len < EXTENT_MIN_BYTES && range.end == Revision::END;
+            if first >= end || is_growing {
+                break;
+            }
+            keys.push(first);
+            bytes += len;
+        }
+        Ok((keys, bytes))
+    }
+
+    /// The new extents, if they are enough for a job.
+    fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
+        let min_bytes = self.compressor.settings.as_ref()?.min_batch_bytes.max(1);
+        let (keys, bytes) = self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
+        (bytes >= min_bytes).then_some(keys)
+    }
+
+    /// Whether a job would probably shrink what the next checkpoint writes.
+    pub(crate) fn has_values_to_compress(&self) -> bool {
+        !self.compressor.was_useless && self.new_extents(0).is_some()
+    }
+
+    /// Starts a job of about `bytes` bytes on the published state, if one is due. It replaces any job in progress.
+    pub(crate) fn begin_compression(&mut self, bytes: usize) -> Option<Job> {
+        let max_bytes = bytes.clamp(1, MAX_BATCH_BYTES);
+        if !self.is_published() || self.tree.check_usable().is_err() {
+            return None;
+        }
+        let (extents, is_rewrite) = match self.new_extents(max_bytes) {
+            Some(extents) => (extents, false),
+            None => (self.extents_to_rewrite(max_bytes)?, true),
+        };
+        let number = JOBS.fetch_add(1, Ordering::Relaxed);
+        let range = *extents.first()?..=*extents.last()?;
+        self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
+        let Compressor { settings, min_dictionary, .. } = &self.compressor;
+        Some(Job {
+            number,
+            view: self.reader().view(),
+            max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
+            settings: settings.clone(),
+            extents,
+            min_dictionary: (*min_dictionary).max(1),
+            is_rewrite,
+        })
+    }
+
+    /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
+    fn extents_to_rewrite(&mut self, max_bytes: usize) -> Option<Vec<Revision>> {
+        let range = self.compressor.rewrite.take().filter(|_| self.tree.shortage() == Shortage::None)?;
+        let (extents, _) = self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
+        self.compressor.rewrite = Some(range);
+        Some(extents)
+    }
+
+    /// Replaces extents with the results of the job. Ignores any job but the last one.
+    pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
+        let JobDone { number, last, groups, dictionary } = done;
+        let Some(running) = self.compressor.running.take_if(|running| running.number == number) else {
+            return Ok(());
+        };
+        self.compressor.was_useless &= running.is_rewrite;
+        self.compressor.was_useless |= groups.is_empty() && !running.is_rewrite;
+        let mut is_complete = true;
+        for group in groups {
+            let is_stale = running.changed.iter().any(|first| group.removes(*first));
+            fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
+            if is_stale {
+                is_complete = false;
+                continue;
+            }
+            // Compaction may have deleted the dictionary meanwhile.
+            let stored = self.contents().trusting().dictionary(dictionary.id)?.map(<[u8]>::len);
+            let is_needed = group.uses_dictionary && stored != Some(dictionary.content.len());
+            fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
+            if is_needed {
+                self.put_dictionary(dictionary.id, &dictionary.content)?;
+            }
+            self.replace(group)?;
+        }
+        let compressor = &mut self.compressor;
+        compressor.retries += 1;
+        if is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite {
+            compressor.retries = 0;
+            let next = Revision::new(last.main, last.sub + 1);
+            match (&mut self.compressor.rewrite, running.is_rewrite) {
+                (Some(range), true) => range.start = next,
+                _ => self.compressor.next = next,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,282 @@
+//! What compression saves, what it leaves alone, and what a reader gets from forged records. The model and the fault
+//! tests in `tests/store` also run with compression.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mutants::EngineFault;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+use crate::mvcc::record::split_at_value;
+use crate::mvcc::varint;
+use crate::tests::memory_file;
+use crate::{
+    CheckpointPolicy, Error, File, KeyRange, Maintainer, MaintenanceInput, Options, READ_AHEAD_BYTES, Store,
+    schema,
+};
+
+const KEYS: u64 = 200;
+const VALUE_BYTES: usize = 3000;
+
+fn random(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; bytes];
+    ChaCha8Rng::seed_from_u64(seed).fill(&mut value[..]);
+    value
+}
+
+/// Values of one kind differ in a few bytes. Without a dictionary they do not compress at all.
+fn similar(kind: u64, number: u64) -> Vec<u8> {
+    let mut value = random(kind, VALUE_BYTES);
+    value[1000..1040].copy_from_slice(&random(!number, 40));
+    value
+}
+
+fn settings() -> Option<Compression> {
+    Some(Compression { min_batch_bytes: 100 << 10, ..Compression::except(["secret/"]) })
+}
+
+/// A store with its maintenance, which runs on this thread.
+struct Fixture {
+    file: Arc<dyn File>,
+    store: Store,
+    maintainer: Maintainer,
+    now: Instant,
+}
+
+impl Fixture {
+    fn new(settings: Option<Compression>) -> Fixture {
+        Fixture::open(Arc::new(memory_file()), settings)
+    }
+
+    fn open(file: Arc<dyn File>, settings: Option<Compression>) -> Fixture {
+        let mut store = Store::open(Arc::clone(&file), Options::default()).unwrap();
+        store.set_compression(settings);
+        let now = Instant::now();
+        Fixture { file, store, maintainer: Maintainer::new(CheckpointPolicy::default(), None, now), now }
+    }
+
+    fn put_all(&mut self, prefix: &str, value: impl Fn(u64) -> Vec<u8>) {
+        for number in 0..KEYS {
+            let mut write = self.store.begin();
+            write.put(format!("{prefix}{number:03}").as_bytes(), &value(number), 0).unwrap();
+            write.finish().unwrap();
+        }
+        self.store.publish();
+    }
+
+    /// Runs maintenance until it has nothing left to do.
+    fn settle(&mut self) {
+        let Fixture { store, maintainer, now, .. } = self;
+        let mut input = MaintenanceInput::default();
+        for _ in 0..10_000 {
+            *now += Duration::from_secs(4);
+            let output = maintainer.step(store, input, &mut || *now).unwrap();
+            input = MaintenanceInput {
+                written: output.write.map(|write| write.run(&mut |_| ())),
+                read: output.read.map(|read| read.read(&store.reader().view(), READ_AHEAD_BYTES).unwrap()),
+                ..MaintenanceInput::default()
+            };
+            let is_busy = maintainer.is_defragmenting() || store.is_rewriting_values() || store.compaction_pending();
+            if !is_busy && store.is_checkpointed() && input.written.is_none() && input.read.is_none() {
+                assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+                return assert_eq!(crate::check(&*self.file).unwrap().findings, []);
+            }
+        }
+        panic!("maintenance never ends");
+    }
+
+    fn dictionaries(&self) -> Vec<Vec<u8>> {
+        let contents = self.store.contents();
+        let ids = 1..=contents.newest_dictionary().unwrap();
+        ids.filter_map(|id| contents.dictionary(id).unwrap().map(<[u8]>::to_vec)).collect()
+    }
+
+    fn is_compressed(&self, key: &str) -> bool {
+        let contents = self.store.contents();
+        contents.get(key.as_bytes(), 0).unwrap().unwrap().stored_record().unwrap().plain().is_none()
+    }
+
+    fn format(&self) -> u8 {
+        self.store.tree.meta()[0]
+    }
+}
+
+#[test]
+fn similar_values_shrink_and_count_as_before() {
+    let [compressed, plain] = [settings(), None].map(|settings| {
+        let mut fixture = Fixture::new(settings);
+        for kind in [1, 1, 2, 2, 3] {
+            fixture.put_all("pod/", |number| similar(kind, number));
+            fixture.settle();
+        }
+        fixture.store.compact(300).unwrap();
+        fixture.settle();
+        fixture
+    });
+    assert!(compressed.store.sizes().in_use_bytes * 5 < plain.store.sizes().in_use_bytes);
+    assert_eq!(compressed.store.data_bytes(), plain.store.data_bytes());
+    assert_eq!((compressed.format(), plain.format(), plain.store.saved_bytes()), (6, 3, 0));
+    let [one, other] = [&compressed, &plain].map(|fixture| {
+        let view = fixture.store.reader().view();
+        let (mut records, mut exported, mut sizes) = (view.export_records().unwrap(), Vec::new(), Vec::new());
+        while let Some(record) = records.try_next().unwrap() {
+            exported.push((record.revision, record.stored.to_vec()));
+        }
+        let each = |_: &[u8], size| std::ops::ControlFlow::Continue(sizes.push(size));
+        assert!(view.contents().key_sizes(&KeyRange::all(), each).unwrap().is_continue());
+        (exported, sizes, view.hash_all().unwrap())
+    });
+    assert!(one == other);
+}
+
+#[test]
+fn random_values_are_left_as_they_are() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("random/", |number| random(number, VALUE_BYTES));
+    let job = fixture.store.begin_compression(usize::MAX).unwrap();
+    let done = job.run(&mut |_| ()).unwrap();
+    assert!(done.groups.is_empty() && done.dictionary.content.is_empty(), "the probe ends the job");
+    fixture.settle();
+    assert_eq!((fixture.format(), fixture.store.saved_bytes()), (3, 0));
+}
+
+fn secrets_stay_apart() -> bool {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("secret/", |number| similar(7, number));
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    let is_learned = |kind| {
+        let start = random(kind, 64);
+        fixture.dictionaries().concat().windows(start.len()).any(|window| window == start)
+    };
+    assert!(is_learned(1) && fixture.is_compressed("pod/000"));
+    !is_learned(7) && (0..KEYS).all(|number| !fixture.is_compressed(&format!("secret/{number:03}")))
+}
+
+#[test]
+fn secrets_are_neither_sampled_nor_compressed() {
+    assert!(secrets_stay_apart());
+    let _planted = mutants::plant(EngineFault::SecretSampled);
+    assert!(!secrets_stay_apart());
+}
+
+#[test]
+fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    let old = fixture.store.reader().view();
+    assert_eq!(fixture.dictionaries().len(), 1);
+    fixture.put_all("pod/", |_| b"small".to_vec());
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.settle();
+    assert_eq!((fixture.dictionaries().len(), fixture.format(), fixture.store.saved_bytes()), (0, 3, 0));
+    fixture.put_all("other/", |number| similar(2, number));
+    fixture.settle();
+    assert_eq!(old.get_key_value(b"pod/007", 0).unwrap().unwrap().value, similar(1, 7));
+}
+
+#[test]
+fn a_full_dictionary_is_followed_by_a_new_one() {
+    let mut fixture = Fixture::new(settings());
+    for round in 0..3 {
+        // Six kinds of 60,000 bytes, each in a row, so that the probe sees repeats.
+        fixture.put_all("pod/", |number| random(round * 10 + number / 34, 60_000));
+        fixture.settle();
+    }
+    assert_eq!(fixture.dictionaries().len(), 2);
+    assert!(fixture.store.saved_bytes() * 10 > fixture.store.data_bytes() * 9);
+}
+
+#[test]
+fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
+    let mut fixture = Fixture::new(None);
+    for prefix in ["a/", "b/", "c/", "d/", "e/", "f/", "g/", "h/"] {
+        fixture.put_all(prefix, |number| similar(prefix.as_bytes()[0].into(), number));
+    }
+    fixture.settle();
+    let (file, hash) = (Arc::clone(&fixture.file), fixture.store.contents().hash_all().unwrap());
+    let plain_bytes = fixture.store.sizes().file_bytes;
+    drop(fixture);
+    let reopen = |settings, defragments| {
+        let mut fixture = Fixture::open(Arc::clone(&file), settings);
+        if defragments {
+            fixture.maintainer.defragment();
+        }
+        fixture.settle();
+        assert_eq!(fixture.store.contents().hash_all().unwrap(), hash);
+        fixture
+    };
+    assert!(reopen(settings(), false).is_compressed("a/000"));
+    assert!(reopen(settings(), true).store.sizes().file_bytes * 4 < plain_bytes);
+    let fixture = reopen(Some(Compression::except(["a/"])), true);
+    assert!(!fixture.is_compressed("a/000") && fixture.is_compressed("h/199"));
+    assert!(!fixture.dictionaries().concat().windows(64).any(|window| window == random(b'a'.into(), 64)));
+    drop(fixture);
+    assert_eq!(reopen(None, false).format(), 6);
+    assert_eq!(reopen(None, true).format(), 3);
+}
+
+#[test]
+fn only_slices_of_the_view_keep_values_in_memory() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    let (view, mut buffer) = (fixture.store.reader().view(), Vec::new());
+    let (mut keys, mut lengths) = (view.range(&KeyRange::all(), 0), view.range(&KeyRange::all(), 0));
+    let mut changes = view.changes(0);
+    for number in 0..KEYS {
+        let item = keys.try_next().unwrap().unwrap();
+        assert_eq!(item.read_key_value(&mut buffer).unwrap().value, similar(1, number));
+        assert_eq!(item.value_len().unwrap(), VALUE_BYTES);
+        let record = item.read_record(&mut buffer).unwrap().to_vec();
+        assert_eq!(lengths.try_next_len().unwrap().unwrap().1, record.len());
+        let change = changes.try_next().unwrap().unwrap();
+        assert_eq!(view.contents().read_record(change.record, &mut buffer).unwrap(), record);
+    }
+    view.hash_all().unwrap();
+    assert_eq!(view.retained.len(), 0);
+    let values = [0, 1, 0].map(|number| view.get_key_value(format!("pod/00{number}").as_bytes(), 0));
+    assert_eq!(values.map(|found| found.unwrap().unwrap().value), [0, 1, 0].map(|number| similar(1, number)));
+    assert_eq!((view.retained.len(), view.clone().retained.len()), (2, 0));
+}
+
+#[test]
+fn forged_values_and_dictionaries_are_errors() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    let view = fixture.store.reader().view();
+    let record = view.get(b"pod/005", 0).unwrap().unwrap().stored_record().unwrap();
+    let read = |event: &[u8]| {
+        let mut buffer = Vec::new();
+        let result = view.contents().read_record(StoredRecord { event, ..record }, &mut buffer).map(<[u8]>::to_vec);
+        (result, buffer.capacity())
+    };
+    let (before, plain) = (split_at_value(record.event).unwrap().0, read(record.event).0.unwrap());
+    for bit in 8 * (before.len() + 1)..8 * record.event.len() {
+        let mut forged = record.event.to_vec();
+        forged[bit / 8] ^= 1 << (bit % 8);
+        match read(&forged).0 {
+            Ok(found) => assert!(found.starts_with(&plain), "bit {bit}"),
+            Err(error) => assert!(matches!(error, Error::Inconsistent { .. }), "bit {bit}: {error}"),
+        }
+    }
+    for (len, frame) in [(u64::MAX, 10), (65 << 20, 10_000), (1 << 20, 10), (0, 10)] {
+        let (mut field, mut forged) = (Vec::new(), [before, &[0x3a]].concat());
+        varint::put(&mut field, len);
+        field.extend([&[1, 8][..], &vec![0; 4 + frame]].concat());
+        varint::put(&mut forged, field.len() as u64);
+        let (result, allocated) = read(&[forged, field].concat());
+        assert!(matches!(result, Err(Error::Inconsistent { .. })) && allocated == 0, "{len}: {result:?}");
+    }
+    let mut dictionary = fixture.dictionaries().remove(0);
+    dictionary[100] ^= 1;
+    fixture.store.put_dictionary(1, &dictionary).unwrap();
+    assert!(fixture.store.contents().audit().unwrap()[0].contains("wrong checksum"));
+    fixture.store.tree.delete(schema::DICTIONARIES, &[0, 0, 0, 0, 0, 0, 0, 1, 0]).unwrap();
+    let error = fixture.store.contents().get_key_value(b"pod/005", 0).unwrap_err();
+    assert!(error.to_string().contains("its dictionary is missing"), "{error}");
+}
