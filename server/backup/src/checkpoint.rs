@@ -64,12 +64,13 @@ pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) 
     leases
         .filter(|effect| matches!(effect, Effect::System(SystemBucket::Lease, ..)))
         .for_each(|lease| lease.encode(&mut effects));
-    for change in view.contents().verifying().changes(view.compact_revision().max(from.revision + 1)) {
-        let change = change?;
+    let (contents, mut plain) = (view.contents().verifying(), Vec::new());
+    let mut changes = contents.changes(view.compact_revision().max(from.revision + 1));
+    while let Some(change) = changes.try_next()? {
         if change.revision.main > recent.base.revision {
             break;
         }
-        Effect::change(change.revision, change.kind, change.record).encode(&mut effects);
+        Effect::change(change.revision, change.kind, contents.read_record(change.record, &mut plain)?).encode(&mut effects);
         if effects.len() + at_end.len() > buffer.max_bytes {
             return Ok(None);
         }

@@ -43,13 +43,15 @@ impl Digest {
         if view.compact_revision() > after {
             return Ok(None);
         }
-        for change in view.contents().verifying().changes(after + 1) {
-            let change = change?;
+        let (contents, mut buffer) = (view.contents().verifying(), Vec::new());
+        let mut changes = contents.changes(after + 1);
+        while let Some(change) = changes.try_next()? {
             if change.revision.main > until {
                 break;
             }
             let tombstone = change.kind == ChangeKind::Delete;
-            self.add_record(EtcdRecord { revision: change.revision, tombstone, stored: change.record });
+            let stored = contents.read_record(change.record, &mut buffer)?;
+            self.add_record(EtcdRecord { revision: change.revision, tombstone, stored });
         }
         Ok(Some(self))
     }

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
-use engine::{ChangeKind, Contents, Error, KeyRange, StoredChange};
+use engine::{ChangeKind, Contents, Error, KeyRange, ChangeRef};
 use front::Pacer;
 use front::grpc::Status;
 
@@ -44,8 +44,8 @@ pub async fn changes(
         let start = first.max(end - window_revisions);
         window_revisions = MAX_WINDOW_REVISIONS.min(2 * window_revisions);
         let mut window = Vec::new();
-        for change in contents.changes(start) {
-            let change = change?;
+        let mut stored = contents.changes(start);
+        while let Some(change) = stored.try_next()? {
             budget.spend(0).await;
             // The first revision is always finished, so that each call makes progress.
             if budget.is_spent() && end < first_end {
@@ -69,7 +69,7 @@ pub async fn changes(
     Ok(ChangesResponse { header: None, changes, next: if end > first { end } else { 0 }, compact_revision })
 }
 
-fn add(revisions: &mut Vec<RevisionChange>, change: &StoredChange<'_>) {
+fn add(revisions: &mut Vec<RevisionChange>, change: &ChangeRef<'_>) {
     let (puts, deletions) = if change.kind == ChangeKind::Put { (1, 0) } else { (0, 1) };
     match revisions.last_mut().filter(|last| last.revision == change.revision.main) {
         Some(last) => {

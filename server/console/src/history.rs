@@ -43,7 +43,7 @@ pub async fn history(
                 create_revision: item.head.create,
                 version: item.head.version,
                 lease: item.head.lease,
-                value_bytes: item.value()?.len() as u64,
+                value_bytes: item.value_len()? as u64,
             },
             None => match contents.deleted_at(&request.key, at)? {
                 Some(revision) => KeyVersion { revision, is_deletion: true, ..KeyVersion::default() },

@@ -36,7 +36,7 @@ pub async fn search(
     let mut budget = Budget::start(limits::time(request.budget_ms), pacer).await;
     let mut text = Text::new(&request.text);
     let mut response = SearchResponse::default();
-    let mut matches_bytes = 0;
+    let (mut matches_bytes, mut buffer) = (0, Vec::new());
     'ranges: for range in narrow(readable, &request.prefix, &request.start) {
         let keys = contents.range(&range, 0);
         let mut keys = if request.scope() == Scope::Keys { keys.heads_only() } else { keys };
@@ -52,7 +52,7 @@ pub async fn search(
                     response.skipped_secrets += 1;
                     &[]
                 }
-                Scope::KeysAndValues => item.value()?,
+                Scope::KeysAndValues => item.read_key_value(&mut buffer)?.value,
             };
             let excerpt = text.excerpt_of(value);
             if excerpt.is_some() || text.excerpt_of(item.key).is_some() {

@@ -1,6 +1,7 @@
 //! Consistent reads at one revision.
 
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use state::local::LocalMember;
@@ -12,6 +13,9 @@ use crate::{Entry, Error, Iter, KeyRange, Result, Revision};
 /// A view never changes and never blocks a write. It stays readable after a compaction, and after the store is closed
 /// or poisoned. It is cheap to make and to clone, but should not be kept for long: the store cannot reuse its memory
 /// and pages, and its directory stays locked.
+///
+/// A value that is stored compressed is decompressed once, and the view keeps that copy until it is dropped. A clone
+/// starts without these copies. [`View::scan`] keeps none, so it reads any amount with bounded memory.
 ///
 /// ```
 /// # let dir = tempfile::tempdir()?;
@@ -63,6 +67,25 @@ impl View {
     /// The entries of a range, such as `..` or `"a".."c"`.
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
         Iter::new(&self.view, &self.member, range.into().0, self.revision)
+    }
+
+    /// Calls `each` with the entries of a range in ascending order, until it breaks. Unlike with [`View::range`], an
+    /// entry lives only for its call, and the view keeps no copy of a compressed value.
+    pub fn scan<B>(
+        &self,
+        range: impl Into<KeyRange>,
+        mut each: impl FnMut(Entry<'_>) -> ControlFlow<B>,
+    ) -> Result<ControlFlow<B>> {
+        let failed = |error| Error::from_read(&self.member, error);
+        let (mut keys, mut buffer) = (self.view.range(&range.into().0, self.revision), Vec::new());
+        loop {
+            self.member.check_process().map_err(Error::from_member)?;
+            let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
+            let flow = each(Entry::from_stored(item.read_key_value(&mut buffer).map_err(failed)?));
+            if flow.is_break() {
+                return Ok(flow);
+            }
+        }
     }
 
     /// The entries whose keys begin with `prefix`.

@@ -116,7 +116,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
                 let Some(item) = keys.try_next()? else { break };
                 if passes_filters(request, &item.head) {
                     rows += 1;
-                    let bytes = Row::bytes(projection, item.key);
+                    let bytes = Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
                     sort_bytes += bytes;
                     largest_row = largest_row.max(bytes);
                 }
@@ -205,7 +205,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
         out: &mut Output<'_>,
     ) -> Result<RangeSummary, Failure> {
         let mut keys = self.projection.keys(self.view, &range_of(self.request), self.at);
-        let (mut slice, mut count) = (Slice::default(), 0);
+        let (mut slice, mut count, mut buffer) = (Slice::default(), 0, Vec::new());
         self.keys = 0;
         while let Some(item) = keys.try_next()? {
             count += 1;
@@ -215,7 +215,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
                     return Ok(RangeSummary { more: true, count: self.count()? });
                 }
                 self.keys += 1;
-                record = self.projection.record_of(&item)?;
+                record = self.projection.read_record(&item, &mut buffer)?;
                 let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
                 if !out.try_write(fields, rest) {
                     out.write(fields, rest).await?;
@@ -235,11 +235,12 @@ impl<'r, 'v> LongRange<'r, 'v> {
             Some(sorted) => sorted,
             None => self.sort().await?,
         };
-        let mut slice = Slice::default();
+        let (mut slice, mut buffer) = (Slice::default(), Vec::new());
         for row in &sorted.rows {
-            let rest = self.projection.begin(fields, KVS, &row.key, &row.head, row.record);
+            let record = row.read_record(self.view, &mut buffer)?;
+            let rest = self.projection.begin(fields, KVS, &row.key, &row.head, record);
             out.write(fields, rest).await?;
-            slice.visit(row.record.len()).await;
+            slice.visit(record.len()).await;
         }
         let summary = RangeSummary { more: sorted.more, count: sorted.count };
         (self.keys, self.sorted) = (sorted.rows.len(), Some(sorted));
@@ -247,7 +248,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
     }
 
     async fn sort(&self) -> Result<Sorted<'v>, engine::Error> {
-        let mut collector = Collector::new(self.view, self.request, self.at, self.projection);
+        let mut collector = Collector::new(self.view, self.request, self.at, self.projection).without_decompressing();
         collector.reserve(self.rows);
         let mut slice = Slice::default();
         while collector.step()? {

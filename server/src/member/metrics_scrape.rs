@@ -32,6 +32,7 @@ impl Member {
         });
         self.show_budget();
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
+        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -48,6 +49,7 @@ impl Member {
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
             quota_used_bytes.set(signed(sizes.data_bytes()));
+            compressed_bytes.set(signed(sizes.compressed_bytes()));
             families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());

@@ -127,6 +127,7 @@ families! {
     build_info: IntGaugeVec "graven_build_info" "Always 1. The labels are Graven's version and the CPU architecture." ["version", "arch"] ;
     peer_clock_drift_seconds: GaugeVec "graven_peer_clock_drift_seconds" "How far a peer's clock is ahead of this member's, at least; negative if it is behind." ["To"] ;
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
+    db_compressed_bytes: IntGauge "graven_db_compressed_bytes" "What the bytes of graven_quota_used_bytes take after compression, without dictionaries." [] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "Bytes of responses at which large requests wait: a quarter of the memory budget." [] ;
     response_memory_used_bytes: IntGauge "graven_response_memory_used_bytes" "Bytes of the budget in responses that are being built or are not yet sent." [] ;

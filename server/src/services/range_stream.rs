@@ -269,6 +269,7 @@ impl Cursor {
         let mut more = false;
         // The start of the next chunk, or of the keys that remain to be counted.
         let mut next = Vec::new();
+        let mut buffer = Vec::new();
         let keys = view.range(&range, at);
         let mut keys = if self.request.keys_only { keys.heads_only() } else { keys };
         while let Some(item) = keys.try_next()? {
@@ -279,7 +280,7 @@ impl Cursor {
             if self.request.keys_only {
                 append_key(out, KVS, item.key, &item.head);
             } else {
-                append_record(out, KVS, item.record()?);
+                append_record(out, KVS, item.read_record(&mut buffer)?);
             }
             sent += 1;
             if sent == chunk || out.len() >= max_bytes {

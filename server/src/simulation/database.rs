@@ -17,7 +17,10 @@ pub(super) const DATABASE: &str = "db";
 
 pub(super) fn open(disk: &Disk) -> Result<(Store, StagingDir)> {
     let staging = StagingDir::clear_on(Arc::new(disk.fake.clone()), Path::new("/").join(DATABASE));
-    let store = Store::open(Arc::new(disk.fake.file(DATABASE)), FAKE_DISK_OPTIONS)?;
+    let mut store = Store::open(Arc::new(disk.fake.file(DATABASE)), FAKE_DISK_OPTIONS)?;
+    let mut compression = engine::Compression::except(["/registry/secrets/"]);
+    compression.min_batch_bytes = 16 << 10;
+    store.set_compression(Some(compression));
     disk.fake.sync_dir(Path::new("/"))?;
     let findings = engine::check(&disk.fake.file(DATABASE))?.findings;
     ensure!(findings.is_empty(), "the database is corrupt: {findings:?}");

@@ -150,8 +150,8 @@ fn select<'v>(
     let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
     // The revision before `last`, and the first receiver's events and bytes up to it.
     let (mut previous, mut previous_events, mut previous_bytes) = (0, 0, 0);
-    for change in view.changes(from) {
-        let change = change?;
+    let mut changes = view.changes(from);
+    while let Some(change) = changes.try_next()? {
         if change.revision.main != last {
             let is_large = largest >= SLICE_BYTES || selection.bytes >= max_bytes / 2;
             if is_large || records >= max_records || revisions >= SLICE_REVISIONS {
@@ -174,7 +174,7 @@ fn select<'v>(
             let found = &mut found[usize::from(watcher.previous)];
             if found.is_none() {
                 selection.events.push(match watcher.previous {
-                    false => StoredEvent::new(&change),
+                    false => StoredEvent::new(&change, view)?,
                     true => StoredEvent::with_previous(&change, view)?,
                 });
             }

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use api::mvccpb::KeyValue;
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::{Change, ChangeKind, StoredChange, View};
+use engine::{Change, ChangeKind, ChangeRef, View};
 use prost::Message;
 use state::wire;
 
@@ -91,7 +91,8 @@ impl WatchEvent {
         if let Some(done) = self.with_previous.get() {
             return Ok(done.clone());
         }
-        let encoded = match self.previous(view)? {
+        let mut buffer = Vec::new();
+        let encoded = match self.previous(view, &mut buffer)? {
             Some(record) => encode(self.delete, &self.record, Some(record)),
             None => self.encoded(),
         };
@@ -99,13 +100,13 @@ impl WatchEvent {
     }
 
     /// The previous key-value; `None` for a new key, or if that revision is compacted.
-    fn previous<'v>(&self, view: &'v View) -> Result<Option<&'v [u8]>, engine::Error> {
+    fn previous<'v>(&self, view: &'v View, buffer: &'v mut Vec<u8>) -> Result<Option<&'v [u8]>, engine::Error> {
         let before = self.revision - 1;
         if !self.may_have_previous || before < view.compact_revision() || self.begins_a_generation() {
             return Ok(None);
         }
         match view.get(&self.key, before)? {
-            Some(item) => item.record().map(Some),
+            Some(item) => item.read_record(buffer).map(Some),
             None => Ok(None),
         }
     }
@@ -117,7 +118,7 @@ impl WatchEvent {
     }
 }
 
-/// An event in the history, which is not copied before it is encoded.
+/// An event in the history, which is not copied before it is encoded. The view of its slice keeps a decompressed one.
 #[derive(Clone, Copy)]
 pub(super) struct StoredEvent<'v> {
     delete: bool,
@@ -135,16 +136,17 @@ struct Generation {
 }
 
 impl<'v> StoredEvent<'v> {
-    pub(super) fn new(change: &StoredChange<'v>) -> StoredEvent<'v> {
-        StoredEvent { delete: change.kind == ChangeKind::Delete, record: change.record, previous: None }
+    pub(super) fn new(change: &ChangeRef<'v>, view: &'v View) -> Result<Self, engine::Error> {
+        let record = view.contents().retain_record(change.record)?;
+        Ok(StoredEvent { delete: change.kind == ChangeKind::Delete, record, previous: None })
     }
 
     /// With the previous key-value, unless that is compacted. As in etcd, an event that starts a generation has none,
     /// even if the same transaction deleted the key first.
-    pub(super) fn with_previous(change: &StoredChange<'v>, view: &'v View) -> Result<Self, engine::Error> {
-        let (mut event, revision) = (StoredEvent::new(change), change.revision.main);
+    pub(super) fn with_previous(change: &ChangeRef<'v>, view: &'v View) -> Result<Self, engine::Error> {
+        let (mut event, revision) = (StoredEvent::new(change, view)?, change.revision.main);
         let starts = |kv: Generation| kv.version == 1 || kv.create_revision == revision;
-        if revision > view.compact_revision() && !Generation::decode(change.record).is_ok_and(starts) {
+        if revision > view.compact_revision() && !Generation::decode(event.record).is_ok_and(starts) {
             event.previous = view.get(change.key, revision - 1)?.map(|item| item.record()).transpose()?;
         }
         Ok(event)

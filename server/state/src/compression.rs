@@ -46,6 +46,11 @@ impl Compression {
         &self.uncompressed_prefixes
     }
 
+    /// The settings for [`engine::Store::set_compression`].
+    pub fn of_database(&self) -> Option<engine::Compression> {
+        self.is_enabled.then(|| engine::Compression::except(self.uncompressed_prefixes.iter().cloned()))
+    }
+
     /// Whether `key` has one of the [uncompressed prefixes](Compression::uncompressed_prefixes).
     pub fn is_secret(&self, key: &[u8]) -> bool {
         self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))

@@ -165,7 +165,8 @@ impl<'d> Stored<'d> {
                 Arc::new(file)
             }
         };
-        let store = Store::open(file, engine::Options::default()).map_err(unreadable(&path))?;
+        let mut store = Store::open(file, engine::Options::default()).map_err(unreadable(&path))?;
+        store.set_compression(self.compression.of_database());
         check_restored(&path, store.revision(), self.restored)?;
         if files::is_of_another_restore(self.applied.index, store.revision(), self.restored) {
             return Err(StorageError::LogBeforeRestore {

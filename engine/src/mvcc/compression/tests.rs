@@ -158,8 +158,10 @@ fn secrets_stay_apart() -> bool {
 #[test]
 fn secrets_are_neither_sampled_nor_compressed() {
     assert!(secrets_stay_apart());
-    let _planted = mutants::plant(EngineFault::SecretSampled);
-    assert!(!secrets_stay_apart());
+    mutants::plant_fault(Some(EngineFault::SecretSampled.into()));
+    let stays_apart = secrets_stay_apart();
+    mutants::plant_fault(None);
+    assert!(!stays_apart);
 }
 
 #[test]

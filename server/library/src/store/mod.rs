@@ -93,10 +93,9 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let view = self.newest()?;
-        match view.get_key_value(key.as_ref(), 0) {
-            Ok(stored) => Ok(stored.map(|stored| stored.value.to_vec())),
-            Err(error) => Err(Error::from_read(&self.shared.member, error)),
-        }
+        let copy = |item: engine::Item<'_, '_>| Ok(item.read_key_value(&mut Vec::new())?.value.to_vec());
+        let value = view.get(key.as_ref(), 0).and_then(|item| item.map(copy).transpose());
+        value.map_err(|error| Error::from_read(&self.shared.member, error))
     }
 
     /// A view of the current revision, for ranges, counts and several reads that must be consistent.

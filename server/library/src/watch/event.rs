@@ -56,7 +56,7 @@ impl Event {
     /// `view` must have the revision before the event.
     pub(super) fn read_previous(&mut self, view: &engine::View) -> Result<(), engine::Error> {
         if let Some(item) = view.get(&self.record.key, self.revision() - 1)? {
-            self.previous = Some(decode_record(Bytes::copy_from_slice(item.record()?))?);
+            self.previous = Some(decode_record(Bytes::copy_from_slice(item.read_record(&mut Vec::new())?))?);
         }
         Ok(())
     }

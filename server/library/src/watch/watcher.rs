@@ -197,7 +197,8 @@ impl Watcher {
         }
         let mut found = VecDeque::new();
         let (mut bytes, mut current, mut reached) = (0, unread.first, unread.last);
-        for (records, change) in view.changes(unread.first).enumerate() {
+        let (mut changes, mut buffer) = (view.changes(unread.first), Vec::new());
+        for (records, change) in std::iter::from_fn(|| changes.try_next().transpose()).enumerate() {
             let change = change.map_err(|error| self.read_failed(error))?;
             let revision = change.revision.main;
             if revision > unread.last {
@@ -211,8 +212,9 @@ impl Watcher {
             }
             current = revision;
             if self.range.contains(change.key) {
-                bytes += change.record.len();
-                let record = Bytes::copy_from_slice(change.record);
+                let record = view.contents().read_record(change.record, &mut buffer);
+                let record = Bytes::copy_from_slice(record.map_err(|error| self.read_failed(error))?);
+                bytes += record.len();
                 found.push_back(QueuedChange { revision, kind: change.kind, record });
             }
         }

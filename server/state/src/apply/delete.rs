@@ -26,11 +26,12 @@ pub(super) fn execute(
     let wants_previous = request.prev_kv && out.is_some();
     let mut keys = Vec::new();
     let mut previous = BytesMut::new();
+    let mut buffer = Vec::new();
     if request.range_end.is_empty() {
         if let Some(item) = write.view_current().get(&request.key, 0)? {
             keys.push(request.key.clone());
             if wants_previous {
-                append_record(&mut previous, PREV_KVS, item.record()?);
+                append_record(&mut previous, PREV_KVS, item.read_record(&mut buffer)?);
             }
         }
     } else {
@@ -40,7 +41,7 @@ pub(super) fn execute(
             keys.push(item.key.to_vec().into());
             // A response over the limit cannot be sent, so stop collecting values.
             if wants_previous && previous.len() <= max_message_bytes() {
-                append_record(&mut previous, PREV_KVS, item.record()?);
+                append_record(&mut previous, PREV_KVS, item.read_record(&mut buffer)?);
             }
         }
     }

@@ -61,7 +61,7 @@ pub(super) fn execute(
                     lease = prev.head.lease;
                 }
                 if let (true, Some(out)) = (request.prev_kv, out) {
-                    append_record(out, PREV_KV, prev.record()?);
+                    append_record(out, PREV_KV, prev.read_record(&mut Vec::new())?);
                 }
             }
             // Only reached when an earlier operation of the same transaction deleted the key.

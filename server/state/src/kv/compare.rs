@@ -48,7 +48,7 @@ fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Err
             Some(TargetUnion::Value(value)) => &value[..],
             _ => &[],
         };
-        item.value()?.cmp(wanted)
+        item.read_key_value(&mut Vec::new())?.value.cmp(wanted)
     } else {
         number_order(&item.head, compare).unwrap_or(Ordering::Equal)
     };

@@ -99,11 +99,12 @@ fn append_in_key_order(
     out: &mut BytesMut,
 ) -> Result<RangeSummary, Failure> {
     let projection = Projection::of(request);
+    let mut buffer = Vec::new();
     if request.range_end.is_empty() {
         let Some(item) = view.get(&request.key, at)? else {
             return Ok(RangeSummary { more: false, count: 0 });
         };
-        append_key(projection, item.key, &item.head, projection.record_of(&item)?, allowance, out)?;
+        append_key(projection, item.key, &item.head, projection.read_record(&item, &mut buffer)?, allowance, out)?;
         return Ok(RangeSummary { more: false, count: 1 });
     }
     let mut sent = 0;
@@ -113,7 +114,7 @@ fn append_in_key_order(
             return Ok(RangeSummary { more: true, count: count(view, request, at)? });
         }
         allowance.visit_key()?;
-        append_key(projection, item.key, &item.head, projection.record_of(&item)?, allowance, out)?;
+        append_key(projection, item.key, &item.head, projection.read_record(&item, &mut buffer)?, allowance, out)?;
         sent += 1;
     }
     Ok(RangeSummary { more: false, count: sent })
@@ -127,14 +128,15 @@ fn append_sorted(
     out: &mut BytesMut,
 ) -> Result<RangeSummary, Failure> {
     let projection = Projection::of(request);
-    let mut collector = Collector::new(view, request, at, projection);
+    let mut collector = Collector::new(view, request, at, projection).without_decompressing();
     while collector.step()? {
         allowance.visit_key()?;
         allowance.hold(collector.bytes)?;
     }
     let Sorted { rows, more, count } = collector.finish()?;
+    let mut buffer = Vec::new();
     for row in &rows {
-        append_key(projection, &row.key, &row.head, row.record, allowance, out)?;
+        append_key(projection, &row.key, &row.head, row.read_record(view, &mut buffer)?, allowance, out)?;
     }
     Ok(RangeSummary { more, count })
 }
@@ -163,8 +165,8 @@ pub fn append_one(
     out: &mut BytesMut,
 ) -> Result<(), Failure> {
     if let Some(item) = view.get(key, at)? {
-        let projection = Projection::of(request);
-        let rest = projection.begin(out, KVS, key, &item.head, projection.record_of(&item)?);
+        let (projection, mut buffer) = (Projection::of(request), Vec::new());
+        let rest = projection.begin(out, KVS, key, &item.head, projection.read_record(&item, &mut buffer)?);
         out.extend_from_slice(rest);
     }
     Ok(())

@@ -9,6 +9,7 @@ pub struct StoreSizes {
     data: CachePadded,
     file: AtomicU64,
     in_use: AtomicU64,
+    saved: AtomicU64,
 }
 
 /// Every put reads this value, so it must not share a cache line with values that change more often.
@@ -24,6 +25,7 @@ impl StoreSizes {
         // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
         self.file.store(sizes.file_bytes.max(in_use + next.replaced_bytes), Ordering::Relaxed);
         self.in_use.store(in_use, Ordering::Relaxed);
+        self.saved.store(store.saved_bytes(), Ordering::Relaxed);
         let data = store.data_bytes();
         if self.data_bytes() != data {
             self.data.0.store(data, Ordering::Relaxed);
@@ -33,6 +35,11 @@ impl StoreSizes {
     /// The bytes that count against the quota: see [`engine::Store::data_bytes`].
     pub fn data_bytes(&self) -> u64 {
         self.data.0.load(Ordering::Relaxed)
+    }
+
+    /// What the data of [`StoreSizes::data_bytes`] takes after compression.
+    pub fn compressed_bytes(&self) -> u64 {
+        self.data_bytes().saturating_sub(self.saved.load(Ordering::Relaxed))
     }
 
     /// The file's length in bytes after the next checkpoint.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use engine::{Contents, Head, KeyRange};
+use engine::{Contents, Head, Item, KeyRange, StoredRecord};
 
 use super::go_sort;
 use super::record::Projection;
@@ -23,9 +23,25 @@ pub struct Row<'v> {
     /// The stored record; empty if the response does not need it.
     pub record: &'v [u8],
     value: &'v [u8],
+    /// Stands for `record` after [`Collector::without_decompressing`].
+    compressed: Option<Box<StoredRecord<'v>>>,
 }
 
 impl Row<'_> {
+    /// The record, which is decompressed into `buffer` if the collector has not done that.
+    pub fn read_record<'b>(&'b self, view: Contents<'_>, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], engine::Error> {
+        self.compressed.as_ref().map_or(Ok(self.record), |record| view.read_record(**record, buffer))
+    }
+
+    /// The memory that a compressed value adds to its row. To sort by value, all values are decompressed at once.
+    pub fn compressed_bytes(request: &RangeRequest, item: &Item<'_, '_>) -> Result<usize, engine::Error> {
+        if request.sort_target != SortTarget::Value as i32 {
+            return Ok(0);
+        }
+        let record = item.stored_record()?;
+        if record.plain().is_some() { Ok(0) } else { record.plain_len() }
+    }
+
     /// The memory that the row of this key takes.
     pub fn bytes(projection: Projection, key: &[u8]) -> usize {
         size_of::<Row<'_>>() + if projection == Projection::Key { key.len() + KEY_OVERHEAD_BYTES } else { 0 }
@@ -51,6 +67,7 @@ pub struct Collector<'r, 'v> {
     projection: Projection,
     keys: engine::Range<'v>,
     visited: usize,
+    decompresses: bool,
     rows: VecDeque<Row<'v>>,
     /// The memory of `rows`.
     pub bytes: usize,
@@ -61,7 +78,13 @@ impl<'r, 'v> Collector<'r, 'v> {
     pub fn new(view: Contents<'v>, request: &'r RangeRequest, at: i64, projection: Projection) -> Self {
         let range = range_of(request);
         let keys = projection.keys(view, &range, at);
-        Collector { view, request, range, at, projection, keys, visited: 0, rows: VecDeque::new(), bytes: 0 }
+        let rows = VecDeque::new();
+        Collector { view, request, range, at, projection, keys, visited: 0, decompresses: true, rows, bytes: 0 }
+    }
+
+    /// Leaves [`Row::record`] empty for compressed values, so that they take no memory until [`Row::read_record`].
+    pub fn without_decompressing(self) -> Self {
+        Collector { decompresses: false, ..self }
     }
 
     /// Preallocates room for this many rows.
@@ -78,16 +101,21 @@ impl<'r, 'v> Collector<'r, 'v> {
         self.visited += 1;
         if passes_filters(self.request, &item.head) {
             let key = if self.projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
-            let record = self.projection.record_of(&item)?;
             let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
+            let (record, compressed) = if self.decompresses || sorts_by_value || self.projection == Projection::Key {
+                (self.projection.record_of(&item)?, None)
+            } else {
+                let stored = item.stored_record()?;
+                stored.plain().map_or_else(|| (&[][..], Some(Box::new(stored))), |record| (record, None))
+            };
             let value = if sorts_by_value { item.value()? } else { &[] };
             if self.rows.len() == rows_to_keep(self.request)
                 && let Some(dropped) = self.rows.pop_front()
             {
                 self.bytes -= Row::bytes(self.projection, &dropped.key);
             }
-            self.bytes += Row::bytes(self.projection, item.key);
-            self.rows.push_back(Row { key, head: item.head, record, value });
+            self.bytes += Row::bytes(self.projection, item.key) + Row::compressed_bytes(self.request, &item)?;
+            self.rows.push_back(Row { key, head: item.head, record, value, compressed });
         }
         Ok(true)
     }

@@ -107,7 +107,7 @@ impl Forecast<'_> {
 
     fn put_bytes(&self, put: &PutRequest) -> Result<u64, engine::Error> {
         let value_bytes = match put.ignore_value {
-            true => self.view.get_key_value(&put.key, self.view.revision())?.map_or(0, |old| old.value.len()),
+            true => self.view.get(&put.key, self.view.revision())?.map_or(Ok(0), |old| old.value_len())?,
             false => put.value.len(),
         };
         Ok((put.key.len() + value_bytes) as u64 + RECORD_OVERHEAD_BYTES)

@@ -89,7 +89,7 @@ impl<'a> Pages<'a> {
         while let Some(item) = range.try_next()? {
             let kv = KeyValue {
                 key: Bytes::copy_from_slice(item.key),
-                value: Bytes::copy_from_slice(item.value()?),
+                value: Bytes::copy_from_slice(item.read_key_value(&mut Vec::new())?.value),
                 create_revision: item.head.create,
                 mod_revision: item.head.modified,
                 version: item.head.version,
