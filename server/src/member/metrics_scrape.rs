@@ -34,6 +34,7 @@ impl Member {
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let dropped = metrics.private.peer_messages_dropped_total.clone();
         let resent = metrics.private.proposals_resent_total.clone();
+        let compressed_bytes = metrics.private.db_compressed_bytes.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -52,6 +53,7 @@ impl Member {
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
             quota_used_bytes.set(signed(sizes.data_bytes()));
+            compressed_bytes.set(signed(sizes.compressed_bytes()));
             families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
             let view = reader.view();
             families.debugging_mvcc_current_revision.set(view.revision());

@@ -129,6 +129,7 @@ families! {
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
     peer_messages_dropped_total: IntCounter "graven_peer_messages_dropped_total" "Raft messages from peers that were dropped: malformed, late, or without space for them." [] ;
     proposals_resent_total: IntCounter "graven_proposals_resent_total" "Proposals that were lost in a change of leader, and proposed again." [] ;
+    db_compressed_bytes: IntGauge "graven_db_compressed_bytes" "What the bytes of graven_quota_used_bytes take after compression, without dictionaries." [] ;
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     peer_compressed_bytes_total: IntCounter "graven_peer_compressed_bytes_total" "Bytes of messages sent on compressed streams to peers, after compression." [] ;
     peer_uncompressed_bytes_total: IntCounter "graven_peer_uncompressed_bytes_total" "Bytes of messages sent on compressed streams to peers, before compression." [] ;
