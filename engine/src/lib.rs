@@ -28,9 +28,9 @@ pub use maintenance::{
 pub use mmap::{ForkDetector, Map};
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
-    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord, ExportedRecords,
-    ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head, HeldView, History,
-    Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer,
-    OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent,
-    StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
+    CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord,
+    ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head,
+    HeldView, History, Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage,
+    Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store,
+    StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };

@@ -77,6 +77,16 @@ fn reopens_a_closed_keep_alive_stream() {
     assert_eq!(fake.leases().0, 0);
 }
 
+#[test]
+fn a_revocation_that_times_out_is_no_early_expiry() {
+    let fake = Fake::start(Faults { lease: Some((LeaseFault::RevokeTimesOut, 5)), ..Faults::default() });
+    let (document, _) =
+        measured(load(&fake, &["lease", "--keep-alives", "1", "--clients", "4", "--total", "300"]), 1);
+    let found = failures(&document);
+    assert!(found.len() == 1 && found[0].0.contains("timed out"), "{found:?}");
+    assert_eq!((document["results"]["wrong"].as_u64(), fake.leases().0), (Some(0), 0));
+}
+
 /// All granted leases are revoked even if the load is interrupted.
 #[test]
 fn ctrl_c_revokes_all_leases() {

@@ -175,7 +175,9 @@ impl Tree {
                 continue;
             }
             self.early.pages -= candidate.pages;
-            let is_new = |value: &EarlyValue| !is_held(value.bucket, &value.key) && !contains_slot(&values, value.slot);
+            let is_new = |value: &EarlyValue| {
+                !is_held(value.bucket, &value.key) && !contains_slot(&values, value.slot)
+            };
             if let Some(value) = value.filter(is_new) {
                 pages += value.run.pages() as usize;
                 values.push(value);

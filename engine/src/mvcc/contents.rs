@@ -86,7 +86,9 @@ impl<'v> Contents<'v> {
         match at {
             ..=0 => Ok(self.revision),
             _ if at > self.revision => Err(RevisionError::Future { current_revision: self.revision }),
-            _ if at < self.state.compact => Err(RevisionError::Compacted { compact_revision: self.state.compact }),
+            _ if at < self.state.compact => {
+                Err(RevisionError::Compacted { compact_revision: self.state.compact })
+            }
             _ => Ok(at),
         }
     }
@@ -175,7 +177,8 @@ impl<'v> Contents<'v> {
     /// About how much of the file `bytes` bytes of history take.
     pub(crate) fn stored_share_of(&self, bytes: u64) -> u64 {
         let State { history_bytes, saved_bytes, .. } = *self.state;
-        let saved = u128::from(bytes) * u128::from(saved_bytes) / u128::from(history_bytes.max(saved_bytes).max(1));
+        let saved =
+            u128::from(bytes) * u128::from(saved_bytes) / u128::from(history_bytes.max(saved_bytes).max(1));
         bytes - saved as u64
     }
 

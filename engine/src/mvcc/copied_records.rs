@@ -36,7 +36,14 @@ impl<'v> Contents<'v> {
     /// Every record from `from` on that was not dropped.
     pub(crate) fn copied_records(&self, from: Revision) -> CopiedRecords<'v> {
         let cursor = self.copying_cursor(schema::REVISIONS);
-        CopiedRecords { contents: *self, cursor, position: Position::Before(from), dropped: None, index: 0, plain: Vec::new() }
+        CopiedRecords {
+            contents: *self,
+            cursor,
+            position: Position::Before(from),
+            dropped: None,
+            index: 0,
+            plain: Vec::new(),
+        }
     }
 }
 
@@ -75,7 +82,9 @@ impl CopiedRecords<'_> {
             self.contents.read_record(record.as_stored(), &mut plain)?;
         }
         self.plain = plain;
-        Ok(self.stored()?.map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
+        Ok(self
+            .stored()?
+            .map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
     }
 
     fn stored(&self) -> Result<Option<Record<'_>>, Error> {

@@ -86,7 +86,8 @@ impl Store {
         } else {
             let kv = KeyValue::parse(stored).ok_or_else(|| malformed(revision))?;
             let KeyValue { key, create, modified, version, value, is_compressed, lease } = kv;
-            if is_compressed || modified != revision.main || !(1..=modified).contains(&create) || version < 1 {
+            if is_compressed || modified != revision.main || !(1..=modified).contains(&create) || version < 1
+            {
                 return Err(malformed(revision));
             }
             let head = Head { create, modified, sub: revision.sub, version, lease };

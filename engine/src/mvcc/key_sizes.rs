@@ -137,7 +137,8 @@ impl<'v> Contents<'v> {
 fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
     let kv = KeyValue::parse(event)
         .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))?;
-    let compressed = if kv.is_compressed { StoredRecord { revision, event }.compressed_value_len()? } else { None };
+    let compressed =
+        if kv.is_compressed { StoredRecord { revision, event }.compressed_value_len()? } else { None };
     Ok((kv.key, (kv.key.len() + compressed.unwrap_or(kv.value.len())) as i64))
 }
 

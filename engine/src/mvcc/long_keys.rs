@@ -151,7 +151,9 @@ impl<'v> Contents<'v> {
                 let event = self.newest_event(&head, location)?;
                 event.map(|event| (Stored::of(event.bytes, event.is_compressed), event.key))
             }
-            Stored::Event(event) | Stored::Compressed(event) => super::record::key_of(event).map(|key| (stored, key)),
+            Stored::Event(event) | Stored::Compressed(event) => {
+                super::record::key_of(event).map(|key| (stored, key))
+            }
         };
         let (stored, key) = found.ok_or_else(|| misplaced_record(&head))?;
         if !is_long(key) || key[..MAX_SHORT_KEY_BYTES] != entry[..MAX_SHORT_KEY_BYTES] {

@@ -166,7 +166,12 @@ impl<'v> Prefetch<'v> {
         if let Some(event) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
             && event.key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
-            return Ok(Some(Item::new(event.key, *head, contents, Stored::of(event.bytes, event.is_compressed))));
+            return Ok(Some(Item::new(
+                event.key,
+                *head,
+                contents,
+                Stored::of(event.bytes, event.is_compressed),
+            )));
         }
         leaf.key(*index, &mut self.key);
         if is_long(&self.key) {

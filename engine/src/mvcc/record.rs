@@ -115,7 +115,8 @@ impl<'v> Event<'v> {
     /// `None` unless the bytes are exactly one event with the main revision `modified`.
     #[inline(always)]
     pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
-        let KeyValue { key, value, is_compressed, .. } = KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
+        let KeyValue { key, value, is_compressed, .. } =
+            KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
         Some(Event { bytes, key, value, is_compressed })
     }
 }

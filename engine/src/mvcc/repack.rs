@@ -76,7 +76,11 @@ impl Group {
     }
 
     /// Accounts for an old extent whose compressed records are not kept as they are.
-    pub(super) fn remove_compressed(&mut self, extent: &Extent<'_>, dropped: Option<&Dropped>) -> Result<(), Error> {
+    pub(super) fn remove_compressed(
+        &mut self,
+        extent: &Extent<'_>,
+        dropped: Option<&Dropped>,
+    ) -> Result<(), Error> {
         for index in (0..extent.len()).filter(|index| dropped.is_none_or(|dropped| !dropped.has(*index))) {
             self.saved_bytes -= records::record_in(extent, index)?.as_stored().saved_bytes()? as i64;
         }

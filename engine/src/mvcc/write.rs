@@ -91,7 +91,12 @@ impl<'s> Write<'s> {
 
     /// The store's contents, this write's own changes included.
     pub fn view_current(&self) -> Contents<'_> {
-        Contents::of_writer(&self.store.tree, self.current_revision(), &self.store.state, &self.store.retained)
+        Contents::of_writer(
+            &self.store.tree,
+            self.current_revision(),
+            &self.store.state,
+            &self.store.retained,
+        )
     }
 
     /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and

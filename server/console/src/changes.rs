@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::{ChangesRequest, ChangesResponse, RevisionChange};
 use bytes::Bytes;
-use engine::{ChangeKind, Contents, Error, KeyRange, ChangeRef};
+use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
 use front::Pacer;
 use front::grpc::Status;
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 use replication::{Identity, Limits, LogOpener};
+use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};
 use text::since_epoch;
@@ -128,6 +129,7 @@ fn lock_directory(
 pub(super) fn prepare_replay(
     opener: LogOpener,
     data_dir: &DataDir,
+    compression: &Compression,
     reject_duplicate: impl FnOnce() -> Result<()>,
 ) -> Result<LogOpener> {
     if !opener.is_long().map_err(|error| add_paths(error, data_dir))? {
@@ -135,7 +137,7 @@ pub(super) fn prepare_replay(
     }
     reject_duplicate()?;
     let opener = opener.verify().map_err(|error| add_paths(error, data_dir))?;
-    data_dir.raise_format()?;
+    data_dir.raise_format_for(compression)?;
     Ok(opener)
 }
 
@@ -195,9 +197,10 @@ mod tests {
         let begin = || LogOpener::begin(&config, Arc::new(wal::OsIo::new()), Position::default());
         drop(begin()?);
 
-        prepare_replay(begin()?, &data_dir, || anyhow::bail!("a duplicate")).unwrap_err();
+        prepare_replay(begin()?, &data_dir, &Compression::default(), || anyhow::bail!("a duplicate"))
+            .unwrap_err();
         assert_eq!(fs::read_to_string(files::marker(dir.path()))?, OLD);
-        prepare_replay(begin()?, &data_dir, || Ok(()))?;
+        prepare_replay(begin()?, &data_dir, &Compression::default(), || Ok(()))?;
         assert_ne!(fs::read_to_string(files::marker(dir.path()))?, OLD);
         Ok(())
     }

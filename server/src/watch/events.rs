@@ -100,7 +100,11 @@ impl WatchEvent {
     }
 
     /// The previous key-value; `None` for a new key, or if that revision is compacted.
-    fn previous<'v>(&self, view: &'v View, buffer: &'v mut Vec<u8>) -> Result<Option<&'v [u8]>, engine::Error> {
+    fn previous<'v>(
+        &self,
+        view: &'v View,
+        buffer: &'v mut Vec<u8>,
+    ) -> Result<Option<&'v [u8]>, engine::Error> {
         let before = self.revision - 1;
         if !self.may_have_previous || before < view.compact_revision() || self.begins_a_generation() {
             return Ok(None);

@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     /// The keep-alive reports an early expiry.
     Expired,
     StreamEnds,
+    /// The lease is revoked, but the response is a timeout.
+    RevokeTimesOut,
 }
 
 /// The TTL of each live lease in seconds, by id, and request counters.
@@ -71,6 +73,9 @@ impl State {
         let LeaseRevokeRequest { id } = LeaseRevokeRequest::decode(request).unwrap();
         self.leases.live.lock().unwrap().remove(&id).ok_or(NOT_FOUND)?;
         self.delete_of_lease(id);
+        if self.lease_fault(id.cast_unsigned()) == Some(Fault::RevokeTimesOut) {
+            return Err(("14", "etcdserver: request timed out"));
+        }
         Ok(LeaseRevokeResponse { header: self.now() }.encode_to_vec())
     }
 }

@@ -33,7 +33,9 @@ fn key(id: u64, part: u8) -> [u8; 9] {
 /// Validates the format of an entry of the bucket.
 pub(crate) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), String> {
     match key.get(8..) {
-        Some([CONTENT]) if value.starts_with(&EMPTY_DICTIONARY) && value.len() <= MAX_DICTIONARY_BYTES => Ok(()),
+        Some([CONTENT]) if value.starts_with(&EMPTY_DICTIONARY) && value.len() <= MAX_DICTIONARY_BYTES => {
+            Ok(())
+        }
         Some([REFERENCES]) if value.len() == 8 && value != [0; 8] => Ok(()),
         _ => Err(format!("the dictionary entry \"{}\" is malformed", key.escape_ascii())),
     }
@@ -85,7 +87,8 @@ impl<'v> Contents<'v> {
         let open = self.open_extent();
         let mut cursor = self.cursor(schema::REVISIONS);
         let mut found = cursor.first()?;
-        while found && open.is_none_or(|open| revision_of(cursor.key()).is_ok_and(|first| first < open.first)) {
+        while found && open.is_none_or(|open| revision_of(cursor.key()).is_ok_and(|first| first < open.first))
+        {
             usage.count_extent(&parse_extent(revision_of(cursor.key())?, cursor.value()?)?, 1)?;
             found = cursor.next()?;
         }
@@ -112,7 +115,10 @@ impl<'v> Contents<'v> {
             findings.push(format!("{} dictionaries are in use, but have {entries} entries", usage.0.len()));
         }
         if saved != self.saved_bytes() {
-            findings.push(format!("compression saves {saved} bytes, but the state stores {}", self.saved_bytes()));
+            findings.push(format!(
+                "compression saves {saved} bytes, but the state stores {}",
+                self.saved_bytes()
+            ));
         }
         Ok(())
     }
@@ -135,7 +141,12 @@ impl Store {
                 self.tree.delete(schema::DICTIONARIES, &key(id, CONTENT))?;
                 self.tree.delete(schema::DICTIONARIES, &key(id, REFERENCES))?;
             } else {
-                self.tree.put(schema::DICTIONARIES, &key(id, REFERENCES), &count.to_le_bytes(), Weight::Live)?;
+                self.tree.put(
+                    schema::DICTIONARIES,
+                    &key(id, REFERENCES),
+                    &count.to_le_bytes(),
+                    Weight::Live,
+                )?;
             }
         }
         self.state.compressed = self.tree.bucket(schema::DICTIONARIES).root.count > 0;

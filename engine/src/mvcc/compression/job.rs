@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use zstd::zstd_safe::{self, CCtx, CDict};
 
+use super::Compression;
 use super::dictionaries::EMPTY_DICTIONARY;
 use super::learn::Samples;
 use super::value::encode_field;
-use super::Compression;
 use crate::error::Error;
 use crate::mvcc::contents::{Contents, inconsistent};
 use crate::mvcc::extent::{Dropped, REPACKED};
@@ -79,8 +79,13 @@ impl Job {
     pub(crate) fn run(self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
         let contents = self.view.contents().verifying();
         let last = *self.extents.last().expect("a job has extents");
-        let mut done = JobDone { number: self.number, last, groups: Vec::new(), dictionary: Dictionary::default() };
-        let pace = &mut |bytes: usize| if self.is_rewrite { pace(bytes as u64) };
+        let mut done =
+            JobDone { number: self.number, last, groups: Vec::new(), dictionary: Dictionary::default() };
+        let pace = &mut |bytes: usize| {
+            if self.is_rewrite {
+                pace(bytes as u64)
+            }
+        };
         if !self.is_worthwhile(&contents, pace)? {
             return Ok(done);
         }
@@ -153,7 +158,12 @@ impl Job {
     }
 
     /// Continues the newest dictionary, or begins a new one if that is full.
-    fn learn(&self, contents: &Contents<'_>, settings: &Compression, batch: &Batch) -> Result<Dictionary, Error> {
+    fn learn(
+        &self,
+        contents: &Contents<'_>,
+        settings: &Compression,
+        batch: &Batch,
+    ) -> Result<Dictionary, Error> {
         let values = (0..batch.records.len()).filter_map(|index| key_value(&batch.record(index).1).ok());
         let values = values.filter(|kv| settings.accepts(kv.key, kv.value.len())).map(|kv| kv.value);
         let samples = Samples::new(values.step_by(SAMPLE_EVERY));

@@ -55,6 +55,7 @@ impl Compression {
 
     fn accepts(&self, key: &[u8], value_bytes: usize) -> bool {
         mutants::fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
-        value_bytes >= MIN_VALUE_BYTES && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
+        value_bytes >= MIN_VALUE_BYTES
+            && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 }

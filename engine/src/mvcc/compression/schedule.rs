@@ -22,6 +22,10 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 /// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
 const MAX_RETRIES: u32 = 3;
 
+/// A rewrite that nobody requested ends after this many jobs, if they have found nothing to compress. Otherwise every
+/// start would read much of a store whose values are encrypted.
+const MAX_PROBES: u32 = 16;
+
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
 
@@ -35,6 +39,8 @@ pub(crate) struct Compressor {
     min_dictionary: u64,
     running: Option<Running>,
     retries: u32,
+    /// The jobs of a rewrite that nobody requested, until one has compressed something.
+    probes: Option<u32>,
     /// The last job found nothing to compress.
     was_useless: bool,
 }
@@ -68,14 +74,15 @@ impl Store {
     /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too.
     pub fn set_compression(&mut self, settings: Option<Compression>) {
         let end = self.end_of_closed_extents();
-        let is_enough = settings.as_ref().is_some_and(|new| self.state.history_bytes >= new.min_batch_bytes as u64);
+        let is_enough =
+            settings.as_ref().is_some_and(|new| self.state.history_bytes >= new.min_batch_bytes as u64);
         let rewrite = (is_enough && !self.state.compressed).then(|| Revision::default()..end);
         // An error means a bad page. The next read that needs the page reports it.
         let next = match rewrite {
             None => self.start_of_plain_extents().unwrap_or(end),
             Some(_) => end,
         };
-        self.compressor = Compressor { settings, next, rewrite, ..Compressor::default() };
+        self.compressor = Compressor { settings, next, rewrite, probes: Some(0), ..Compressor::default() };
     }
 
     /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
@@ -121,7 +128,11 @@ impl Store {
     }
 
     /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
-    fn extents_in(&self, range: std::ops::Range<Revision>, max_bytes: usize) -> Result<(Vec<Revision>, usize), Error> {
+    fn extents_in(
+        &self,
+        range: std::ops::Range<Revision>,
+        max_bytes: usize,
+    ) -> Result<(Vec<Revision>, usize), Error> {
         let end = self.tail.map_or(range.end, |tail| tail.first.min(range.end));
         let (mut cursor, mut keys, mut bytes) = (self.tree.cursor(schema::REVISIONS), Vec::new(), 0);
         let mut found = cursor.seek(&range.start.to_key())?;
@@ -142,7 +153,8 @@ impl Store {
     /// The new extents, if they are enough for a job.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
         let min_bytes = self.compressor.settings.as_ref()?.min_batch_bytes.max(1);
-        let (keys, bytes) = self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
+        let (keys, bytes) =
+            self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
         (bytes >= min_bytes).then_some(keys)
     }
 
@@ -179,7 +191,8 @@ impl Store {
     /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
     fn extents_to_rewrite(&mut self, max_bytes: usize) -> Option<Vec<Revision>> {
         let range = self.compressor.rewrite.take().filter(|_| self.tree.shortage() == Shortage::None)?;
-        let (extents, _) = self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
+        let (extents, _) =
+            self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
         self.compressor.rewrite = Some(range);
         Some(extents)
     }
@@ -192,6 +205,10 @@ impl Store {
         };
         self.compressor.was_useless &= running.is_rewrite;
         self.compressor.was_useless |= groups.is_empty() && !running.is_rewrite;
+        if running.is_rewrite {
+            self.compressor.probes =
+                self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
+        }
         let mut is_complete = true;
         for group in groups {
             let is_stale = running.changed.iter().any(|first| group.removes(*first));
@@ -218,6 +235,9 @@ impl Store {
                 (Some(range), true) => range.start = next,
                 _ => self.compressor.next = next,
             }
+        }
+        if self.compressor.probes == Some(MAX_PROBES) {
+            self.compressor.rewrite = None;
         }
         Ok(())
     }

@@ -78,7 +78,8 @@ impl Fixture {
                 read: output.read.map(|read| read.read(&store.reader().view(), READ_AHEAD_BYTES).unwrap()),
                 ..MaintenanceInput::default()
             };
-            let is_busy = maintainer.is_defragmenting() || store.is_rewriting_values() || store.compaction_pending();
+            let is_busy =
+                maintainer.is_defragmenting() || store.is_rewriting_values() || store.compaction_pending();
             if !is_busy && store.is_checkpointed() && input.written.is_none() && input.read.is_none() {
                 assert_eq!(store.contents().audit().unwrap(), [""; 0]);
                 return assert_eq!(crate::check(&*self.file).unwrap().findings, []);
@@ -254,7 +255,8 @@ fn forged_values_and_dictionaries_are_errors() {
     let record = view.get(b"pod/005", 0).unwrap().unwrap().stored_record().unwrap();
     let read = |event: &[u8]| {
         let mut buffer = Vec::new();
-        let result = view.contents().read_record(StoredRecord { event, ..record }, &mut buffer).map(<[u8]>::to_vec);
+        let result =
+            view.contents().read_record(StoredRecord { event, ..record }, &mut buffer).map(<[u8]>::to_vec);
         (result, buffer.capacity())
     };
     let (before, plain) = (split_at_value(record.event).unwrap().0, read(record.event).0.unwrap());

@@ -63,9 +63,9 @@ impl<'v> CompressedEvent<'v> {
         let dictionary_len = length(&mut field)?;
         let (checksum, frame) = field.split_first_chunk()?;
         let checksum = u32::from_le_bytes(*checksum);
-        (1..=MAX_VALUE_BYTES.min(frame.len().saturating_mul(MAX_RATIO)))
-            .contains(&value_len)
-            .then_some(CompressedEvent { before, after, value_len, dictionary, dictionary_len, checksum, frame })
+        (1..=MAX_VALUE_BYTES.min(frame.len().saturating_mul(MAX_RATIO))).contains(&value_len).then_some(
+            CompressedEvent { before, after, value_len, dictionary, dictionary_len, checksum, frame },
+        )
     }
 
     /// The length of the plain event.
@@ -146,7 +146,11 @@ impl<'v> StoredRecord<'v> {
 impl<'v> Contents<'v> {
     /// The encoded `mvccpb.KeyValue` of a record: the stored bytes, or a decompressed copy in `buffer`.
     #[inline]
-    pub fn read_record<'b>(&self, record: StoredRecord<'b>, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
+    pub fn read_record<'b>(
+        &self,
+        record: StoredRecord<'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<&'b [u8], Error> {
         let Some(event) = CompressedEvent::of(record)? else { return Ok(record.event) };
         self.decompress(record.revision, &event, buffer)?;
         Ok(buffer)
@@ -159,7 +163,12 @@ impl<'v> Contents<'v> {
         self.retained().get_or_insert(record.revision, |copy| self.decompress(record.revision, &event, copy))
     }
 
-    fn decompress(&self, revision: Revision, event: &CompressedEvent<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+    fn decompress(
+        &self,
+        revision: Revision,
+        event: &CompressedEvent<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         out.clear();
         let missing = || invalid(revision, "its dictionary is missing");
         let dictionary = self.trusting().dictionary(event.dictionary)?.ok_or_else(missing)?;

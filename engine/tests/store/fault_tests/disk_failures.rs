@@ -24,10 +24,10 @@ struct RunResult {
     failure: Option<(Error, Option<Runner<NoLog>>)>,
 }
 
-fn drive(disk: &Disk, script: &[Step]) -> RunResult {
+fn drive(disk: &Disk, script: &[Step], seed: u64) -> RunResult {
     let mut left = RunResult { states: BTreeMap::from([(0, 0)]), failure: None };
     let begin = |seed| open(disk).map(|store| Runner::new(disk.clone(), store, NoLog, seed));
-    let mut runner = match begin(1) {
+    let mut runner = match begin(seed) {
         Ok(runner) => runner,
         Err(e) => {
             left.states = empty();
@@ -75,7 +75,8 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
     let disk = Disk::recording(Image::default());
     disk.note(Note::Durable(0));
     disk.fail_at(number, fault);
-    let left = drive(&disk, script);
+    // The runner compresses with seed 2, and not with seed 1.
+    let left = drive(&disk, script, if matches!(fault, Fault::Eio) { 1 } else { 2 });
     let Some(failed) = disk.failed() else {
         return left.failure.map_or(Ok(false), |(e, _)| Err(format!("failed without a fault: {e}")));
     };

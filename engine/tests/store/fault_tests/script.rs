@@ -161,7 +161,7 @@ impl<L: Log> Runner<L> {
     /// Wraps an open store, whose applied term is its state number.
     pub(crate) fn new(disk: Disk, mut store: Store, log: L, seed: u64) -> Runner<L> {
         // Plain extents are written early in other ways than compressed ones, so a third of the runs has them.
-        store.set_compression((!seed.is_multiple_of(3)).then(super::compression));
+        store.set_compression((seed % 3 != 1).then(super::compression));
         let state = store.applied().term;
         let mut runner = Runner {
             disk,

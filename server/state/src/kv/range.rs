@@ -104,7 +104,14 @@ fn append_in_key_order(
         let Some(item) = view.get(&request.key, at)? else {
             return Ok(RangeSummary { more: false, count: 0 });
         };
-        append_key(projection, item.key, &item.head, projection.read_record(&item, &mut buffer)?, allowance, out)?;
+        append_key(
+            projection,
+            item.key,
+            &item.head,
+            projection.read_record(&item, &mut buffer)?,
+            allowance,
+            out,
+        )?;
         return Ok(RangeSummary { more: false, count: 1 });
     }
     let mut sent = 0;
@@ -114,7 +121,14 @@ fn append_in_key_order(
             return Ok(RangeSummary { more: true, count: count(view, request, at)? });
         }
         allowance.visit_key()?;
-        append_key(projection, item.key, &item.head, projection.read_record(&item, &mut buffer)?, allowance, out)?;
+        append_key(
+            projection,
+            item.key,
+            &item.head,
+            projection.read_record(&item, &mut buffer)?,
+            allowance,
+            out,
+        )?;
         sent += 1;
     }
     Ok(RangeSummary { more: false, count: sent })

@@ -50,7 +50,11 @@ impl Projection {
 
     /// Like [`Projection::record_of`], but a compressed value is decompressed into `buffer` and not kept in the view.
     #[inline]
-    pub fn read_record<'b>(self, item: &Item<'_, 'b>, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], engine::Error> {
+    pub fn read_record<'b>(
+        self,
+        item: &Item<'_, 'b>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<&'b [u8], engine::Error> {
         if self == Projection::Key { Ok(&[]) } else { item.read_record(buffer) }
     }
 

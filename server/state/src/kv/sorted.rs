@@ -29,7 +29,11 @@ pub struct Row<'v> {
 
 impl Row<'_> {
     /// The record, which is decompressed into `buffer` if the collector has not done that.
-    pub fn read_record<'b>(&'b self, view: Contents<'_>, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], engine::Error> {
+    pub fn read_record<'b>(
+        &'b self,
+        view: Contents<'_>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Result<&'b [u8], engine::Error> {
         self.compressed.as_ref().map_or(Ok(self.record), |record| view.read_record(**record, buffer))
     }
 
@@ -79,7 +83,18 @@ impl<'r, 'v> Collector<'r, 'v> {
         let range = range_of(request);
         let keys = projection.keys(view, &range, at);
         let rows = VecDeque::new();
-        Collector { view, request, range, at, projection, keys, visited: 0, decompresses: true, rows, bytes: 0 }
+        Collector {
+            view,
+            request,
+            range,
+            at,
+            projection,
+            keys,
+            visited: 0,
+            decompresses: true,
+            rows,
+            bytes: 0,
+        }
     }
 
     /// Leaves [`Row::record`] empty for compressed values, so that they take no memory until [`Row::read_record`].
@@ -102,12 +117,13 @@ impl<'r, 'v> Collector<'r, 'v> {
         if passes_filters(self.request, &item.head) {
             let key = if self.projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
             let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
-            let (record, compressed) = if self.decompresses || sorts_by_value || self.projection == Projection::Key {
-                (self.projection.record_of(&item)?, None)
-            } else {
-                let stored = item.stored_record()?;
-                stored.plain().map_or_else(|| (&[][..], Some(Box::new(stored))), |record| (record, None))
-            };
+            let (record, compressed) =
+                if self.decompresses || sorts_by_value || self.projection == Projection::Key {
+                    (self.projection.record_of(&item)?, None)
+                } else {
+                    let stored = item.stored_record()?;
+                    stored.plain().map_or_else(|| (&[][..], Some(Box::new(stored))), |record| (record, None))
+                };
             let value = if sorts_by_value { item.value()? } else { &[] };
             if self.rows.len() == rows_to_keep(self.request)
                 && let Some(dropped) = self.rows.pop_front()
