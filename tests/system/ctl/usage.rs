@@ -327,3 +327,27 @@ fn names_are_escaped_and_the_live_screen_restores_the_terminal() {
         assert_eq!((child.wait().unwrap().code(), echoes(&terminal)), (Some(code), true));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
+    let mut server = Server::start(&[]).unwrap();
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    let value = |number: usize| format!("status of pod {number}; ").repeat(1000);
+    for number in 0..100 {
+        let (key, value) = (format!("/pods/{number:03}").into(), value(number).into());
+        clients.kv.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
+    }
+    let hash = report(&server, "endpoint hashkv")[0]["HashKV"]["hash"].clone();
+    ctl(&server, "defrag");
+    server.kill().unwrap();
+    server.restart().unwrap();
+
+    let values: String = (0..100).map(|number| value(number) + "\n").collect();
+    assert!(ctl(&server, "get /pods/ --prefix --print-value-only") == values);
+    assert!(hash.is_number() && report(&server, "endpoint hashkv")[0]["HashKV"]["hash"] == hash);
+    let du = report(&server, "du");
+    let (stored, live) =
+        (du["database_stored_bytes"].as_u64().unwrap(), du["total"]["live_bytes"].as_u64().unwrap());
+    assert!(stored * 4 < live, "{stored} of {live}");
+    assert!(ctl(&server, "du").contains("the whole database is compressed to"));
+}

@@ -24,7 +24,7 @@ const MAX_RETRIES: u32 = 3;
 
 /// A rewrite that nobody requested ends after this many jobs, if they have found nothing to compress. Otherwise every
 /// start would read much of a store whose values are encrypted.
-const MAX_PROBES: u32 = 16;
+pub(super) const MAX_PROBES: u32 = 16;
 
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);

@@ -284,3 +284,40 @@ fn forged_values_and_dictionaries_are_errors() {
     let error = fixture.store.contents().get_key_value(b"pod/005", 0).unwrap_err();
     assert!(error.to_string().contains("its dictionary is missing"), "{error}");
 }
+
+#[test]
+fn a_defragmentation_removes_deleted_values_from_the_dictionaries() {
+    let mut fixture = Fixture::new(settings());
+    let has_sample = |fixture: &Fixture| {
+        let sample = &random(1, VALUE_BYTES)[..64];
+        fixture.dictionaries().iter().any(|content| content.windows(64).any(|bytes| bytes == sample))
+    };
+    for kind in [1, 2] {
+        fixture.put_all("pod/", |number| similar(kind, number));
+        fixture.settle();
+    }
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.settle();
+    assert!(has_sample(&fixture));
+    fixture.store.rewrite_values().unwrap();
+    fixture.store.publish();
+    fixture.settle();
+    assert!(!has_sample(&fixture) && fixture.is_compressed("pod/000"));
+}
+
+#[test]
+fn a_start_probes_only_the_beginning_of_a_history_that_does_not_compress() {
+    let mut fixture = Fixture::new(None);
+    for round in 0..4 {
+        fixture.put_all("key/", |number| random(round * KEYS + number, VALUE_BYTES));
+    }
+    fixture.settle();
+    fixture.store.set_compression(settings());
+    let mut jobs = 0;
+    while fixture.store.is_rewriting_values() {
+        let done = fixture.store.begin_compression(1).unwrap().run(&mut |_| ()).unwrap();
+        fixture.store.end_compression(done).unwrap();
+        jobs += 1;
+    }
+    assert_eq!(jobs, schedule::MAX_PROBES);
+}

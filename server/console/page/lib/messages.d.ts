@@ -18,6 +18,7 @@ export type MemberFacts = Message<{
   watchers: Int;
   quota_bytes: Int;
   quota_used_bytes: Int;
+  in_use_bytes: Int;
   backup: Message<{ is_restorable: boolean; age_ms: Int }>;
   recent: Message<{ syncs: Int; sync_p50_us: Int; sync_p99_us: Int }>;
 }>;

@@ -37,11 +37,12 @@ function role({ error, is_leader, is_learner }) {
 }
 
 /** @param {MemberFacts} facts */
-function quota({ quota_bytes, quota_used_bytes }) {
-  const [used, limit] = [quota_used_bytes, quota_bytes].map(numberOf);
-  if (limit === 0) return `${size(used)}, no limit`;
+function quota({ quota_bytes, quota_used_bytes, in_use_bytes }) {
+  const [used, limit, stored] = [quota_used_bytes, quota_bytes, in_use_bytes].map(numberOf);
+  const compressed = stored > 0 && stored < used ? `, compressed to ${size(stored)}` : "";
+  if (limit === 0) return `${size(used)}, no limit${compressed}`;
   const tone = used > QUOTA_WARNING_SHARE * limit ? "warning" : "accent";
-  return html("span.beside", {}, meter(used / limit, tone), `${size(used)} of ${size(limit)}`);
+  return html("span.beside", {}, meter(used / limit, tone), `${size(used)} of ${size(limit)}${compressed}`);
 }
 
 /** @param {MemberFacts} facts */

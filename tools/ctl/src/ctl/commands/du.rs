@@ -9,6 +9,7 @@ use super::super::tree::{Action, Command, Group, Invocation};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
 use admin_api::gravenpb::{self as pb, usage_client::UsageClient};
+use api::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -72,12 +73,12 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 [only] if only.sums == response.total && only.name.len() <= 256 => {
                     request.prefix = only.name.clone()
                 }
-                _ if request.depth == 1 => return print(&request.prefix, &response, is_json),
+                _ if request.depth == 1 => return print(&session, &request.prefix, &response, is_json),
                 _ => break,
             }
         }
     }
-    print(&request.prefix, &space(&request, deadline())?, is_json)
+    print(&session, &request.prefix, &space(&request, deadline())?, is_json)
 }
 
 pub(super) fn prefix(invocation: &Invocation<'_>) -> Result<Bytes, Exit> {
@@ -121,9 +122,29 @@ pub(super) fn explain(failure: &CallError) -> String {
     }
 }
 
-fn print(prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) -> Result<(), Exit> {
-    let text =
-        if is_json { to_json(prefix, response).to_string() } else { to_lines(prefix, response).join("\n") };
+/// The bytes of the database file that are in use. `None` if the user may not know them.
+fn stored_bytes(session: &Session) -> Option<u64> {
+    let deadline = session.deadline();
+    let send = async |channel| {
+        MaintenanceClient::new(channel).status(session.client.request(StatusRequest {}, deadline)).await
+    };
+    u64::try_from(session.call(Retry::Yes, deadline, send).ok()?.db_size_in_use).ok()
+}
+
+fn print(session: &Session, prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) -> Result<(), Exit> {
+    let total = response.total.unwrap_or_default();
+    // Without compression the file is always larger than the sums.
+    let stored = stored_bytes(session).filter(|stored| *stored < total.live_bytes + total.history_bytes);
+    let text = if is_json {
+        let mut report = to_json(prefix, response);
+        if let Some(stored) = stored {
+            report["database_stored_bytes"] = stored.into();
+        }
+        report.to_string()
+    } else {
+        let note = stored.map(|stored| format!("the whole database is compressed to {}", byte_size(stored)));
+        Vec::from_iter(to_lines(prefix, response).into_iter().chain(note)).join("\n")
+    };
     write_out(format!("{text}\n").as_bytes());
     Ok(())
 }
