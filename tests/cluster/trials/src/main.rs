@@ -10,6 +10,7 @@ mod history;
 mod migration;
 mod mixed;
 mod program;
+mod soak;
 mod takeover;
 mod traffic;
 mod upgrade;
@@ -60,6 +61,8 @@ enum Trial {
     Expiry(drills::expiry::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
+    /// A long mixed load with changes of leader, under which the heap in use must stay flat
+    Soak(soak::Options),
 }
 
 impl Trial {
@@ -79,6 +82,7 @@ impl Trial {
             Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,
             Self::Expiry(options) => drills::expiry::run(options).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
+            Self::Soak(options) => soak::run(options, rng).await,
         }
     }
 }

@@ -1,0 +1,52 @@
+//! Decides whether a series of samples is flat.
+
+use anyhow::ensure;
+
+/// In a run of an hour, this is less than one byte for every third request.
+const MAX_RISE_BYTES: u64 = 1 << 20;
+const MIN_SAMPLES: usize = 9;
+
+/// The medians of the first, the middle and the last third. A median ignores what is briefly in flight.
+pub(super) fn medians(samples: &[u64]) -> anyhow::Result<[u64; 3]> {
+    ensure!(samples.len() >= MIN_SAMPLES, "only {} samples follow the warm-up", samples.len());
+    Ok([0, 1, 2].map(|n| {
+        let mut third = samples[n * samples.len() / 3..(n + 1) * samples.len() / 3].to_vec();
+        third.sort_unstable();
+        third[third.len() / 2]
+    }))
+}
+
+pub(super) fn is_flat([first, middle, last]: [u64; 3]) -> bool {
+    last <= first.min(middle) + MAX_RISE_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 50 minutes of samples around 20 MiB, with a sawtooth of 4 MiB and rare peaks.
+    fn series(added: impl Fn(u64) -> u64) -> [u64; 3] {
+        let noise = |n: u64| ((n % 5) << 20) + if n % 37 == 36 { 50 << 20 } else { 0 };
+        medians(&(0..300).map(|n| (20 << 20) + noise(n) + added(n)).collect::<Vec<_>>()).unwrap()
+    }
+
+    #[test]
+    fn noise_is_flat() {
+        assert!(is_flat(series(|_| 0)));
+    }
+
+    #[test]
+    fn a_leak_of_one_byte_a_request_is_not_flat() {
+        assert!(!is_flat(series(|n| n * 10 * 2000)));
+    }
+
+    #[test]
+    fn a_late_step_is_not_flat() {
+        assert!(!is_flat(series(|n| if n > 200 { 3 << 20 } else { 0 })));
+    }
+
+    #[test]
+    fn too_few_samples_give_no_verdict() {
+        assert!(medians(&[1; MIN_SAMPLES - 1]).is_err());
+    }
+}
