@@ -11,8 +11,9 @@ use api::etcdserverpb::{
 };
 use api::v3lockpb::LockRequest;
 use cluster_tests::Client;
-use futures_util::{StreamExt, stream};
+use tokio::sync::mpsc;
 use tonic::Streaming;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 /// The arguments of each load, and its percentage of the rate. Their key sizes keep their keys apart.
 pub(super) const LOADS: [(&str, u32); 4] = [
@@ -42,7 +43,7 @@ pub(super) async fn run_bench(bench: &Path, load: &str, rate: u32, endpoints: &s
 /// expire.
 pub(super) async fn short_lived_client(client: Client, name: u64) -> anyhow::Result<()> {
     let prefix = format!("/soak/{name:016x}/");
-    let mut events = watch(&client, &prefix, 3).await?;
+    let (_open, mut events) = watch(&client, &prefix, 3).await?;
     let lease = client.lease().lease_grant(LeaseGrantRequest { ttl: 5, id: 0 }).await?.into_inner().id;
     client.keep_alive(lease).await?;
     client.lock().lock(LockRequest { name: format!("{prefix}lock").into(), lease }).await?;
@@ -53,12 +54,13 @@ pub(super) async fn short_lived_client(client: Client, name: u64) -> anyhow::Res
     Ok(())
 }
 
-/// Opens a stream with this many watchers of ranges below `prefix`, and waits until they are created.
+/// Opens a stream with this many watchers of ranges below `prefix`, and waits until they are created. It stays open
+/// until both results are dropped.
 pub(super) async fn watch(
     client: &Client,
     prefix: &str,
     watchers: usize,
-) -> anyhow::Result<Streaming<WatchResponse>> {
+) -> anyhow::Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>)> {
     let create = |n: usize| WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: format!("{prefix}{n}").into(),
@@ -66,10 +68,11 @@ pub(super) async fn watch(
             ..Default::default()
         })),
     };
-    let requests = stream::iter((0..watchers).map(create).collect::<Vec<_>>()).chain(stream::pending());
-    let mut responses = client.watch().watch(requests).await?.into_inner();
+    let (sender, requests) = mpsc::channel(watchers);
+    (0..watchers).try_for_each(|n| sender.try_send(create(n)))?;
+    let mut responses = client.watch().watch(ReceiverStream::new(requests)).await?.into_inner();
     for _ in 0..watchers {
         responses.message().await?.context("the stream ended")?;
     }
-    Ok(responses)
+    Ok((sender, responses))
 }
