@@ -2,10 +2,10 @@
 
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
-use state::watch_index::Registration;
 use engine::KeyRange;
 use mutants::fault;
 use spans::Span;
+use state::watch_index::Registration;
 
 /// The cursor `next` alone defines what the watcher has yet to receive.
 #[derive(Debug)]

@@ -82,7 +82,8 @@ impl<T: Copy + Eq> Index<T> {
 
     /// Calls `found` for every watcher of `key`, once each.
     pub fn stab(&self, key: &[u8], mut found: impl FnMut(T)) {
-        let mut each = |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).for_each(&mut found);
+        let mut each =
+            |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).for_each(&mut found);
         if let Some(group) = self.exact.get(key) {
             each(group);
         }

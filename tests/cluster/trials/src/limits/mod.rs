@@ -93,7 +93,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     };
     trial.write_large_keys(LARGE_KEYS).await?;
     for number in 0..options.steps {
-        let steps = [UnreadRanges, UnreadStreams, SlowWatchers, StalledSockets, LargeWrites, FullDisk, Restart];
+        let steps =
+            [UnreadRanges, UnreadStreams, SlowWatchers, StalledSockets, LargeWrites, FullDisk, Restart];
         let step = steps[rng.weighted(&[4, 2, 2, 2, 4, 1, 1])];
         let context = || format!("step {number}, {step:?}");
         trial.take(step, rng).await.with_context(context)?;

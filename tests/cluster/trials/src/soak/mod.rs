@@ -86,7 +86,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
 fn start_loads(options: &Options, cluster: &Cluster, end: Instant) -> JoinSet<anyhow::Result<()>> {
     let endpoints = cluster.iter().map(Member::endpoint).collect::<Vec<_>>().join(",");
     let loads = load::LOADS.into_iter().map(|(load, percent)| {
-        let (bench, endpoints, rate) = (options.bench.clone(), endpoints.clone(), options.rate * percent / 100);
+        let (bench, endpoints, rate) =
+            (options.bench.clone(), endpoints.clone(), options.rate * percent / 100);
         async move {
             while Instant::now() < end {
                 load::run_bench(&bench, load, rate, &endpoints).await?;
