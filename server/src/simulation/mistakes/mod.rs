@@ -80,10 +80,10 @@ fn members_survive_the_mistakes_of_operators() {
 fn planted_faults_are_found() {
     // With the first seed that found each when this table was written, which only shortens the search.
     for (fault, first, expected) in [
-        (OperatorFault::IgnoresLateWrites, 0, "without a mistake"),
+        (OperatorFault::IgnoresLateWrites, 4, "without a mistake"),
         (OperatorFault::DeletesRemovedData, 6, "the last copy"),
-        (OperatorFault::IgnoresOtherEntries, 0, "that its leader lacks"),
-        (OperatorFault::IgnoresOtherKeys, 0, "the last copy"),
+        (OperatorFault::IgnoresOtherEntries, 2, "that its leader lacks"),
+        (OperatorFault::IgnoresOtherKeys, 10, "the last copy"),
         (OperatorFault::StartsAsDuplicate, 0, "a second process"),
     ] {
         let found = (first..first + FAULT_SEEDS).find_map(|seed| {
