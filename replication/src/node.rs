@@ -342,7 +342,7 @@ impl Node {
     /// Starts a ReadIndex request, which `round` identifies. A later output has its result. There is at most one
     /// result, and none if the leadership is never confirmed or lost.
     pub fn read_index(&mut self, round: u64) {
-        self.reads.begin(round);
+        self.reads.begin(round, self.commit());
     }
 
     /// Applies a committed change and returns the new membership. A change that leaves no voter is ignored.

@@ -23,13 +23,11 @@ impl Node {
             .then_some(&entry.data[..])
     }
 
-    /// The commit index that this member started with, if a `ReadResponse` to this run has a lower read index.
+    /// The commit index that this member had before its request, if the `ReadResponse` has a lower read index.
     pub(crate) fn commit_beyond_read_index(&self, response: &Message) -> Option<u64> {
+        let commit = self.reads.commit_before(&response.entries.first()?.data)?.max(self.initial_commit);
         // An etcd that is the only voter responds before it has committed an entry of its term.
-        let is_beyond = response.index < self.initial_commit
-            && self.membership.voters.len() > 1
-            && response.entries.first().is_some_and(|entry| self.reads.is_own_context(&entry.data));
-        is_beyond.then_some(self.initial_commit)
+        (response.index < commit && self.membership.voters.len() > 1).then_some(commit)
     }
 
     /// The index of the first entry of `term`, if this member leads in it.

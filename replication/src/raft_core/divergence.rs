@@ -9,7 +9,7 @@
 //! | the position of an entry or a snapshot | another term than this member's committed entries allow |
 //! | an entry, or its fingerprint (`hints.rs`) | another request at the same index and term |
 //! | the keys of a snapshot | found by the receiver of the snapshot, which reports it |
-//! | a read index | an index below the commit index that this member started with |
+//! | a read index | an index below the commit index that this member had before its request |
 //!
 //! The member then writes a marker and stops. Without the marker, a later start could accept a snapshot, which would
 //! replace what may be the only copy of acknowledged writes.

@@ -31,6 +31,8 @@ enum Requester {
 struct SentRequest {
     round: u64,
     first_counter: u64,
+    /// This member's commit index before the first attempt.
+    commit: u64,
 }
 
 #[derive(Default)]
@@ -79,16 +81,20 @@ impl ReadIndexTracker {
         ours.then(|| context.get_u64_le())
     }
 
-    pub(crate) fn is_own_context(&self, context: &[u8]) -> bool {
-        self.counter_of(context).is_some()
+    /// What this member had committed before it sent `context`, as far as waiting requests show. `None` unless this
+    /// incarnation created the context.
+    pub(crate) fn commit_before(&self, context: &[u8]) -> Option<u64> {
+        let counter = self.counter_of(context)?;
+        let earlier = self.sent_to_leader.iter().filter(|sent| sent.first_counter <= counter);
+        Some(earlier.map(|sent| sent.commit).max().unwrap_or(0))
     }
 
-    pub(crate) fn begin(&mut self, round: u64) {
+    pub(crate) fn begin(&mut self, round: u64, commit: u64) {
         if self.leadership.is_leader {
             self.queued.push(Requester::Local(round));
         } else if self.leadership.leader != 0 {
             let first_counter = self.send_to_leader();
-            self.sent_to_leader.push(SentRequest { round, first_counter });
+            self.sent_to_leader.push(SentRequest { round, first_counter, commit });
         } else {
             self.results.push(ReadIndexResult { round, index: Err(RejectReason::NoLeader) });
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use replication::MessageKind::{Append, Heartbeat, ReadResponse};
+use replication::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse};
 use replication::{Config, Error, Message, Position, ReadGate, Snapshot};
 
 use crate::member::Member;
@@ -74,6 +74,22 @@ fn a_follower_stops_at_a_read_index_below_its_commit_index() {
             difference(&mut member, vec![Message { index, entries, ..message(ReadResponse) }]),
             expected
         );
+    }
+}
+
+#[test]
+fn a_read_index_is_compared_with_what_was_committed_before_its_request() {
+    for (is_committed_first, expected) in [(true, Some(9)), (false, None)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = follower(dir.path());
+        let commit = || Message { commit: 9, ..append(10) };
+        member.step_with([if is_committed_first { commit() } else { message(Heartbeat) }]);
+        let ReadGate::Wait(read) = member.stepper.reads.read_index() else { panic!("it is a follower") };
+        read.then(|_| {});
+        let request = member.step_with([]).into_iter().find(|sent| sent.kind == ReadRequest).unwrap();
+        member.step_with([commit()]);
+        let response = Message { index: 8, entries: request.entries, ..message(ReadResponse) };
+        assert_eq!(difference(&mut member, vec![response]), expected);
     }
 }
 
