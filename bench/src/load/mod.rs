@@ -57,7 +57,7 @@ pub(crate) use process::Process;
 pub(crate) use run::{measure, run};
 pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use stm::StmArguments;
-pub(crate) use values::ValueSizes;
+pub(crate) use values::{ValueSizes, renew};
 pub(crate) use watching::{WatchArguments, WatchGetArguments, WatchLatencyArguments};
 pub(crate) use workload::ReadOptions;
 

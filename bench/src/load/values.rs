@@ -61,9 +61,17 @@ impl Values {
         if self.next + length > self.noise.len() {
             self.next %= 61;
         }
-        let value = &self.noise[self.next..][..length];
+        let value = &mut self.noise[self.next..][..length];
         self.next += length;
+        renew(value, random.random());
         value
+    }
+}
+
+/// Changes random bytes so that a compressor finds none of their earlier contents in them. Cheaper than new ones.
+pub(crate) fn renew(bytes: &mut [u8], mask: u64) {
+    for word in bytes.as_chunks_mut::<8>().0 {
+        *word = (u64::from_ne_bytes(*word) ^ mask).to_ne_bytes();
     }
 }
 
@@ -72,6 +80,15 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
+
+    #[test]
+    fn no_part_of_a_value_repeats() {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        let mut values = Values::new("256".parse().unwrap(), ChaCha8Rng::seed_from_u64(2));
+        let all: Vec<u8> = (0..1000).flat_map(|_| values.next(&mut random).to_vec()).collect();
+        let distinct: std::collections::HashSet<_> = all.windows(8).collect();
+        assert_eq!(distinct.len(), all.len() - 7);
+    }
 
     #[test]
     fn values_have_the_requested_sizes() {

@@ -20,6 +20,7 @@ pub(crate) fn key(number: u64, into: &mut Vec<u8>) {
 pub(crate) struct Values {
     noise: Vec<u8>,
     next: usize,
+    random: ChaCha8Rng,
 }
 
 /// Larger than any value, and not a multiple of a common size, so that values differ.
@@ -27,17 +28,18 @@ const NOISE_BYTES: usize = (1 << 20) + 61;
 
 impl Values {
     pub(crate) fn new(seed: u64) -> Values {
-        let mut noise = vec![0; NOISE_BYTES];
-        ChaCha8Rng::seed_from_u64(seed).fill(&mut noise[..]);
-        Values { noise, next: 0 }
+        let (mut noise, mut random) = (vec![0; NOISE_BYTES], ChaCha8Rng::seed_from_u64(seed));
+        random.fill(&mut noise[..]);
+        Values { noise, next: 0, random }
     }
 
     pub(crate) fn next(&mut self, bytes: usize) -> &[u8] {
         if self.next + bytes > self.noise.len() {
             self.next = self.next % 61 + 1;
         }
-        let value = &self.noise[self.next..self.next + bytes];
+        let value = &mut self.noise[self.next..self.next + bytes];
         self.next += bytes;
+        crate::load::renew(value, self.random.random());
         value
     }
 }
