@@ -72,6 +72,9 @@ impl Source {
             {
                 store = scratch_store()?;
                 let plan = archive.plan(Target::Revision(later)).map_err(Exit::error)?;
+                if plan.history() != history {
+                    return Err(foreign(format_args!("revision {later} is in another of its histories")));
+                }
                 revision = plan.restore(&mut store, Compacted::AsSaved).map_err(Exit::error)?.revision;
             }
             (store, revision, Origin::Backup { history })
