@@ -23,6 +23,7 @@ jobs:
           - tests/doctor/run
           - tests/campaigns library
           - tests/campaigns simulation
+          - tests/campaigns model
           - tests/campaigns http2
           - tests/campaigns compat
           # The parts of `tests/campaigns cluster`.
