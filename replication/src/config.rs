@@ -89,14 +89,31 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The defaults, with the entries kept for followers scaled down for a member that may use `memory` bytes.
+    /// The defaults, with pending proposals and the entries kept for followers scaled down for a member that may use
+    /// `memory` bytes.
     pub fn for_memory(memory: u64) -> Limits {
         let defaults = Limits::default();
         Limits {
+            pending_bytes: (memory / 8).clamp(8 << 20, defaults.pending_bytes as u64) as usize,
             catch_up_bytes: (memory / 32).clamp(2 << 20, defaults.catch_up_bytes),
             lag_bytes: (memory / 8).clamp(8 << 20, defaults.lag_bytes),
             ..defaults
         }
+    }
+
+    /// Sets the maximum size of a proposal, and raises `pending_bytes` so that two such proposals fit, up to its default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_proposal_bytes(self, proposal_bytes: usize) -> Limits {
+        let needed = proposal_bytes.saturating_mul(3).min(Limits::default().pending_bytes);
+        Limits { proposal_bytes, pending_bytes: self.pending_bytes.max(needed), ..self }
+    }
+
+    /// The pending bytes up to which a proposal of `bytes` is accepted, when `waiting` bytes are pending already. Large
+    /// proposals leave an eighth to small ones.
+    pub(crate) fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
+        let is_limited = bytes > SMALL_PROPOSAL_BYTES && waiting > 0;
+        self.pending_bytes - if is_limited { self.pending_bytes / 8 } else { 0 }
     }
 
     /// Maximum bytes of entries that a transport should queue for one follower: twice the in-flight window or more.
@@ -114,6 +131,9 @@ impl Limits {
         self.catch_up_bytes / 16
     }
 }
+
+/// A proposal up to this size is accepted while larger ones have used up their share of the pending bytes.
+const SMALL_PROPOSAL_BYTES: usize = 16 << 10;
 
 /// A larger in-flight window only fills queues.
 const MAX_INFLIGHT_BYTES: u64 = 16 << 20;

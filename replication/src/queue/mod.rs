@@ -261,7 +261,8 @@ impl<T> Queue<T> {
         }
         let count = self.pending.fetch_add(1, Ordering::Relaxed);
         let waiting = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if count >= self.limits.pending || waiting.saturating_add(bytes) > self.limits.pending_bytes {
+        let max_bytes = self.limits.pending_bytes_for(bytes, waiting);
+        if count >= self.limits.pending || waiting.saturating_add(bytes) > max_bytes {
             self.release(1, bytes);
             self.rejected.fetch_add(1, Ordering::Relaxed);
             return Err(RejectReason::TooMany);

@@ -240,6 +240,27 @@ fn a_single_member_reads_without_read_index_and_sees_acknowledged_writes() {
 }
 
 #[test]
+fn large_pending_proposals_leave_room_for_small_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let (state, journal) = Recorder::new();
+    let mut config = config(dir.path(), 8);
+    config.limits.proposal_bytes = 20_000;
+    config.limits.pending_bytes = 60_000;
+    let driver = start(config, state).unwrap();
+    let callers = Callers::new();
+    let try_propose = |bytes: usize| {
+        let (data, ticket) = (Bytes::from(vec![0; bytes]), callers.ticket(0));
+        driver.proposer().propose(data, ticket, SpaceEffect::Needs).map_err(|rejected| rejected.why)
+    };
+    // Responses need the journal's lock, so holding it keeps proposals pending.
+    let held = journal.lock().unwrap();
+    let rejected = (0..10).find_map(|_| try_propose(20_000).err());
+    let small = try_propose(100);
+    drop(held);
+    assert_eq!((rejected, small), (Some(RejectReason::TooMany), Ok(())));
+}
+
+#[test]
 fn proposals_beyond_the_limits_are_rejected_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();

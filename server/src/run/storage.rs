@@ -148,8 +148,8 @@ fn replication_config(
     replicated.election_ticks =
         (cluster.election.as_millis() / cluster.heartbeat.as_millis()).max(2) as usize;
     replicated.advance_election = cluster.advance_first_election;
-    replicated.limits = Limits::for_memory(memory::bytes());
-    replicated.limits.proposal_bytes = config.clients.max_request_bytes;
+    replicated.limits =
+        Limits::for_memory(memory::bytes()).with_proposal_bytes(config.clients.max_request_bytes);
     replicated.limits.catch_up_entries = cluster.catch_up_entries;
     replicated.limits.batch_bytes = batch_bytes(storage.segment_bytes);
     replicated.wal.segment_bytes = storage.segment_bytes;

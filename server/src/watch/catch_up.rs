@@ -58,14 +58,13 @@ struct Receiver {
 /// wait for memory, it sends nothing and leaves its claim in `stream`.
 pub(super) fn slice(
     hub: &Hub,
-    number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     claim: Option<(Claim, usize)>,
     out: &mut StreamOut<'_>,
 ) -> Result<CaughtUp, engine::Error> {
     let view = hub.reader.view();
-    let canceled = cancel_compacted(hub, view.compact_revision(), number, stream, index, out);
+    let canceled = cancel_compacted(hub, view.compact_revision(), stream, index, out);
     if !out.ready() {
         return Ok(CaughtUp { done: false, canceled });
     }
@@ -93,7 +92,6 @@ pub(super) fn slice(
                 stream.sent_revision = stream.sent_revision.max(current);
                 cancel(
                     hub,
-                    number,
                     stream,
                     index,
                     WatchResponse { header, watch_id, cancel_reason, ..Default::default() },
@@ -241,7 +239,6 @@ fn send(
 fn cancel_compacted(
     hub: &Hub,
     compacted: i64,
-    number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     out: &mut StreamOut<'_>,
@@ -257,7 +254,7 @@ fn cancel_compacted(
         let header = Some((hub.header)(0));
         let reply =
             WatchResponse { header, watch_id: *watch_id, compact_revision: compacted, ..Default::default() };
-        cancel(hub, number, stream, index, reply, out);
+        cancel(hub, stream, index, reply, out);
     }
     lost.len()
 }
@@ -265,14 +262,13 @@ fn cancel_compacted(
 /// Removes the unsynced watcher that `reply` names, and tells the client.
 fn cancel(
     hub: &Hub,
-    number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     reply: WatchResponse,
     out: &mut StreamOut<'_>,
 ) {
     let watcher = stream.remove(reply.watch_id).expect("the caller has just found it");
-    index.remove(&watcher.range, (number, reply.watch_id));
+    index.unregister(&watcher.range, watcher.registration);
     hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     let frame = response::plain(&WatchResponse { canceled: true, ..reply }, out.buffer());
     out.send(frame);

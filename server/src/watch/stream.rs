@@ -1,6 +1,5 @@
 //! One watch stream: handles its requests, and sends events and progress notifications.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -166,13 +165,13 @@ impl WatchStream {
             id if stream.knows(id) => return Err(DUPLICATE_ID),
             id => id,
         };
-        let mut watcher = Watcher::new(range.clone(), request, current);
+        let mut watcher = Watcher::new(range, request, current);
         watcher.span = self.span.as_ref().map(|span| describe(span, request));
         if !watcher.synced {
             self.hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
         }
+        watcher.registration = state.index.register(&watcher.range, (self.number, watch_id));
         stream.insert(watch_id, watcher);
-        state.index.insert(&range, (self.number, watch_id));
         Ok(watch_id)
     }
 
@@ -219,7 +218,7 @@ impl WatchStream {
             stream.claim = claim;
             behind = true;
         } else if !stream.unsynced.is_empty() {
-            match catch_up::slice(&hub, self.number, stream, index, claim, out) {
+            match catch_up::slice(&hub, stream, index, claim, out) {
                 Ok(caught_up) => {
                     behind = !caught_up.done && stream.claim.is_none();
                     hub.forget(self.id, caught_up.canceled);
@@ -409,7 +408,7 @@ fn remove(hub: &Hub, id: LoopId, number: u64, watch_id: i64) -> bool {
         return true;
     }
     let Some(watcher) = stream.remove(watch_id) else { return false };
-    index.remove(&watcher.range, (number, watch_id));
+    index.unregister(&watcher.range, watcher.registration);
     if !watcher.synced {
         hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     }
@@ -424,9 +423,8 @@ impl Drop for WatchStream {
         let LoopState { streams, index, await_progress, .. } = &mut *state;
         let Some(stream) = streams.remove(&self.number) else { return };
         await_progress.remove(&self.number);
-        let ranges: HashSet<&KeyRange> = stream.watchers.values().map(|watcher| &watcher.range).collect();
-        for range in ranges {
-            index.remove_where(range, |(number, _)| number == self.number);
+        for watcher in stream.watchers.values() {
+            index.unregister(&watcher.range, watcher.registration);
         }
         drop(state);
         self.hub.counters.lagging.fetch_sub(stream.unsynced.len() as i64, Ordering::Relaxed);

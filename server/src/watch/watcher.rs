@@ -5,11 +5,13 @@ use api::etcdserverpb::watch_create_request::FilterType;
 use engine::KeyRange;
 use mutants::fault;
 use spans::Span;
+use state::watch_index::Registration;
 
 /// The cursor `next` alone defines what the watcher has yet to receive.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) range: KeyRange,
+    pub(super) registration: Registration,
     /// The lowest main revision that was neither delivered nor skipped.
     pub(super) next: i64,
     /// A synced watcher gets events as they are posted. An unsynced one reads history from `next`.
@@ -36,6 +38,7 @@ impl Watcher {
         let next = if start == 0 { current + 1 } else { start };
         fault!(Mutant::FutureWatchedEarly, let next = next.min(current + 1));
         Watcher {
+            registration: Registration::default(),
             range,
             next,
             synced: next > current,

@@ -115,6 +115,10 @@ fn the_limits_follow_the_memory() {
     };
     assert_eq!([limits(0), limits(256 * MIB), limits(1024 * MIB)], [[2, 8, 1], [8, 32, 4], [32, 128, 16]]);
     assert_eq!(Limits::for_memory(u64::MAX), Limits::default());
+    let pending = |memory, proposal: usize| {
+        Limits::for_memory(memory * MIB).with_proposal_bytes(proposal << 20).pending_bytes >> 20
+    };
+    assert_eq!([pending(0, 2), pending(256, 2), pending(256, 20), pending(4096, 2)], [8, 32, 60, 256]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::task::Waker;
 use bytes::Bytes;
 use engine::{Change, ChangeKind, KeyRange};
 use state::local::{self, ChangeSink};
-use state::watch_index::Index;
+use state::watch_index::{Index, Registration};
 
 use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES};
 use crate::{Error, Revision};
@@ -33,6 +33,7 @@ pub(super) struct WatchId(usize);
 /// The state of one watcher.
 #[derive(Default)]
 struct Slot {
+    registration: Registration,
     /// The watcher does not want changes up to this revision.
     after: Revision,
     /// Whole revisions, in order.
@@ -86,16 +87,16 @@ impl Hub {
             WatchId(state.slots.len() - 1)
         });
         let unread = (after < state.revision).then(|| Unread { first: after + 1, last: state.revision });
-        state.slots[id.0] = Slot { after, unread, ..Slot::default() };
-        state.index.insert(range, id);
+        let registration = state.index.register(range, id);
+        state.slots[id.0] = Slot { registration, after, unread, ..Slot::default() };
         (id, unread)
     }
 
     pub(super) fn unregister(&self, range: &KeyRange, id: WatchId) {
         let mut state = self.lock();
-        state.index.remove(range, id);
         state.vacant.push(id);
-        let _slot = std::mem::take(&mut state.slots[id.0]);
+        let slot = std::mem::take(&mut state.slots[id.0]);
+        state.index.unregister(range, slot.registration);
         drop(state);
     }
 

@@ -158,12 +158,11 @@ fn replication_config(
         config.wal.method = wal_method::automatic(picked);
     }
     config.limits = Limits {
-        proposal_bytes: options.max_request_bytes,
         batch_bytes: batch_bytes(options.wal.segment_bytes),
         // No follower needs applied entries.
         catch_up_entries: 0,
         catch_up_bytes: 0,
-        ..Limits::for_memory(crate::memory::bytes())
+        ..Limits::for_memory(crate::memory::bytes()).with_proposal_bytes(options.max_request_bytes)
     };
     Ok(config)
 }

@@ -1,0 +1,224 @@
+//! Finds the watchers of a key: single keys in a hash map, ranges in an interval tree.
+//!
+//! Watchers of the same key or range share one group, which keeps the tree small for the common pattern of thousands of
+//! watchers on a few prefixes. Memory is linear in the watchers, and registering or unregistering one takes logarithmic
+//! time, however they overlap.
+
+mod interval_tree;
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use engine::{End, KeyRange};
+
+use interval_tree::{Interval, IntervalTree, Limit};
+
+/// Watchers by key or range. `T` identifies a watcher.
+#[derive(Debug)]
+pub struct Index<T> {
+    exact: HashMap<Bytes, Group<T>>,
+    ranges: IntervalTree<Group<T>>,
+    last: Registration,
+}
+
+/// Finds a watcher among those of its range. The default belongs to no watcher.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Registration(u64);
+
+impl<T> Default for Index<T> {
+    fn default() -> Self {
+        Self { exact: HashMap::new(), ranges: IntervalTree::new(), last: Registration::default() }
+    }
+}
+
+impl<T: Copy + Eq> Index<T> {
+    /// Adds a watcher of a range.
+    pub fn insert(&mut self, range: &KeyRange, watcher: T) {
+        self.register(range, watcher);
+    }
+
+    /// Removes a watcher that was added with this range. It searches all watchers of the range.
+    pub fn remove(&mut self, range: &KeyRange, watcher: T) {
+        let entries = self.group(range).into_iter().flat_map(|group| &group.entries);
+        let found: Vec<_> = entries.filter(|entry| entry.1 == Some(watcher)).map(|entry| entry.0).collect();
+        found.into_iter().for_each(|registration| self.unregister(range, registration));
+    }
+
+    /// Adds a watcher of a range, for [`unregister`](Self::unregister).
+    #[doc(hidden)]
+    pub fn register(&mut self, range: &KeyRange, watcher: T) -> Registration {
+        self.last.0 += 1;
+        let entry = (self.last, Some(watcher));
+        if let Some(group) = self.group(range) {
+            group.entries.push(entry);
+        } else {
+            let group = Group { entries: vec![entry], removed: 0 };
+            match interval(range) {
+                Some(interval) => self.ranges.insert(interval, group),
+                None => _ = self.exact.insert(range.start.clone(), group),
+            }
+        }
+        entry.0
+    }
+
+    /// Removes a watcher that was registered with this range.
+    #[doc(hidden)]
+    pub fn unregister(&mut self, range: &KeyRange, registration: Registration) {
+        let Some(group) = self.group(range) else { return };
+        group.remove(registration);
+        if group.entries.is_empty() {
+            match interval(range) {
+                Some(interval) => self.ranges.remove(&interval),
+                None => _ = self.exact.remove(&range.start),
+            }
+        }
+    }
+
+    /// Whether there is no watcher.
+    pub fn is_empty(&self) -> bool {
+        self.exact.is_empty() && self.ranges.is_empty()
+    }
+
+    /// Calls `found` for every watcher of `key`, once each.
+    pub fn stab(&self, key: &[u8], mut found: impl FnMut(T)) {
+        let mut each =
+            |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).for_each(&mut found);
+        if let Some(group) = self.exact.get(key) {
+            each(group);
+        }
+        self.ranges.stab(key, &mut each);
+    }
+
+    fn group(&mut self, range: &KeyRange) -> Option<&mut Group<T>> {
+        match interval(range) {
+            Some(interval) => self.ranges.get_mut(&interval),
+            None => self.exact.get_mut(&range.start),
+        }
+    }
+}
+
+/// `None` for a single key.
+fn interval(range: &KeyRange) -> Option<Interval> {
+    let end = match &range.end {
+        End::Single => return None,
+        End::Before(end) => Limit::Before(end.clone()),
+        End::Unbounded => Limit::Unbounded,
+    };
+    Some((range.start.clone(), end))
+}
+
+/// The watchers of one key or range, in the order of their registration.
+#[derive(Debug)]
+struct Group<T> {
+    /// A removed watcher leaves `None`, until more than half of the entries are removed.
+    entries: Vec<(Registration, Option<T>)>,
+    removed: usize,
+}
+
+impl<T> Group<T> {
+    fn remove(&mut self, registration: Registration) {
+        let Ok(at) = self.entries.binary_search_by_key(&registration, |entry| entry.0) else { return };
+        self.removed += usize::from(self.entries[at].1.take().is_some());
+        if self.removed > self.entries.len() / 2 {
+            self.entries.retain(|entry| entry.1.is_some());
+            self.entries.shrink_to(2 * self.entries.len());
+            self.removed = 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    fn random_key(rng: &mut ChaCha8Rng) -> Bytes {
+        let length = rng.random_range(1..4);
+        (0..length).map(|_| b"abc"[rng.random_range(0..3)]).collect()
+    }
+
+    fn random_range(rng: &mut ChaCha8Rng) -> KeyRange {
+        let start = random_key(rng);
+        match rng.random_range(0..4) {
+            0 => KeyRange { start, end: End::Single },
+            1 => KeyRange { start, end: End::Unbounded },
+            _ => loop {
+                let end = random_key(rng);
+                if end > start {
+                    break KeyRange { start, end: End::Before(end) };
+                }
+                if start.iter().all(|b| *b == b'c') {
+                    break KeyRange { start, end: End::Unbounded };
+                }
+            },
+        }
+    }
+
+    #[test]
+    fn agrees_with_a_plain_list() {
+        for seed in 0..20 {
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            let (mut index, mut plain) = (Index::default(), Vec::<(KeyRange, u32)>::new());
+            for step in 0..400 {
+                if plain.is_empty() || rng.random_range(0..5) < 3 {
+                    let range = random_range(&mut rng);
+                    index.insert(&range, step);
+                    plain.push((range, step));
+                } else {
+                    let at = rng.random_range(0..plain.len());
+                    let (range, watcher) = plain.swap_remove(at);
+                    index.remove(&range, watcher);
+                }
+                let key = random_key(&mut rng);
+                let mut found = Vec::new();
+                index.stab(&key, |watcher| found.push(watcher));
+                found.sort_unstable();
+                let mut expected: Vec<_> =
+                    plain.iter().filter(|(range, _)| range.contains(&key)).map(|(_, w)| *w).collect();
+                expected.sort_unstable();
+                assert_eq!(found, expected, "seed {seed} step {step} key {key:?}");
+            }
+            for (range, watcher) in plain {
+                index.remove(&range, watcher);
+            }
+            assert!(index.is_empty(), "seed {seed}");
+        }
+    }
+
+    fn count(index: &Index<u32>, key: &[u8]) -> usize {
+        let mut count = 0;
+        index.stab(key, |_| count += 1);
+        count
+    }
+
+    #[test]
+    fn overlapping_ranges_in_ascending_order_make_a_shallow_tree() {
+        let range = |n: u32| KeyRange { start: format!("{n:05}").into(), end: End::Before("z".into()) };
+        let mut index = Index::default();
+        let registered: Vec<_> = (0..20_000).map(|n| index.register(&range(n), n)).collect();
+        // The expected depth is about 35.
+        assert!(index.ranges.depth() < 100, "{}", index.ranges.depth());
+        assert_eq!([&b"00009"[..], b"y", b"z"].map(|key| count(&index, key)), [10, 20_000, 0]);
+        (0..).zip(registered).for_each(|(n, registration)| index.unregister(&range(n), registration));
+        assert!(index.is_empty());
+    }
+
+    #[test]
+    fn removing_the_watchers_of_one_key_moves_few_entries_and_frees_memory() {
+        let (range, mut index) = (KeyRange { start: "k".into(), end: End::Single }, Index::default());
+        let registered: Vec<_> = (0..10_000).map(|n| index.register(&range, n)).collect();
+        let mut moved = 0;
+        for registration in &registered[..9_990] {
+            let before = index.exact[&range.start].entries.len();
+            index.unregister(&range, *registration);
+            moved += if index.exact[&range.start].entries.len() == before { 0 } else { before };
+        }
+        assert!(moved <= 20_000, "{moved}");
+        assert!(index.exact[&range.start].entries.capacity() < 100);
+        let mut left = Vec::new();
+        index.stab(b"k", |watcher| left.push(watcher));
+        assert_eq!(left, Vec::from_iter(9_990..10_000));
+    }
+}
