@@ -54,6 +54,20 @@ pub async fn call(
     request: Bytes,
     token: Option<&str>,
 ) -> Result<Bytes, Status> {
+    let response = async {
+        let mut responses = open(channel, path, request, token).await?;
+        responses.message().await?.ok_or_else(|| Status::internal("the call ended without a response"))
+    };
+    tokio::time::timeout(TIMEOUT, response).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
+}
+
+/// Like [`call`], but returns the responses unread, and has no timeout.
+pub async fn open(
+    channel: &Channel,
+    path: &'static str,
+    request: Bytes,
+    token: Option<&str>,
+) -> Result<tonic::Streaming<Bytes>, Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut request = Request::new(tokio_stream::once(request));
@@ -61,10 +75,5 @@ pub async fn call(
         let token = MetadataValue::try_from(token).map_err(|error| Status::internal(error.to_string()))?;
         request.metadata_mut().insert("token", token);
     }
-    let response = async {
-        let path = PathAndQuery::from_static(path);
-        let mut responses = grpc.streaming(request, path, RawCodec).await?.into_inner();
-        responses.message().await?.ok_or_else(|| Status::internal("the call ended without a response"))
-    };
-    tokio::time::timeout(TIMEOUT, response).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
+    Ok(grpc.streaming(request, PathAndQuery::from_static(path), RawCodec).await?.into_inner())
 }

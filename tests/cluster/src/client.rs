@@ -66,6 +66,17 @@ impl Client {
         Self::new(address, None)
     }
 
+    /// Like [`at`](Self::at), with the flow control of Go's client: an unread response fills only the small window of
+    /// its own stream, and never that of the connection.
+    pub fn with_stream_windows(address: SocketAddr) -> Self {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .expect("a socket address is a valid URL authority")
+            .timeout(CALL_TIMEOUT)
+            .initial_stream_window_size(1 << 16)
+            .initial_connection_window_size(1 << 30);
+        Self { channel: endpoint.connect_lazy(), token: Token::default() }
+    }
+
     pub(crate) fn new(address: SocketAddr, tls: Option<Arc<ClientConfig>>) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))

@@ -24,7 +24,7 @@ impl Disks {
     /// Must be called before the member's first start.
     pub(crate) fn mount(&mut self, member: &Member) -> anyhow::Result<()> {
         mount(member, SIZE)
-            .context("--full-disks needs a mount namespace: unshare --map-root-user --mount")?;
+            .context("a disk of its own needs a mount namespace: unshare --map-root-user --mount")?;
         self.0.push(member.dir());
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Disks {
         Ok(())
     }
 
-    /// Shrinks the file system of a stopped member.
+    /// Sets the free space of a stopped member's file system.
     pub(crate) fn leave_free(&self, member: &Member, bytes: u64) -> anyhow::Result<()> {
         let disk = rustix::fs::statvfs(member.dir())?;
         mount(member, &format!("remount,nr_blocks={}", disk.f_blocks - disk.f_bfree + bytes / disk.f_frsize))

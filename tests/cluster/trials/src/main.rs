@@ -7,6 +7,7 @@ mod disks;
 mod drills;
 mod faults;
 mod history;
+mod limits;
 mod migration;
 mod mixed;
 mod program;
@@ -61,6 +62,8 @@ enum Trial {
     Expiry(drills::expiry::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
+    /// One member with little memory and a small disk, under clients that reach all its limits
+    Limits(limits::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
     Soak(soak::Options),
 }
@@ -82,6 +85,7 @@ impl Trial {
             Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,
             Self::Expiry(options) => drills::expiry::run(options).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
+            Self::Limits(options) => limits::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,
         }
     }

@@ -40,7 +40,10 @@ impl Allocator {
         let address = |name: &str| {
             let line = symbols.lines().find(|line| line.rsplit(' ').next() == Some(name));
             line.and_then(|line| u64::from_str_radix(line.split(' ').next()?, 16).ok()).with_context(|| {
-                format!("{} has no symbol {name}: use the program of `tests/build release`", program.display())
+                format!(
+                    "{} has no symbol {name}: use the program of `tests/build release`",
+                    program.display()
+                )
             })
         };
         let start = address("__ehdr_start")?;

@@ -15,6 +15,7 @@ use tests::SeededRng;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::limits::memory::anonymous_bytes;
 use crate::program::{Members, close_checked};
 use heap::Allocator;
 
@@ -66,7 +67,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         let mut line = format!("{minute:6.1}");
         for (n, member) in cluster.iter_mut().enumerate() {
             let heap = heap_in_use(member, &allocators[n]).await?;
-            line += &format!("  {:7.2} /{:6.1}", mib(heap), mib(anonymous_bytes(member)?));
+            let anonymous = anonymous_bytes(member.pid().context("a member has exited")?)?;
+            line += &format!("  {:7.2} /{:6.1}", mib(heap), mib(anonymous));
             samples[n].extend((minute >= options.warm_up.into()).then_some(heap));
         }
         println!("{line}");
@@ -84,7 +86,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
 fn start_loads(options: &Options, cluster: &Cluster, end: Instant) -> JoinSet<anyhow::Result<()>> {
     let endpoints = cluster.iter().map(Member::endpoint).collect::<Vec<_>>().join(",");
     let loads = load::LOADS.into_iter().map(|(load, percent)| {
-        let (bench, endpoints, rate) = (options.bench.clone(), endpoints.clone(), options.rate * percent / 100);
+        let (bench, endpoints, rate) =
+            (options.bench.clone(), endpoints.clone(), options.rate * percent / 100);
         async move {
             while Instant::now() < end {
                 load::run_bench(&bench, load, rate, &endpoints).await?;
@@ -142,12 +145,6 @@ fn ensure_stopped(pid: u32) -> anyhow::Result<()> {
         ensure!(!status.contains("State:\tR"), "a thread still runs");
     }
     Ok(())
-}
-
-fn anonymous_bytes(member: &Member) -> anyhow::Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", member.pid().context("it has exited")?))?;
-    let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
-    Ok(field.trim_end_matches("kB").trim().parse::<u64>()? << 10)
 }
 
 fn judge(options: &Options, cluster: &Cluster, samples: &[Vec<u64>]) -> anyhow::Result<()> {
