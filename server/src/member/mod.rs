@@ -22,6 +22,7 @@ mod read_index;
 mod read_threads;
 mod request_limits;
 pub(crate) mod running;
+mod small_writes;
 mod snapshot_slots;
 mod task_queue;
 

@@ -97,7 +97,7 @@ impl Member {
         }
         // Backpressure: too much applied data waits in memory for a checkpoint. etcd returns this error when apply lags
         // behind commit, so clients know to back off.
-        if self.memory.rejects(memory_effect(space_effect)) {
+        if self.small_writes.rejects(&self.memory, memory_effect(space_effect), request.len()) {
             self.metrics.refused_for_memory_total.inc();
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }

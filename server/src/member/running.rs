@@ -16,6 +16,7 @@ use super::environment::Environment;
 use super::health_history::HealthHistory;
 use super::peer_requests::ForwardLimiter;
 use super::read_threads::ReadThreads;
+use super::small_writes::SmallWriteReserve;
 use super::task_queue::TaskQueue;
 use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
 use crate::apply::{Applier, Handles, Waiter};
@@ -45,6 +46,7 @@ pub(crate) struct Member {
     pub(crate) health: HealthHistory,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
+    pub(super) small_writes: SmallWriteReserve,
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
 }
@@ -89,6 +91,7 @@ impl Member {
     ) -> Member {
         Member {
             limits,
+            small_writes: SmallWriteReserve::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),
             proposer: raft.proposer,
             reads: raft.reads,
