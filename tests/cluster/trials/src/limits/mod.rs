@@ -79,7 +79,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     let peak = Peak::start();
     start(&mut cluster, &peak).await?;
     let budget = MetricsPage::get(cluster[0].endpoint())?.value("graven_response_memory_limit_bytes");
-    ensure!(budget == Some(limit as f64 / 2.0), "the member has not found its memory limit");
+    // The metric is a quarter of the budget for responses, which is half of the memory.
+    ensure!(budget == Some(limit as f64 / 8.0), "the member has not found its memory limit");
     let endpoints = format!("--endpoints={}", cluster[0].endpoint());
     let proxy = Proxy::start(&options.program.path, "grpc-proxy", &[&endpoints])?;
     let address = cluster[0].endpoint().parse()?;
