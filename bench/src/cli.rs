@@ -8,6 +8,7 @@ use measure::note;
 
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
+use crate::recording::record;
 use crate::{compare, etcd_flags, local_cluster, preset, report, server, storage};
 
 /// Benchmarks for Graven.
@@ -51,6 +52,10 @@ enum Command {
     WatchGet(Box<Load<load::WatchGetArguments>>),
     /// The load of a Kubernetes control plane: Leases, nodes, pods, Events, lists, watches, compaction.
     Kubernetes(Box<Load<load::KubernetesArguments>>),
+    /// The writes of a file from `record`, as copies that share no text.
+    Replay(Box<Load<load::ReplayArguments>>),
+    /// Saves a server's keys and then their changes to a file, for `replay` and `compare --replay`. It only reads.
+    Record(Box<record::Arguments>),
     /// Measures the WAL and the engine without a network, and compares the results with their goals.
     #[command(after_help = storage::rows_help())]
     Storage(Box<storage::Arguments>),
@@ -144,6 +149,8 @@ pub fn run() -> ExitCode {
         Command::Kubernetes(load) => {
             run_load(Ok(Kind::Kubernetes(load.own.cluster.clone())), &load.shared, false)
         }
+        Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
+        Command::Record(arguments) => record::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
         Command::Cluster(arguments) => local_cluster::run(&arguments),

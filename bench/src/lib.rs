@@ -19,6 +19,7 @@ mod prefix;
 mod preset;
 mod process;
 mod put_load;
+mod recording;
 mod report;
 mod server;
 mod storage;

@@ -116,7 +116,8 @@ fn stat(pid: u32) -> Option<Stat> {
     Some(Stat { group: fields.get(2)?.parse().ok()?, ticks: number(11)? + number(12)? })
 }
 
-fn written(pid: u32) -> Option<u64> {
+/// The bytes that a process has written to storage. It works until the process is reaped.
+pub(crate) fn written(pid: u32) -> Option<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
 }

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
-use measure::check_outputs;
+use measure::check_outputs_beside;
 
 use super::command::{Command, check_dir, make_names_unique};
 use super::placement::ClientsAt;
@@ -61,6 +62,12 @@ pub(crate) struct Arguments {
     /// The sync latency of the slow member in mixed-slow-follower and mixed-slow-leader.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "100ms", requires = "sync_latency")]
     pub(super) slow_sync_latency: Duration,
+    /// Limit the writes to each simulated disk to this many bytes per second (25MiB/s).
+    #[arg(long, value_name = "RATE", value_parser = byte_rate, requires = "sync_latency")]
+    pub(super) byte_rate: Option<u64>,
+    /// The round-trip time between members. Their traffic passes a relay, which also counts its bytes.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero)]
+    pub(super) round_trip: Option<Duration>,
     /// The program that mounts the simulated disks. [default: graven-layer, next to this binary or on the PATH]
     #[arg(long, value_name = "PROGRAM", requires = "sync_latency")]
     pub(super) layer: Option<PathBuf>,
@@ -82,8 +89,24 @@ pub(crate) struct Arguments {
         default_value = "put,range,mixed"
     )]
     pub(super) loads: Vec<Workload>,
+    /// Instead of --loads, write this file from `record` to an empty store, without a warm-up, and report the bytes
+    /// written, stored and sent. --clients takes one number, by default 64.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["loads", "key_space", "value_size"])]
+    pub(super) replay: Option<PathBuf>,
+    /// Replay this many whole copies, instead of for --duration.
+    #[arg(long, value_name = "COUNT", requires = "replay", conflicts_with = "duration", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) copies: Option<u32>,
+    /// How often the leader fails in leader-killed and leader-frozen, in each round.
+    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) failures: u32,
+    /// The clients of leader-killed and leader-frozen.
+    #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) failover_clients: u32,
+    /// In these loads, a request without a response fails after this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
+    pub(super) request_timeout: Duration,
     /// The client counts to run each load with. Each client has one request in flight.
-    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", default_value_if("replay", ArgPredicate::IsPresent, "64"), value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: Vec<u32>,
     /// How many clients share a connection.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -139,6 +162,10 @@ pub(super) enum Workload {
     MixedSlowFollower,
     /// Like mixed, while the leader's syncs take --slow-sync-latency. Requests go to the other members.
     MixedSlowLeader,
+    /// Puts at the followers, while the leader is killed --failures times.
+    LeaderKilled,
+    /// Puts at the followers, while the leader is frozen with SIGSTOP --failures times.
+    LeaderFrozen,
 }
 
 impl Workload {
@@ -152,7 +179,13 @@ impl Workload {
             Workload::Mixed => "mixed",
             Workload::MixedSlowFollower => "mixed-slow-follower",
             Workload::MixedSlowLeader => "mixed-slow-leader",
+            Workload::LeaderKilled => "leader-killed",
+            Workload::LeaderFrozen => "leader-frozen",
         }
+    }
+
+    pub(super) fn is_failover(self) -> bool {
+        matches!(self, Workload::LeaderKilled | Workload::LeaderFrozen)
     }
 
     pub(super) fn has_slow_member(self) -> bool {
@@ -161,7 +194,7 @@ impl Workload {
 
     pub(super) fn kind(self) -> Kind {
         match self {
-            Workload::Put => Kind::Put,
+            Workload::Put | Workload::LeaderKilled | Workload::LeaderFrozen => Kind::Put,
             Workload::Range | Workload::RangeFollowers => Kind::Range(ReadOptions::default()),
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
@@ -171,6 +204,17 @@ impl Workload {
             }
         }
     }
+}
+
+fn byte_rate(text: &str) -> std::result::Result<u64, &'static str> {
+    let text = text.strip_suffix("/s").unwrap_or(text);
+    let parse = |(unit, shift): (&str, u32)| {
+        text.strip_suffix(unit)?.parse::<u32>().ok().map(|count| u64::from(count) << shift)
+    };
+    let bytes = [("KiB", 10), ("MiB", 20), ("GiB", 30)].into_iter().find_map(parse);
+    bytes
+        .filter(|bytes| *bytes > 0)
+        .ok_or("give a whole number of KiB, MiB or GiB per second, such as 25MiB/s")
 }
 
 impl Arguments {
@@ -194,10 +238,24 @@ impl Arguments {
         if self.members == 1 && self.loads.contains(&Workload::RangeFollowers) {
             return Err(Error::Usage("--loads range-followers needs followers: give --members 3".to_owned()));
         }
+        if let Some(command) =
+            commands.iter().find(|one| self.round_trip.is_some() && !one.advertises_relay())
+        {
+            let what = "has neither {flags} nor {advertised-peer-port}, which --round-trip needs";
+            return Err(Error::Usage(format!("{}: {what}", command.flag)));
+        }
+        if self.replay.is_some() && self.clients.len() > 1 {
+            return Err(Error::Usage(
+                "--replay needs an empty store: give one number as --clients".to_owned(),
+            ));
+        }
         self.check_members().map_err(Error::Usage)?;
         self.dirs().1.iter().try_for_each(|dir| check_dir(self.dirs().0, dir))?;
         let requested = [("--json", &self.json), ("--html", &self.html)];
-        check_outputs(requested.map(|(option, path)| (option, path.as_deref())))?;
+        check_outputs_beside(
+            self.replay.as_deref(),
+            requested.map(|(option, path)| (option, path.as_deref())),
+        )?;
         let twice = |clients: &u32| self.clients.iter().filter(|other| *other == clients).count() > 1;
         if let Some(clients) = self.clients.iter().find(|clients| twice(clients)) {
             return Err(Error::Usage(format!("--clients has {clients} twice; give each number once")));
@@ -222,6 +280,15 @@ impl Arguments {
         }
         if let Some(leader) = self.leader.filter(|leader| *leader > self.members) {
             return Err(format!("--leader {leader}: there is no such member with --members {members}"));
+        }
+        if self.round_trip.is_some() && members == 1 {
+            return Err("--round-trip needs a cluster: give --members 3".to_owned());
+        }
+        if let Some(load) = self.loads.iter().find(|load| load.is_failover() && members < 3) {
+            return Err(format!(
+                "--loads {} needs a majority without the leader: give --members 3",
+                load.name()
+            ));
         }
         let clients_at = self.clients_at.members(0, members);
         if clients_at.is_empty() || clients_at.iter().any(|member| *member >= members) {

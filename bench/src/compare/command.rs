@@ -9,10 +9,11 @@ use crate::server::MemberAddresses;
 /// The flag and environment variables that turn off durability.
 const NO_FSYNC_FLAGS: [&str; 3] = ["unsafe-no-fsync", "ETCD_UNSAFE_NO_FSYNC", "GRAVEN_UNSAFE_NO_FSYNC"];
 /// The names that may appear in braces.
-const PLACEHOLDERS: [&str; 10] = [
+const PLACEHOLDERS: [&str; 11] = [
     "dir",
     "client-port",
     "peer-port",
+    "advertised-peer-port",
     "endpoint",
     "cacert",
     "cert",
@@ -80,6 +81,11 @@ impl Command {
         self.line.contains("{flags}") || self.line.contains("{initial-cluster}")
     }
 
+    /// Whether the member tells the others the port of its relay.
+    pub(super) fn advertises_relay(&self) -> bool {
+        self.line.contains("{flags}") || self.line.contains("{advertised-peer-port}")
+    }
+
     pub(super) fn line(&self) -> &str {
         &self.line
     }
@@ -101,6 +107,7 @@ impl Command {
             .replace("{dir}", &substitutions.dir.display().to_string())
             .replace("{client-port}", &substitutions.addresses.client.to_string())
             .replace("{peer-port}", &substitutions.addresses.peer.to_string())
+            .replace("{advertised-peer-port}", &substitutions.addresses.advertised_peer.to_string())
             .replace("{endpoint}", &format!("127.0.0.1:{}", substitutions.addresses.client))
     }
 }

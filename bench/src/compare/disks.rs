@@ -38,13 +38,17 @@ impl Disks {
     pub(super) fn open(arguments: &Arguments, dirs: &[WorkDir], stop: &Stop) -> Result<Disks> {
         let disk = |path: PathBuf, layer| {
             let baseline = DiskBaseline::create(&path, BASELINE_BYTES, wal::Method::Auto)?;
-            Ok(Disk { path, baseline, layer })
+            Result::Ok(Disk { path, baseline, layer })
         };
         let program = arguments.layer.clone().unwrap_or_else(|| find_program("graven-layer"));
         let mount = |(member, latency): (usize, Duration)| {
             let path = dirs[0].path().join(format!("disk{}", member + 1));
             let layer = Layer::mount(&program, path, latency, stop)?;
-            disk(layer.path().to_owned(), Some((layer, latency)))
+            let disk = disk(layer.path().to_owned(), Some((layer, latency)))?;
+            if let (Some((layer, _)), Some(rate)) = (&disk.layer, arguments.byte_rate) {
+                layer.set_byte_rate(rate)?;
+            }
+            Ok(disk)
         };
         if !arguments.sync_latency.is_empty() {
             let disks =
@@ -114,6 +118,11 @@ impl Disks {
             writes: sum.writes + one.writes,
             flushes: sum.flushes + one.flushes,
         })
+    }
+
+    /// The bytes written to all simulated disks. `None` for real disks, which other processes use too.
+    pub(super) fn written_bytes(&self) -> Option<u64> {
+        self.disks.iter().map(|disk| disk.layer.as_ref()?.0.written_bytes()).sum()
     }
 
     /// Determines which of the [`Disks::counters`] show a durable write.

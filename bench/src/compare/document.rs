@@ -4,6 +4,8 @@ use measure::machine::Machine;
 use measure::{Latencies, Probe, Timeline, median};
 use serde::{Deserialize, Serialize};
 
+use super::bytes::ReplayBytes;
+use super::failover::Failover;
 use super::parity::{Durability, ParitySample, Verdict};
 use crate::load::{Ending, FailureCount};
 
@@ -50,6 +52,15 @@ pub(super) struct Settings {
     /// The value of `--sync-latency` for each member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sync_latency_us: Vec<f64>,
+    /// The value of `--byte-rate`, in bytes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) byte_rate: Option<u64>,
+    /// The value of `--round-trip`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) round_trip_us: Option<f64>,
+    /// A description of the recording of `--replay`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replay: Option<String>,
     /// The value of `--rate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rate: Option<f64>,
@@ -143,6 +154,10 @@ pub(super) struct RoundResult {
     pub(super) dropped: bool,
     pub(super) parity: Vec<ParitySample>,
     pub(super) samples: Vec<Sample>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) failovers: Vec<Failover>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bytes: Option<ReplayBytes>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -210,6 +225,11 @@ impl RoundResult {
 }
 
 impl Document {
+    /// The turns of a server that were not repeated.
+    pub(super) fn turns_of(&self, server: &Server) -> impl Iterator<Item = &RoundResult> {
+        self.turns.iter().filter(|turn| turn.server == server.name && !turn.dropped)
+    }
+
     /// The servers that had no round with a stable disk baseline.
     pub(super) fn disturbed(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|server| server.is_disturbed)

@@ -76,8 +76,21 @@ impl Layer {
     }
 
     pub(super) fn set_sync_latency(&self, latency: Duration) -> Result<()> {
+        self.set(&format!("sync-latency {}\n", duration_text(latency)))
+    }
+
+    pub(super) fn set_byte_rate(&self, bytes_per_second: u64) -> Result<()> {
+        self.set(&format!("byte-rate {}KiB/s\n", bytes_per_second >> 10))
+    }
+
+    /// The bytes that have reached the device since the mount.
+    pub(super) fn written_bytes(&self) -> Option<u64> {
+        let status = fs::read_to_string(self.path.join(CONTROL_FILE)).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("# bytes ")?.parse().ok())
+    }
+
+    fn set(&self, line: &str) -> Result<()> {
         let control = self.path.join(CONTROL_FILE);
-        let line = format!("sync-latency {}\n", duration_text(latency));
         let file = fs::OpenOptions::new().write(true).open(&control);
         let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
         written.map_err(Error::io("write", &control))

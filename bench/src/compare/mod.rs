@@ -10,12 +10,15 @@
 //! ([`certificates`]). A comparison that ends early reports its finished turns.
 //!
 //! The members of a cluster share one disk or have one each ([`disks`]), which can be simulated ([`layer`]).
+//! A replay also counts its [`bytes`], and two loads measure a [`failover`].
 
 mod arguments;
+mod bytes;
 mod certificates;
 mod command;
 mod disks;
 mod document;
+mod failover;
 mod layer;
 mod page;
 mod parity;
@@ -40,7 +43,8 @@ use rounds::Rounds;
 
 use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
-use crate::load::Ending;
+use crate::load::{Ending, ReplayLoad};
+use crate::recording::Recording;
 use crate::server::Reaper;
 
 const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
@@ -56,6 +60,8 @@ const MIN_FREE_BYTES: u64 = 2 << 30;
 /// and written.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let commands = arguments.commands()?;
+    let recording = arguments.replay.as_deref().map(Recording::open).transpose()?;
+    let replay = recording.map(|recording| ReplayLoad::new(recording, arguments.copies));
     let stop = Stop::listen()?;
     let dirs = work_dirs(arguments)?;
     announce(arguments, &commands, &dirs)?;
@@ -68,7 +74,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let started = SystemTime::now();
     let progress = Progress::new(1);
     let reaper = Rc::new(Reaper::start()?);
-    let mut rounds = Rounds { arguments, disks, reaper, stop: &stop, progress };
+    let mut rounds = Rounds { arguments, disks, reaper, stop: &stop, progress, replay: replay.as_ref() };
     let mut turns = Vec::new();
     let mut versions = vec![String::new(); commands.len()];
     let measured = measure_all(&mut rounds, &commands, &mut turns, &mut versions);
@@ -97,7 +103,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         program: env!("CARGO_PKG_VERSION").to_owned(),
         started: started.duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |time| time.as_secs_f64()),
         machine,
-        settings: settings(arguments),
+        settings: settings(arguments, replay.as_ref()),
         ending,
         floor_us,
         member_sync_us: member_sync_us(&turns),
@@ -126,14 +132,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
 }
 
-fn settings(arguments: &Arguments) -> Settings {
+fn settings(arguments: &Arguments, replay: Option<&ReplayLoad>) -> Settings {
     Settings {
         members: Some(arguments.members).filter(|members| *members > 1),
         clients_at: (arguments.clients_at != ClientsAt::Leader).then(|| arguments.clients_at.to_string()),
         sync_latency_us: arguments.sync_latencies().iter().map(|time| time.as_nanos() as f64 / 1e3).collect(),
+        byte_rate: arguments.byte_rate,
+        round_trip_us: arguments.round_trip.map(|time| time.as_nanos() as f64 / 1e3),
+        replay: replay.map(ReplayLoad::details),
         rate: arguments.rate,
         rounds: arguments.rounds,
-        warm_up_seconds: arguments.warm_up.as_secs_f64(),
+        warm_up_seconds: if replay.is_some() { 0.0 } else { arguments.warm_up.as_secs_f64() },
         duration_seconds: arguments.duration.as_secs_f64(),
         key_space: arguments.key_space,
         value_bytes: arguments.value_size.to_string(),
@@ -165,7 +174,11 @@ fn announce(arguments: &Arguments, commands: &[Command], dirs: &[WorkDir]) -> Re
     let free: Vec<u64> = dirs.iter().map(|dir| Ok(free_bytes(dir.path())?)).collect::<Result<_>>()?;
     let (free, fullest) = free.into_iter().zip(given).min().expect("there is a directory");
     let paths: Vec<String> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
-    let loads = (arguments.loads.len() * arguments.client_counts().len()) as f64;
+    let loads = match arguments.replay {
+        Some(_) => usize::from(arguments.copies.is_none()),
+        None => arguments.loads.iter().filter(|load| !load.is_failover()).count(),
+    };
+    let loads = (loads * arguments.client_counts().len()) as f64;
     let turn = loads * (arguments.warm_up + arguments.duration).as_secs_f64()
         + 2.0 * arguments.probe.as_secs_f64()
         + 2.0;
@@ -276,10 +289,11 @@ impl crate::document::Document for Document {
     fn print(&self) {
         print_line(self.machine.line());
         print_line(table::baseline(self));
-        print_line(table::loads(self));
-        print_line("");
-        if let Some(kinds) = table::kinds(self) {
-            print_line(kinds);
+        let loads = Some(table::loads(self)).filter(|table| !table.is_empty());
+        for table in
+            [loads, table::kinds(self), bytes::table(self), failover::table(self)].into_iter().flatten()
+        {
+            print_line(table);
             print_line("");
         }
         print_line(table::durability(self));

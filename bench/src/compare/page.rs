@@ -7,7 +7,7 @@ use measure::report::{
 use measure::{Tone, units};
 
 use super::document::{Document, KindLatency, Load, Server};
-use super::table;
+use super::{bytes, failover, table};
 
 /// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {
@@ -30,6 +30,10 @@ pub(super) fn page(document: &Document) -> Page {
     );
     let mut sections = Vec::new();
     sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
+    sections.extend(bytes::table(document).map(|table| Section::new("bytes", "Bytes").with(table)));
+    sections.extend(
+        failover::table(document).map(|table| Section::new("failover", "Failures of the leader").with(table)),
+    );
     for name in load_names(document) {
         sections.push(if settings.rate.is_some() {
             open_section(document, name)
@@ -37,8 +41,10 @@ pub(super) fn page(document: &Document) -> Page {
             section(document, name)
         });
     }
-    sections.push(cost(document));
-    sections.push(Section::new("figures", "All results").with(table::loads(document)));
+    if table::each(document).next().is_some() {
+        sections.push(cost(document));
+        sections.push(Section::new("figures", "All results").with(table::loads(document)));
+    }
     sections.push(conditions(document));
     Page {
         title: names.join(" and "),
@@ -49,11 +55,13 @@ pub(super) fn page(document: &Document) -> Page {
             Fact::new("disk", table::baseline(document)),
             Fact::new(
                 "keys and values",
-                format!(
-                    "{} keys, values of {} bytes",
-                    units::number(settings.key_space as f64),
-                    settings.value_bytes
-                ),
+                settings.replay.clone().unwrap_or_else(|| {
+                    format!(
+                        "{} keys, values of {} bytes",
+                        units::number(settings.key_space as f64),
+                        settings.value_bytes
+                    )
+                }),
             ),
             Fact::new("client", client).why("the load generator competes with the server for CPU"),
         ],

@@ -11,18 +11,19 @@ use measure::{Latencies, Progress, Stop, units};
 use prost::Message;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
-use super::certificates;
+use super::bytes::{Meter, ReplayBytes};
 use super::command::{Command, Substitutions};
 use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::parity::ParitySample;
 use super::placement::all_except;
+use super::{certificates, failover};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Target};
 use crate::error::{Error, Result};
-use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan};
+use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::process::{ContextSwitches, usage_of_all};
-use crate::server::{Cluster, MemberAddresses, Reaper, Server};
+use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
 
 /// The length of each idle window and each put window of the parity check.
 const PARITY_WINDOW: Duration = Duration::from_millis(250);
@@ -39,6 +40,7 @@ pub(super) struct Rounds<'a> {
     pub(super) reaper: Rc<Reaper>,
     pub(super) stop: &'a Stop,
     pub(super) progress: Progress,
+    pub(super) replay: Option<&'a ReplayLoad>,
 }
 
 impl Rounds<'_> {
@@ -49,12 +51,32 @@ impl Rounds<'_> {
         self.progress.stage(&stage("durability check and fill"));
         let probes = self.disks.probe(self.arguments.probe, self.stop)?;
         let certificates = self.disks.scratch_dir(0, "certificates")?;
-        let mut server = self.start(command, certificates.path())?;
+        // The ports stay reserved for members that restart.
+        let mut addresses = MemberAddresses::reserve(self.arguments.members)?;
+        let relays = self.arguments.round_trip.map(|time| MemberAddresses::add_relays(&mut addresses, time));
+        let relays = relays.transpose()?.unwrap_or_default();
+        let mut server = self.start(command, &addresses, certificates.path())?;
         let leader = self.leader(&mut server)?;
         let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
-        self.fill(&mut server, leader)?;
-        let mut samples = Vec::new();
-        for workload in &self.arguments.loads {
+        let (mut samples, mut failovers, mut bytes) = (Vec::new(), Vec::new(), None);
+        let loads = if let Some(replay) = self.replay {
+            self.progress.stage(&stage(Kind::REPLAY));
+            let (sample, counted) = self.replay(&mut server, replay, &relays)?;
+            samples.push(sample);
+            bytes = Some(counted);
+            &[][..]
+        } else {
+            self.fill(&mut server, leader)?;
+            &self.arguments.loads
+        };
+        for workload in loads {
+            if workload.is_failover() {
+                self.progress.stage(&stage(workload.name()));
+                for _ in 0..self.arguments.failures {
+                    failovers.push(failover::run(&mut server, *workload, self.arguments, self.stop)?);
+                }
+                continue;
+            }
             for clients in self.arguments.client_counts() {
                 let pace =
                     self.arguments.rate.map_or(format!("clients: {clients}"), |rate| format!("rate: {rate}"));
@@ -82,15 +104,16 @@ impl Rounds<'_> {
                 dropped: false,
                 parity,
                 samples,
+                failovers,
+                bytes,
             },
             version,
         ))
     }
 
-    fn start(&self, command: &Command, certificates: &Path) -> Result<Cluster> {
+    fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
         let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
         let mut members = Vec::new();
-        let reserved = MemberAddresses::reserve(self.arguments.members)?;
         for (member, addresses) in reserved.iter().cloned().enumerate() {
             let (dir, target) = (
                 self.disks.scratch_dir(member, &addresses.name)?,
@@ -166,49 +189,78 @@ impl Rounds<'_> {
         };
         let set_latency = |latency| slow.map_or(Ok(()), |slow| self.disks.set_sync_latency(slow, latency));
         set_latency(Some(self.arguments.slow_sync_latency))?;
-        let mut sample = self.sample(server, workload, clients, &members)?;
-        if count > 1 {
-            sample.placement = Some(Placement {
-                clients_at: members.iter().map(|member| member + 1).collect(),
-                slow_member: slow.map(|member| member + 1),
-                leader: leader + 1,
-                leader_after: server.leader(self.stop)? + 1,
-            });
-        }
-        set_latency(None)?;
-        Ok(sample)
-    }
-
-    fn sample(
-        &self,
-        server: &mut Cluster,
-        workload: Workload,
-        clients: u32,
-        members: &[usize],
-    ) -> Result<Sample> {
-        let connections = self.arguments.connections(clients, members.len());
-        let rate = self.arguments.rate;
-        let plan = Plan {
-            clients: clients as usize,
-            connections,
-            pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, is_fixed: false }),
-            ..self.plan(server.target(members), workload.kind())
-        };
+        let plan = self.paced_plan(server, workload.kind(), clients, &members);
         if !self.arguments.warm_up.is_zero() {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
         }
+        let (mut sample, _) = self.sample(server, workload.name(), &plan)?;
+        sample.placement = self.placement(server, &members, leader, slow)?;
+        set_latency(None)?;
+        Ok(sample)
+    }
+
+    fn replay(
+        &self,
+        server: &mut Cluster,
+        replay: &ReplayLoad,
+        relays: &[Relay],
+    ) -> Result<(Sample, ReplayBytes)> {
+        check_reserve(self.disks.free_bytes()?)?;
+        let leader = self.leader(server)?;
+        let members = self.arguments.clients_at.members(leader, server.members.len());
+        let plan = self.paced_plan(
+            server,
+            Kind::Replay(replay.clone()),
+            self.arguments.client_counts()[0],
+            &members,
+        );
+        let plan = Plan { end: replay.end().unwrap_or(plan.end), ..plan };
+        let meter = Meter::start(server, leader, &self.disks, relays);
+        let (mut sample, results) = self.sample(server, Kind::REPLAY, &plan)?;
+        sample.placement = self.placement(server, &members, leader, None)?;
+        Ok((sample, meter.finish(server, &results, self.stop)?))
+    }
+
+    /// The roles of the members during a load that has just ended. `None` with one member.
+    fn placement(
+        &self,
+        server: &mut Cluster,
+        members: &[usize],
+        leader: usize,
+        slow: Option<usize>,
+    ) -> Result<Option<Placement>> {
+        let placement = Placement {
+            clients_at: members.iter().map(|member| member + 1).collect(),
+            slow_member: slow.map(|member| member + 1),
+            leader: leader + 1,
+            leader_after: server.leader(self.stop)? + 1,
+        };
+        Ok((server.members.len() > 1).then_some(placement))
+    }
+
+    fn paced_plan(&self, server: &Cluster, kind: Kind, clients: u32, members: &[usize]) -> Plan {
+        let rate = self.arguments.rate;
+        Plan {
+            clients: clients as usize,
+            connections: self.arguments.connections(clients, members.len()),
+            pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, is_fixed: false }),
+            ..self.plan(server.target(members), kind)
+        }
+    }
+
+    fn sample(&self, server: &mut Cluster, name: &str, plan: &Plan) -> Result<(Sample, load::Results)> {
         let processes = server.processes();
         let (before, switches_before) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
-        let found = self.measure(server, &plan)?;
+        let found = self.measure(server, plan)?;
         let (after, switches) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
         let results = found.results;
         let puts = results.kinds.iter().find(|kind| kind.name == "put");
-        Ok(Sample {
-            name: workload.name().to_owned(),
-            clients,
-            connections,
-            rate,
+        let sample = Sample {
+            name: name.to_owned(),
+            clients: plan.clients as u32,
+            connections: plan.connections,
+            rate: self.arguments.rate,
             placement: None,
             per_second: results.per_second,
             requests: results.requests,
@@ -218,8 +270,8 @@ impl Rounds<'_> {
                 .iter()
                 .filter_map(|kind| KindSample::of(&kind.name, &kind.timeline))
                 .collect(),
-            latency: results.latency,
-            failures: results.failures,
+            latency: results.latency.clone(),
+            failures: results.failures.clone(),
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
             context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,
@@ -229,7 +281,8 @@ impl Rounds<'_> {
                 .map(|(after, before)| after.saturating_sub(before)),
             rss_anon_bytes: after.rss_anon_bytes,
             rss_file_bytes: after.rss_file_bytes,
-        })
+        };
+        Ok((sample, results))
     }
 
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {

@@ -102,7 +102,7 @@ pub(super) fn kinds(document: &Document) -> Option<Table> {
             relative(kind.p99_ratio),
         ]);
     }
-    Some(table)
+    (!table.is_empty()).then_some(table)
 }
 
 /// A warning for each load during which the leadership moved, because its clients were then placed differently.
@@ -158,6 +158,15 @@ pub(super) fn baseline(document: &Document) -> String {
     };
     if let Some(slow) = document.slow_sync_us {
         text.push_str(&format!("; the slow member's takes {}", units::micros(slow)));
+    }
+    if let Some(rate) = document.settings.byte_rate {
+        text.push_str(&format!("; each disk writes {}/s", units::bytes(rate)));
+    }
+    if let Some(round_trip) = document.settings.round_trip_us {
+        text.push_str(&format!(
+            "; a relay adds {} to a round trip between members",
+            units::micros(round_trip)
+        ));
     }
     let dropped = document.turns.iter().filter(|turn| turn.dropped).count();
     if dropped > 0 {

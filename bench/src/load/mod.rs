@@ -23,6 +23,7 @@ mod other_keys;
 mod page;
 mod plan;
 mod process;
+mod replay;
 pub(crate) mod response;
 mod run;
 mod scenario;
@@ -45,7 +46,7 @@ pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     parse_duration, parse_duration_or_zero, rate,
 };
-pub(crate) use document::{Document, Ending, FailureCount, KIND, Server};
+pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server};
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
@@ -54,6 +55,7 @@ pub(crate) use plan::{
     End, Files, Kind, OPEN_CLIENTS, Pace, Plan, mixed_options, point_read_options, range_options,
 };
 pub(crate) use process::Process;
+pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, run};
 pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use stm::StmArguments;

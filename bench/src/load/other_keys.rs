@@ -8,7 +8,6 @@ use api::etcdserverpb::{RangeRequest, RangeResponse};
 use measure::Stop;
 use prost::Message;
 
-use super::keys::KeyFormat;
 use super::plan::Plan;
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
@@ -28,25 +27,36 @@ pub(super) fn check(plan: &Plan, stop: &Stop) -> Result<()> {
         plan.key_format.write(number, plan.key_size, &mut key);
         key
     };
-    let (first, end, place) = match plan.key_format.prefix(plan.key_size) {
+    let (is_ours, remedy) = (&mut |key: &[u8]| plan.key_format.generates(key), "other --keys");
+    match plan.key_format.prefix(plan.key_size) {
         "" => {
             let (first, last) = (key(0), key(plan.key_space - 1));
             let place = format!("from {} to {}", first.escape_ascii(), last.escape_ascii());
-            (first, successor(&last), place)
+            Scan { is_ours, remedy, next: Some(first), end: successor(&last), place }.run(plan, stop)
         }
-        prefix => (prefix.into(), end_of(prefix.as_bytes()), format!("below {prefix}")),
-    };
-    let place = format!("{place} at {}", plan.target.name(0));
-    let mut scan = Scan { key_format: plan.key_format, next: Some(first), end, place };
-    drive(&mut Client::connect(&plan.target, 1)?, 1, stop, &mut scan)
+        prefix => check_prefix(plan, prefix, remedy, stop, is_ours),
+    }
+}
+
+/// Like [`check`], for a load that names its keys itself. `remedy` names the flag that moves them.
+pub(super) fn check_prefix(
+    plan: &Plan,
+    prefix: &str,
+    remedy: &str,
+    stop: &Stop,
+    is_ours: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<()> {
+    let (next, end) = (Some(prefix.into()), end_of(prefix.as_bytes()));
+    Scan { is_ours, remedy, next, end, place: format!("below {prefix}") }.run(plan, stop)
 }
 
 fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
-struct Scan {
-    key_format: KeyFormat,
+struct Scan<'a> {
+    is_ours: &'a mut dyn FnMut(&[u8]) -> bool,
+    remedy: &'a str,
     /// Where the next page begins. `None` after the last one.
     next: Option<Vec<u8>>,
     end: Vec<u8>,
@@ -54,7 +64,14 @@ struct Scan {
     place: String,
 }
 
-impl CallSource for Scan {
+impl Scan<'_> {
+    fn run(mut self, plan: &Plan, stop: &Stop) -> Result<()> {
+        self.place.push_str(&format!(" at {}", plan.target.name(0)));
+        drive(&mut Client::connect(&plan.target, 1)?, 1, stop, &mut self)
+    }
+}
+
+impl CallSource for Scan<'_> {
     fn next(&mut self, _: usize, _: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
         let Some(key) = self.next.take() else { return Ok(NextCall::End) };
         let request = RangeRequest {
@@ -69,7 +86,7 @@ impl CallSource for Scan {
     }
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let place = &self.place;
+        let (place, remedy) = (&self.place, self.remedy);
         let unreadable = |why: &dyn std::fmt::Display| {
             Error::Usage(format!(
                 "cannot check for an application's keys {place}: {why}; to write there without the check, give \
@@ -78,10 +95,10 @@ impl CallSource for Scan {
         };
         let response = done.response.map_err(|failure| unreadable(failure))?;
         let page = RangeResponse::decode(response).map_err(|error| unreadable(&error))?;
-        if let Some(other) = page.kvs.iter().find(|kv| !self.key_format.generates(&kv.key)) {
+        if let Some(other) = page.kvs.iter().find(|kv| !(self.is_ours)(&kv.key)) {
             return Err(Error::Usage(format!(
                 "the load would write {place}, where the key \"{}\" is not from graven-bench; use a test cluster or \
-                 other --keys, or give --allow-other-keys",
+                 {remedy}, or give --allow-other-keys",
                 other.key.escape_ascii()
             )));
         }

@@ -11,6 +11,7 @@ use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
 use super::process::Process;
+use super::replay::ReplayLoad;
 use super::snapshot::{SnapshotArguments, SnapshotLoad};
 use super::stm::{Isolation, StmArguments, StmLoad};
 use super::values::ValueSizes;
@@ -59,11 +60,13 @@ pub(crate) enum Kind {
         options: ReadOptions,
     },
     Kubernetes(Cluster),
+    Replay(ReplayLoad),
 }
 
 impl Kind {
     pub(crate) const SNAPSHOT: &'static str = "snapshot";
     pub(crate) const KUBERNETES: &'static str = "kubernetes";
+    pub(crate) const REPLAY: &'static str = "replay";
 
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -80,6 +83,7 @@ impl Kind {
             Kind::WatchLatency(_) => "watch-latency",
             Kind::WatchGet { .. } => "watch-get",
             Kind::Kubernetes(_) => Kind::KUBERNETES,
+            Kind::Replay(_) => Kind::REPLAY,
         }
     }
 
@@ -118,6 +122,7 @@ impl Kind {
                 ([watching.details()].into_iter().chain(behind).collect(), Some(options))
             }
             Kind::Kubernetes(cluster) => (vec![cluster.details()], None),
+            Kind::Replay(load) => (vec![load.details()], None),
         };
         if let Some(options) = options {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
@@ -152,6 +157,7 @@ impl Kind {
     fn writes_key_space(&self) -> bool {
         match self {
             Kind::Put | Kind::TxnPut { .. } | Kind::Stm(_) | Kind::Watch(_) | Kind::WatchLatency(_) => true,
+            Kind::Replay(_) => true,
             Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
             Kind::Lease(load) => load.keys > 0,
             Kind::Snapshot(load) => load.puts.is_some(),

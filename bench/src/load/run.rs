@@ -17,6 +17,7 @@ use super::login::Logins;
 use super::other_keys;
 use super::plan::{End, Files, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
+use super::replay::Replay;
 use super::scenario::{Scenario, SingleCalls};
 use super::schedule::{self, Clock};
 use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
@@ -70,8 +71,10 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     if plan.targets_leader {
         plan.target.endpoints = vec![find_leader(&plan.target)?];
     }
-    if plan.checks_other_keys {
-        other_keys::check(&plan, stop)?;
+    match &plan.kind {
+        _ if !plan.checks_other_keys => {}
+        Kind::Replay(load) => plan.kind = Kind::Replay(load.after_earlier_copies(&plan, stop)?),
+        _ => other_keys::check(&plan, stop)?,
     }
     if plan.fills {
         fill(&plan, stop)?;
@@ -307,6 +310,7 @@ fn thread(
             stop,
             shown,
         ),
+        Kind::Replay(load) => drive(client, Replay::new(load, plan.seed, clients), part, clock, stop, shown),
         Kind::Login { wrong } => {
             let credentials = plan.credentials.clone().expect("the plan requires credentials for logins");
             drive(client, Logins::new(credentials, *wrong, number), part, clock, stop, shown)

@@ -35,7 +35,7 @@ pub(super) fn describe(load: &Settings) -> String {
     let Settings { name, key_space, key_bytes, value_bytes, distribution, .. } = load;
     let details = if load.details.is_empty() { String::new() } else { format!(" ({})", load.details) };
     let pace = load.pace();
-    if *name == Kind::SNAPSHOT || *name == Kind::KUBERNETES {
+    if [Kind::SNAPSHOT, Kind::KUBERNETES, Kind::REPLAY].contains(&name.as_str()) {
         return format!("{name}{details}: {pace}");
     }
     format!(

@@ -74,7 +74,7 @@ pub(super) fn clean(config: &CheckConfig<'_>) -> Result<()> {
 }
 
 /// Makes one call with a long timeout. It also runs after Ctrl-C.
-fn slow_call<A: Message + Default>(
+pub(crate) fn slow_call<A: Message + Default>(
     target: &Target,
     login: Option<&dyn Login>,
     endpoint: usize,

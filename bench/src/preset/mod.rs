@@ -13,6 +13,7 @@ mod perf;
 mod puts;
 
 pub(crate) use arguments::{DatascaleArguments, PerfArguments, Size, check_prefix};
+pub(crate) use clean::slow_call;
 pub(crate) use config::CheckConfig;
 pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};

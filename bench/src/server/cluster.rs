@@ -4,13 +4,13 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
 use measure::Stop;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
-use super::{EXIT_GRACE, POLL_INTERVAL, START_TIMEOUT, Server};
+use super::{EXIT_GRACE, POLL_INTERVAL, Relay, START_TIMEOUT, Server};
 use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 
@@ -19,6 +19,8 @@ pub(crate) struct MemberAddresses {
     pub(crate) name: String,
     pub(crate) client: u16,
     pub(crate) peer: u16,
+    /// The port that the other members connect to: `peer`, or that of its relay.
+    pub(crate) advertised_peer: u16,
     /// The value of `--initial-cluster`.
     pub(crate) all: String,
     pub(crate) _sockets: Rc<[OwnedFd]>,
@@ -34,13 +36,27 @@ impl MemberAddresses {
                 name: format!("m{n}"),
                 client,
                 peer,
+                advertised_peer: peer,
                 all: String::new(),
                 _sockets: Rc::new([first, second]),
             })
         };
-        let members = (1..=members).map(member).collect::<Result<Vec<_>>>()?;
-        let all: Vec<_> = members.iter().map(|one| format!("{}={}", one.name, url(one.peer))).collect();
-        Ok(members.into_iter().map(|member| Self { all: all.join(","), ..member }).collect())
+        let mut members = (1..=members).map(member).collect::<Result<Vec<_>>>()?;
+        set_initial_cluster(&mut members);
+        Ok(members)
+    }
+
+    /// Puts a relay in front of each peer port.
+    pub(crate) fn add_relays(members: &mut [MemberAddresses], round_trip: Duration) -> Result<Vec<Relay>> {
+        let mut relays = Vec::new();
+        for member in members.iter_mut() {
+            let relay = Relay::start(member.peer, round_trip / 2)
+                .map_err(|error| Error::Runtime(format!("cannot start a relay: {error}")))?;
+            member.advertised_peer = relay.port;
+            relays.push(relay);
+        }
+        set_initial_cluster(members);
+        Ok(relays)
     }
 
     /// All etcd flags that a member without TLS needs, with its data below `dir`.
@@ -52,10 +68,16 @@ impl MemberAddresses {
             format!("--listen-client-urls={client}"),
             format!("--advertise-client-urls={client}"),
             format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
+            format!("--initial-advertise-peer-urls={}", url(self.advertised_peer)),
             format!("--initial-cluster={}", self.all),
         ]
     }
+}
+
+fn set_initial_cluster(members: &mut [MemberAddresses]) {
+    let all: Vec<_> =
+        members.iter().map(|one| format!("{}={}", one.name, url(one.advertised_peer))).collect();
+    members.iter_mut().for_each(|member| member.all = all.join(","));
 }
 
 /// Binds a loopback port without listening. No other socket gets it as an ephemeral port, but a server that sets

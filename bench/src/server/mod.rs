@@ -3,21 +3,23 @@
 
 mod cluster;
 mod reaper;
+mod relay;
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use measure::{PanicCleanup, ScratchDir};
+use measure::{PanicCleanup, ScratchDir, Stop};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
 pub(crate) use self::cluster::{Cluster, MemberAddresses};
 pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
+pub(crate) use self::relay::Relay;
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
 use crate::process;
@@ -28,6 +30,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a server may take to exit after SIGTERM before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same if its last writes are measured, possibly on a slow disk.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a dying process may take from its last output to its exit.
 const EXIT_GRACE: Duration = Duration::from_millis(500);
 /// Limits on the log tail that is kept for error messages.
@@ -36,6 +40,7 @@ const MAX_LINE_CHARS: usize = 300;
 
 /// A process group that serves etcd's API. It is stopped when dropped.
 pub(crate) struct Server {
+    command: Command,
     child: Child,
     group: Pid,
     /// The flag that specified this server, for messages.
@@ -48,7 +53,7 @@ pub(crate) struct Server {
     /// Kills the group after a panic.
     _cleanup: PanicCleanup,
     /// Declared last, so that the directory is removed after the processes have stopped.
-    _dir: ScratchDir,
+    dir: ScratchDir,
 }
 
 impl Server {
@@ -61,24 +66,16 @@ impl Server {
         dir: ScratchDir,
         reaper: &Rc<Reaper>,
     ) -> Result<Server> {
-        let rejected = |what: String| Error::Usage(format!("{flag}: {what}"));
         // With its own group, the server does not get the terminal's Ctrl-C, and its children can be stopped with it.
-        let mut child = command
-            .process_group(0)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| rejected(format!("cannot be started: {error}")))?;
-        let log_tail = LogTail::default();
-        log_tail.capture(child.stdout.take());
-        log_tail.capture(child.stderr.take());
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let (child, log_tail) = start(&mut command, flag)?;
         let group = Pid::from_child(&child);
         reaper.add(group);
         let name = name.to_owned();
         let version = String::new();
         let (reaper, _cleanup) = (reaper.clone(), PanicCleanup::new(move || kill(group)));
         Ok(Server {
+            command,
             child,
             group,
             flag: flag.to_owned(),
@@ -88,8 +85,58 @@ impl Server {
             log_tail,
             reaper,
             _cleanup,
-            _dir: dir,
+            dir,
         })
+    }
+
+    /// Starts the same command again, after [`Server::kill`] or [`Server::shut_down`].
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        self.stop();
+        self.reaper.remove(self.group);
+        (self.child, self.log_tail) = start(&mut self.command, &self.flag)?;
+        let group = Pid::from_child(&self.child);
+        self.group = group;
+        self.reaper.add(group);
+        self._cleanup = PanicCleanup::new(move || kill(group));
+        Ok(())
+    }
+
+    /// Sends SIGKILL, and does not wait.
+    pub(crate) fn kill(&self) {
+        let _ = kill_process_group(self.group, Signal::KILL);
+    }
+
+    pub(crate) fn freeze(&self) {
+        let _ = kill_process_group(self.group, Signal::STOP);
+    }
+
+    pub(crate) fn resume(&self) {
+        let _ = kill_process_group(self.group, Signal::CONT);
+    }
+
+    /// Sends SIGTERM and waits for the exit. Returns the bytes that the processes have written since their start.
+    pub(crate) fn shut_down(&mut self, stop: &Stop) -> Result<Option<u64>> {
+        let mut processes: Vec<_> =
+            self.processes().into_iter().map(|pid| (pid, process::written(pid))).collect();
+        let _ = kill_process_group(self.group, Signal::TERM);
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        loop {
+            let is_running = processes.iter().any(|(pid, _)| process::usage(*pid).is_some());
+            for (pid, written) in &mut processes {
+                *written = process::written(*pid).or(*written);
+            }
+            if !is_running {
+                return Ok(processes.into_iter().map(|(_, written)| written).sum());
+            }
+            if Instant::now() > deadline {
+                return Err(Error::Runtime(format!("{}: does not stop after SIGTERM", self.name)));
+            }
+            stop.sleep(Duration::from_millis(2))?;
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Fails with [`Error::Usage`] and the last log lines if the server exited during its start.
@@ -168,6 +215,15 @@ impl Drop for Server {
         self.stop();
         self.reaper.remove(self.group);
     }
+}
+
+fn start(command: &mut Command, flag: &str) -> Result<(Child, LogTail)> {
+    let mut child =
+        command.spawn().map_err(|error| Error::Usage(format!("{flag}: cannot be started: {error}")))?;
+    let log_tail = LogTail::default();
+    log_tail.capture(child.stdout.take());
+    log_tail.capture(child.stderr.take());
+    Ok((child, log_tail))
 }
 
 /// The program `name` next to this binary, or else on the PATH.
