@@ -14,6 +14,7 @@ mod load;
 mod member_disks;
 mod other_keys;
 mod presets;
+mod replay;
 mod report;
 mod snapshot;
 mod stm;

@@ -1,0 +1,165 @@
+//! `record` and `replay`, and the loads of `compare` that restart members.
+
+use std::collections::HashSet;
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use test_support::{memory_dir, server_binary};
+
+use crate::cluster::graven_member;
+use crate::{command, measured, rejected, send_ctrl_c, text};
+
+/// A key and its value. `None` is a deletion.
+type Change = (String, Option<String>);
+
+const VALUE: &str = "the quick brown fox jumps over the lazy dog";
+
+fn history() -> Vec<Change> {
+    [("/a", Some("first")), ("/b", Some("second")), ("/a", Some(VALUE)), ("/b", None)]
+        .map(|(key, value)| (key.to_owned(), value.map(str::to_owned)))
+        .into()
+}
+
+fn encode(changes: &[Change]) -> Vec<u8> {
+    let encode = |(key, value): &Change| {
+        let (kind, value) = (u8::from(value.is_none()), value.as_deref().unwrap_or_default());
+        let lengths = [key.len(), value.len()].map(|length| (length as u32).to_le_bytes());
+        [&[kind], lengths.as_flattened(), key.as_bytes(), value.as_bytes()].concat()
+    };
+    changes.iter().flat_map(encode).collect()
+}
+
+fn decode(path: &Path) -> Vec<Change> {
+    let bytes = zstd::decode_all(&fs::read(path).unwrap()[..]).unwrap();
+    let (mut rest, mut changes) = (&bytes[..], Vec::new());
+    while let Some(header) = rest.split_off(..9) {
+        let [key, value] = [1, 5].map(|at| {
+            let length = u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
+            text(rest.split_off(..length as usize).unwrap())
+        });
+        changes.push((key, (header[0] == 0).then_some(value)));
+    }
+    changes
+}
+
+fn write_history(dir: &TempDir) -> PathBuf {
+    let path = dir.path().join("history");
+    fs::write(&path, encode(&history())).unwrap();
+    path
+}
+
+/// A cluster of one member.
+struct Store {
+    child: Child,
+    endpoint: String,
+    dir: TempDir,
+}
+
+impl Store {
+    fn start() -> Store {
+        let (dir, mut cluster) = (memory_dir(), command(&["cluster", "--members", "1", "--server"]));
+        cluster.arg(server_binary()).arg("--dir").arg(dir.path());
+        let mut child = cluster.stdout(Stdio::piped()).spawn().unwrap();
+        let endpoint = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        Store { child, endpoint, dir }
+    }
+
+    fn replay(&self, file: &Path, copies: &str, clients: &str) {
+        let mut replay = command(&["replay", "--endpoints", &self.endpoint]);
+        replay.args(["--copies", copies, "--clients", clients]).arg(file);
+        measured(replay, 0);
+    }
+
+    fn record(&self, more: &[&str]) -> PathBuf {
+        let path = self.dir.path().join("recording");
+        let mut record = command(&["record", "--endpoints", &self.endpoint, "--duration", "0"]);
+        let output = record.args(more).arg(&path).output().unwrap();
+        let stderr = text(&output.stderr);
+        assert!(output.status.success() && stderr.contains("including secrets"), "{stderr}");
+        path
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        send_ctrl_c(&self.child);
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn a_replay_of_a_recording_makes_the_same_changes() {
+    let in_first_copy = |changes: Vec<Change>| -> Vec<Change> {
+        changes.into_iter().map(|(key, value)| (format!("/graven-bench/copy-0000:{key}"), value)).collect()
+    };
+    let (first, second) = (Store::start(), Store::start());
+    first.replay(&write_history(&first.dir), "1", "1");
+    let recording = first.record(&["--from-revision", "1"]);
+    assert_eq!(decode(&recording), in_first_copy(history()));
+    second.replay(&recording, "1", "1");
+    assert_eq!(decode(&second.record(&["--from-revision", "1"])), in_first_copy(decode(&recording)));
+}
+
+#[test]
+fn copies_keep_the_order_of_each_key_and_share_no_text() {
+    let store = Store::start();
+    let file = write_history(&store.dir);
+    // The second replay continues after the copies of the first.
+    (0..2).for_each(|_| store.replay(&file, "2", "8"));
+    let values: Vec<String> =
+        decode(&store.record(&[])).into_iter().map(|(_, value)| value.unwrap()).collect();
+    assert_eq!((values.len(), values[0].as_str()), (4, VALUE));
+    assert!(values.iter().all(|value| value.len() == VALUE.len()), "{values:?}");
+    let parts: Vec<&[u8]> = values.iter().flat_map(|value| value.as_bytes().windows(6)).collect();
+    assert_eq!(parts.iter().collect::<HashSet<_>>().len(), parts.len(), "{values:?}");
+}
+
+#[test]
+fn names_the_file_and_the_offset_of_a_truncated_recording() {
+    let (dir, bytes) = (memory_dir(), encode(&history()));
+    let path = dir.path().join("truncated").display().to_string();
+    fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
+    let expected = format!("{path}: offset {}: the recording is truncated", encode(&history()[..3]).len());
+    let error = rejected(&["replay", &path]);
+    assert!(error.contains(&expected), "{error}");
+}
+
+/// Compares two clusters with a relay between their members. Returns the first turn and stdout.
+fn compare_clusters(line: &str, more: &[&str]) -> (Value, String) {
+    let dir = memory_dir();
+    let mut compare = command(&["compare", "--a", line, "--b", line]);
+    compare.args("--members 3 --rounds 1 --retries 0 --probe 50ms --round-trip 2ms".split(' '));
+    compare.args(more).arg("--dir").arg(dir.path());
+    let (document, output) = measured(compare, 0);
+    (document["turns"][0].clone(), text(&output.stdout))
+}
+
+#[test]
+fn compare_reports_the_bytes_of_a_replay() {
+    let dir = memory_dir();
+    let file = write_history(&dir);
+    let (turn, stdout) =
+        compare_clusters(&graven_member(), &["--replay", file.to_str().unwrap(), "--copies", "1"]);
+    let key = "/graven-bench/copy-0000:/a".len();
+    assert_eq!(turn["bytes"]["payload"], 4 * key + "first".len() + "second".len() + VALUE.len());
+    assert_eq!(turn["bytes"]["live"], key + VALUE.len());
+    assert!(turn["bytes"]["sent"].as_u64().unwrap() > 0, "{turn}");
+    assert!(stdout.contains("stored per byte"), "{stdout}");
+}
+
+#[test]
+fn compare_reports_each_failure_of_a_leader() {
+    let line = format!("{} {{flags}} --wal-segment-bytes=4194304", server_binary().display());
+    let (turn, stdout) =
+        compare_clusters(&line, &["--loads", "leader-killed", "--failures", "1", "--key-space", "10"]);
+    let [failover] = &turn["failovers"].as_array().unwrap()[..] else { panic!("{turn}") };
+    assert_eq!((failover["name"].as_str(), failover["clients"].as_u64()), (Some("leader-killed"), Some(16)));
+    // An election and a put each take a round trip. A relay can only be slower than its setting.
+    assert!(failover["gap_us"].as_f64().unwrap() >= 2000.0, "{failover}");
+    assert!(failover["longest_us"].as_f64().unwrap() >= 2000.0 && failover["failed"].is_u64(), "{failover}");
+    assert!(stdout.contains("time without a write"), "{stdout}");
+}
