@@ -1,7 +1,7 @@
 //! `record`: saves the keys at one revision, and then every later change.
 //!
-//! It only reads: the calls are Authenticate, Status, MemberList, Range and Watch. A recording has no gaps. After a lost
-//! connection it continues at the next revision, and it ends with an error if that revision is compacted.
+//! It only reads: the calls are Authenticate, Status, MemberList, Range and Watch. A recording has no gaps. After a
+//! lost connection it continues at the next revision, and it ends with an error if that revision is compacted.
 
 use std::fs::{self, File};
 use std::io::BufWriter;

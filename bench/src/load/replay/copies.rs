@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 
-/// Recorded keys with this prefix go below [`SECRETS`] in all copies, so that one prefix selects them in a server's flag.
+/// Recorded keys with this prefix go below [`SECRETS`] in all copies, so that one prefix selects them all.
 const RECORDED_SECRETS: &[u8] = b"/registry/secrets/";
 const SECRETS: &str = "/secrets";
 const COPY: &str = "/copy-";
