@@ -14,6 +14,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
         &[
             "engine/src/btree/tests/readers.rs",
             "engine/src/btree/tests/swap.rs",
+            "engine/src/mvcc/compression/tests.rs",
             "engine/src/tests/schedules.rs",
             "engine/tests/store/fault_tests/readers.rs",
             "engine/tests/store/model/canaries.rs",
@@ -33,6 +34,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "engine/src/btree/tests/forged.rs",
             "engine/tests/store/campaign.rs",
             "server/formats/bolt/tests/bolt/corruption.rs",
+            "server/src/simulation/mistakes/mod.rs",
             "server/src/simulation/mod.rs",
             "tests/system/parsers.rs",
         ],

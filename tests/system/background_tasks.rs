@@ -110,7 +110,9 @@ async fn a_fragmented_database_is_defragmented_automatically() {
     for number in 0..60 {
         // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.
         let started = std::time::Instant::now();
-        while let Err(status) = kv.put(put(&format!("k{number:02}"), &vec![number; 1 << 20])).await {
+        while let Err(status) =
+            kv.put(put(&format!("k{number:02}"), &test_support::incompressible(1 << 20))).await
+        {
             assert_eq!(status.message(), "etcdserver: too many requests");
             assert!(started.elapsed() < test_support::TIMEOUT, "the backpressure never ends");
         }

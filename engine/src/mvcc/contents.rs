@@ -174,14 +174,6 @@ impl<'v> Contents<'v> {
         self.state.saved_bytes
     }
 
-    /// About how much of the file `bytes` bytes of history take.
-    pub(crate) fn stored_share_of(&self, bytes: u64) -> u64 {
-        let State { history_bytes, saved_bytes, .. } = *self.state;
-        let saved =
-            u128::from(bytes) * u128::from(saved_bytes) / u128::from(history_bytes.max(saved_bytes).max(1));
-        bytes - saved as u64
-    }
-
     /// Whether any extent has a compressed value.
     pub(crate) fn has_compressed_values(&self) -> bool {
         self.state.compressed

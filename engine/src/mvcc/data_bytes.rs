@@ -24,10 +24,12 @@ impl Store {
 
 impl Contents<'_> {
     /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
-    /// history is shorter. It reads no records, and one page per hundred extents. Compressed extents count by the
-    /// average ratio of the store.
+    /// history is shorter. Bytes count before compression. In a store without compressed values it reads no records,
+    /// and one page per hundred extents.
     pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
-        let bytes = self.stored_share_of(bytes);
+        if self.has_compressed_values() {
+            return self.revision_before_last_plain_bytes(bytes);
+        }
         let mut cursor = self.cursor(schema::REVISIONS);
         let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
         let (mut found, mut total) = (cursor.seek(&from)?, 0);
@@ -40,6 +42,23 @@ impl Contents<'_> {
             revision = Revision::from_key(cursor.key()).map(|first| first.main - 1);
             total -= cursor.value_len() as u64;
             found = cursor.next()?;
+        }
+        Ok(revision)
+    }
+
+    /// Reads the headers of the records, because one compressed extent may hold many megabytes.
+    fn revision_before_last_plain_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
+        let from = Revision::new(self.compact_revision().max(0) + 1, 0);
+        let (mut records, mut total) = (self.records(from), 0);
+        while let Some(record) = records.try_next()? {
+            total += record.as_stored().plain_len()? as u64;
+        }
+        let (mut records, mut revision) = (self.records(from), None);
+        while total >= bytes
+            && let Some(record) = records.try_next()?
+        {
+            revision = Some(record.revision.main - 1);
+            total -= record.as_stored().plain_len()? as u64;
         }
         Ok(revision)
     }

@@ -10,8 +10,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use replication::{RejectReason, Status};
 
 use super::capacity::Volume;
@@ -86,8 +87,12 @@ impl Workload {
     }
 
     fn random_put(&mut self, min_bytes: usize) -> Request {
+        let mut contents = ChaCha8Rng::seed_from_u64(self.cluster.world.oracle.next_id());
         let rng = &mut self.cluster.world.rng;
-        let value = Bytes::from(vec![b'v'; rng.random_range(min_bytes..=MAX_VALUE_BYTES)]);
+        // Values that compress would not fill the disks.
+        let mut value = vec![0; rng.random_range(min_bytes..=MAX_VALUE_BYTES)];
+        contents.fill(&mut value[..]);
+        let value = Bytes::from(value);
         Request::Put { key: rng.random_range(KEYS), value, lease: 0 }
     }
 

@@ -52,7 +52,9 @@ fn contradicts(later: &View, own: &View) -> Result<bool, engine::Error> {
         let is_same = ours.head.create == theirs.head.create
             && (changed_at > revision
                 || ours.head.modified == changed_at
-                    && (changed_at <= revision - COMPARED_REVISIONS || ours.read_key_value(&mut Vec::new())?.value == theirs.read_key_value(&mut Vec::new())?.value));
+                    && (changed_at <= revision - COMPARED_REVISIONS
+                        || ours.read_key_value(&mut Vec::new())?.value
+                            == theirs.read_key_value(&mut Vec::new())?.value));
         if !is_same {
             return Ok(true);
         }

@@ -23,8 +23,11 @@ impl Base {
         let dir = test_support::memory_dir();
         let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
         [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a temporary directory"));
-        let layout = bolt::Sizes::new().finish().expect("an empty layout is valid");
-        let writer = bolt::Writer::begin(Vec::new(), layout).expect("a write to memory succeeds");
+        let mut sizes = bolt::Sizes::new();
+        sizes.bucket(b"key".len()).expect("the name is short");
+        let layout = sizes.finish().expect("an empty bucket is valid");
+        let mut writer = bolt::Writer::begin(Vec::new(), layout).expect("a write to memory succeeds");
+        writer.bucket(b"key").expect("a write to memory succeeds");
         fs::write(snap.join("db"), writer.finish().expect("a write to memory succeeds"))
             .expect("the write succeeds");
         let member =

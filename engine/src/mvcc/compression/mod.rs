@@ -25,6 +25,8 @@ mod value;
 
 use std::sync::Arc;
 
+use mutants::fault;
+
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
@@ -54,7 +56,7 @@ impl Compression {
     }
 
     fn accepts(&self, key: &[u8], value_bytes: usize) -> bool {
-        mutants::fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
+        fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
         value_bytes >= MIN_VALUE_BYTES
             && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
     }

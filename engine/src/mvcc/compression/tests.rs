@@ -321,3 +321,37 @@ fn a_start_probes_only_the_beginning_of_a_history_that_does_not_compress() {
     }
     assert_eq!(jobs, schedule::MAX_PROBES);
 }
+
+/// A dictionary grows and loses records, and a compaction runs during a job. `settle` audits the store.
+fn compress_beside_compactions() {
+    let mut fixture = Fixture::new(settings());
+    for kind in [1, 2] {
+        fixture.put_all("pod/", |number| similar(kind, number));
+        fixture.settle();
+    }
+    fixture.put_all("pod/", |number| similar(2, number));
+    fixture.put_all("pod/", |number| similar(2, number + 1));
+    let store = &mut fixture.store;
+    let done = store.begin_compression(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+    store.compact(store.revision() - KEYS as i64 / 2).unwrap();
+    while store.compaction_pending() {
+        store.compact_slice(1000).unwrap();
+    }
+    store.end_compression(done).unwrap();
+    store.publish();
+    fixture.settle();
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.settle();
+}
+
+#[test]
+fn planted_faults_are_found() {
+    use EngineFault::{DictionaryFreedEarly, DictionaryNotStored, StaleCompressionAdopted};
+    compress_beside_compactions();
+    for fault in [DictionaryFreedEarly, DictionaryNotStored, StaleCompressionAdopted] {
+        mutants::plant_fault(Some(fault.into()));
+        let result = std::panic::catch_unwind(compress_beside_compactions);
+        mutants::plant_fault(None);
+        assert!(result.is_err(), "{fault:?} was not found");
+    }
+}

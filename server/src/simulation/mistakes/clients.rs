@@ -85,7 +85,13 @@ impl Site {
         let leader = leader.and_then(|leader| self.machines[leader].host.process.as_ref());
         let Some(leader) = leader.filter(|leader| leader.stepper.status.is_leader()) else { return };
         let view = leader.member.reader.view();
+        // A follower may apply an entry of the leader's log before the leader does.
+        let applied = self.machines[machine].host.status().map_or(0, |status| status.applied());
+        let is_in_leaders_log = applied <= leader.stepper.status.last_index();
         for kv in RangeResponse::decode(response.message()).unwrap().kvs {
+            if is_in_leaders_log && kv.mod_revision > view.revision() {
+                continue;
+            }
             let at_leader = view.get(&kv.key, view.revision()).unwrap().map(|item| item.head.modified);
             assert_eq!(
                 at_leader,

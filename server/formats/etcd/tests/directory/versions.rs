@@ -62,7 +62,7 @@ fn a_received_database_needs_no_snapshot_file() {
     fs::remove_file(snapshot_file(&test_dir)).expect("it is there");
     database(&in_snap_dir(&test_dir, "db"), 0);
     let error = raft_state(&test_dir).expect_err("entries are missing").to_string();
-    assert!(error.contains("it ends with entry 0, before the snapshot of entry 20"), "{error}");
+    assert!(error.contains("empty, and the log begins with a snapshot"), "{error}");
     let (received, at) = (format!("{APPLIED:016x}.snap.db"), Position { index: APPLIED, term: 3 });
     cluster_database(&in_snap_dir(&test_dir, &received), at, "3.7.0", &three());
     let state = raft_state(&test_dir).expect("the received database has them");

@@ -232,7 +232,7 @@ fn corruption_is_reported_with_its_file() {
     for (file, offsets) in [("member/wal/0000000000000001.wal", &[5000][..]), ("member/db", &[100, 4196])] {
         let dir = tempfile::tempdir().unwrap();
         let member = open(dir.path());
-        (0..20).for_each(|_| _ = put(&member, "key", &[1; 1000]).unwrap());
+        (0..20).for_each(|_| _ = put(&member, "key", &incompressible(1000)).unwrap());
         drop(member);
         let opened = fs::File::options().write(true).open(dir.path().join(file)).unwrap();
         offsets.iter().for_each(|offset| opened.write_all_at(b"corrupt", *offset).unwrap());

@@ -14,7 +14,7 @@ fn on_full_disk(dir: &Path, value_bytes: usize, prepare: fn(&LocalMember)) -> (L
     options.wal.segment_bytes = 8 << 20;
     let member = try_open(&dir.join("data"), options.clone()).unwrap();
     for key in 0..OLD_BYTES / value_bytes {
-        put(&member, &format!("old/{key}"), &vec![1; value_bytes]).unwrap();
+        put(&member, &format!("old/{key}"), &incompressible(value_bytes)).unwrap();
     }
     member.checkpoint().unwrap();
     prepare(&member);
@@ -25,7 +25,7 @@ fn on_full_disk(dir: &Path, value_bytes: usize, prepare: fn(&LocalMember)) -> (L
 /// Returns the number of puts that were accepted.
 fn put_until_rejected(member: &LocalMember, value_bytes: usize) -> usize {
     for key in 0..OLD_BYTES / value_bytes {
-        match put(member, &format!("new/{key}"), &vec![2; value_bytes]) {
+        match put(member, &format!("new/{key}"), &incompressible(value_bytes)) {
             Ok(_) => {}
             Err(Error::NoSpace { path }) if path.ends_with("member/db") => return key,
             Err(error) => panic!("{error}"),
@@ -45,7 +45,9 @@ fn delete_and_compact(member: &LocalMember, prefix: &str) {
 fn assert_has_room_again(member: &LocalMember, accepted: usize) {
     delete_and_compact(member, "old");
     for key in 0..4 {
-        wait_until("a put succeeds", || put(member, &format!("later/{key}"), &vec![3; 1 << 20]).is_ok());
+        wait_until("a put succeeds", || {
+            put(member, &format!("later/{key}"), &incompressible(1 << 20)).is_ok()
+        });
     }
     member.checkpoint().unwrap();
     assert!((0..accepted).all(|key| get(member, &format!("new/{key}")).is_some()));
@@ -65,7 +67,7 @@ fn deleting_old_keys_makes_room() {
 fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (member, options) = on_full_disk(dir.path(), 200_000, |member| {
-        (0..60).for_each(|key| _ = put(member, &format!("hole/{key}"), &vec![4; 200_000]).unwrap());
+        (0..60).for_each(|key| _ = put(member, &format!("hole/{key}"), &incompressible(200_000)).unwrap());
         delete_and_compact(member, "hole");
         member.wait_for_compaction().unwrap();
         member.defragment().unwrap();

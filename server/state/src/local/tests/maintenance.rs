@@ -11,7 +11,7 @@ fn durable_index(dir: &Path) -> u64 {
 
 /// Writes 16 MiB of history, and returns the revision.
 fn overwrite(member: &LocalMember) -> i64 {
-    (0..256).map(|_| put(member, "key", &[1; 64 << 10]).unwrap()).last().unwrap()
+    (0..256).map(|_| put(member, "key", &incompressible(64 << 10)).unwrap()).last().unwrap()
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn closing_releases_the_log() {
     // No checkpoint becomes due.
     drop(manual_clock(&mut options));
     let member = try_open(dir.path(), options).unwrap();
-    (0..40).for_each(|_| _ = put(&member, "key", &[1; 64 << 10]).unwrap());
+    (0..40).for_each(|_| _ = put(&member, "key", &incompressible(64 << 10)).unwrap());
     drop(member);
     let log =
         wal::inspect(&files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
