@@ -341,7 +341,9 @@ fn compress_beside_compactions() {
     while store.compaction_pending() {
         store.compact_slice(1000).unwrap();
     }
+    let records = store.contents().changes(0).count();
     store.end_compression(done).unwrap();
+    assert_eq!(store.contents().changes(0).count(), records, "dropped records stay dropped");
     store.publish();
     fixture.settle();
     fixture.store.compact(fixture.store.revision()).unwrap();
