@@ -53,7 +53,7 @@ pub(crate) struct Scanned {
     pub(crate) header: SegmentHeader,
     pub(crate) frames: Vec<Frame>,
     pub(crate) lanes: Arc<Lanes>,
-    payloads: PayloadDecoder,
+    payloads: Box<PayloadDecoder>,
     /// Position after the last frame.
     pub(crate) end: u64,
     /// Sequence and checksum of the last frame, in this or an earlier segment.
@@ -163,7 +163,7 @@ fn unscanned(path: &Path, header: SegmentHeader, lanes: Arc<Lanes>) -> Scanned {
         path: path.to_path_buf(),
         frames: Vec::new(),
         lanes,
-        payloads: PayloadDecoder::new(header.file_bytes),
+        payloads: Box::new(PayloadDecoder::new(header.file_bytes)),
         end: LANE as u64,
         sequence: header.sequence - 1,
         checksum: header.previous_checksum,
@@ -177,7 +177,7 @@ impl Scanned {
     /// Frees the contents. The segment can still be replayed, but not appended to.
     pub(crate) fn forget_lanes(&mut self) {
         self.lanes = Arc::new(Lanes::new(0));
-        self.payloads = PayloadDecoder::new(0);
+        *self.payloads = PayloadDecoder::new(0);
     }
 
     /// Frees the contents, except the last block, which the next append rewrites.
