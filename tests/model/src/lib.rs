@@ -22,7 +22,6 @@ use replication::{NO_DOUBLED_WRITE, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Repli
 use rules::Rule;
 
 /// Visits every reachable state, and fails with the shortest run that violates a property.
-#[expect(clippy::print_stdout, reason = "the number of states is the result")]
 fn verify<M>(name: &str, model: M)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>

@@ -125,7 +125,10 @@ fn similar_values_shrink_and_count_as_before() {
         while let Some(record) = records.try_next().unwrap() {
             exported.push((record.revision, record.stored.to_vec()));
         }
-        let each = |_: &[u8], size| std::ops::ControlFlow::Continue(sizes.push(size));
+        let each = |_: &[u8], size| {
+            sizes.push(size);
+            std::ops::ControlFlow::Continue(())
+        };
         assert!(view.contents().key_sizes(&KeyRange::all(), each).unwrap().is_continue());
         (exported, sizes, view.hash_all().unwrap())
     });
