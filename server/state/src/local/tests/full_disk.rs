@@ -8,10 +8,16 @@ use super::*;
 const OLD_BYTES: usize = 12 << 20;
 
 /// A member with old keys in its database, and a file that can never grow again.
-fn on_full_disk(dir: &Path, value_bytes: usize, prepare: fn(&LocalMember)) -> (LocalMember, Options) {
+fn on_full_disk(
+    dir: &Path,
+    value_bytes: usize,
+    compresses: bool,
+    prepare: fn(&LocalMember),
+) -> (LocalMember, Options) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
     let mut options = Options { database: Some(file.clone()), auto_defragment: false, ..options() };
     options.wal.segment_bytes = 8 << 20;
+    options.compression = options.compression.enabled(compresses);
     let member = try_open(&dir.join("data"), options.clone()).unwrap();
     for key in 0..OLD_BYTES / value_bytes {
         put(&member, &format!("old/{key}"), &incompressible(value_bytes)).unwrap();
@@ -57,16 +63,16 @@ fn assert_has_room_again(member: &LocalMember, accepted: usize) {
 fn deleting_old_keys_makes_room() {
     for value_bytes in [100_000, 500_000] {
         let dir = tempfile::tempdir().unwrap();
-        let (member, _) = on_full_disk(dir.path(), value_bytes, |_| {});
+        let (member, _) = on_full_disk(dir.path(), value_bytes, true, |_| {});
         let accepted = put_until_rejected(&member, value_bytes);
         assert_has_room_again(&member, accepted);
     }
 }
 
 #[test]
-fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
+fn without_compression_the_reserve_outlasts_a_defragmentation_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (member, options) = on_full_disk(dir.path(), 200_000, |member| {
+    let (member, options) = on_full_disk(dir.path(), 200_000, false, |member| {
         (0..60).for_each(|key| _ = put(member, &format!("hole/{key}"), &incompressible(200_000)).unwrap());
         delete_and_compact(member, "hole");
         member.wait_for_compaction().unwrap();
