@@ -26,7 +26,10 @@ const SHORT_STEP_MS: u64 = 2000;
 const LONG_STEP_MS: u64 = MAX_TRAFFIC_SECONDS as u64 * 1000 / Slots::KEPT;
 /// The samples in a step. An eighth of a step's load is known to 3%, or better.
 const SHORT_STEP_SAMPLES: usize = 256;
-const LONG_STEP_SAMPLES: usize = 512;
+/// The samples in a new long step, and in all of them. So the memory stops growing after eight minutes, and after an
+/// hour each step has about 128.
+const LONG_STEP_SAMPLES: usize = 1024;
+const ALL_LONG_STEP_SAMPLES: usize = 8 * LONG_STEP_SAMPLES;
 /// Further samples are lost if nothing collects them.
 const MAX_UNCOLLECTED: usize = 32 << 10;
 /// The bytes that load a member as much as one request.
@@ -85,8 +88,10 @@ pub(crate) struct Traffic {
 
 impl Default for Traffic {
     fn default() -> Traffic {
-        let slots =
-            [Slots::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES), Slots::new(LONG_STEP_MS, LONG_STEP_SAMPLES)];
+        let slots = [
+            Slots::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES, SHORT_STEP_SAMPLES * Slots::KEPT as usize),
+            Slots::new(LONG_STEP_MS, LONG_STEP_SAMPLES, ALL_LONG_STEP_SAMPLES),
+        ];
         Traffic { uncollected: Mutex::default(), slots: Mutex::new(slots) }
     }
 }

@@ -10,6 +10,8 @@ pub(super) struct Slots {
     pub(super) step_ms: u64,
     /// The number of samples in a completed slot.
     capacity: usize,
+    /// The number of samples in all completed slots.
+    total_capacity: usize,
     /// Oldest first, each with its start in steps. Slots without samples are absent.
     slots: VecDeque<(u64, Vec<Sample>)>,
     random: Cell<u64>,
@@ -19,8 +21,8 @@ impl Slots {
     /// The number of completed slots.
     pub(super) const KEPT: u64 = 60;
 
-    pub(super) fn new(step_ms: u64, capacity: usize) -> Slots {
-        Slots { step_ms, capacity, slots: VecDeque::new(), random: Cell::new(step_ms) }
+    pub(super) fn new(step_ms: u64, capacity: usize, total_capacity: usize) -> Slots {
+        Slots { step_ms, capacity, total_capacity, slots: VecDeque::new(), random: Cell::new(step_ms) }
     }
 
     pub(super) fn add(&mut self, samples: &[Sample], now_ms: u64) {
@@ -34,12 +36,24 @@ impl Slots {
                 reduce(completed, self.capacity, &self.random);
                 completed.shrink_to_fit();
             }
+            self.limit_total();
             self.slots.push_back((step, Vec::new()));
         }
         let (_, open) = self.slots.back_mut().expect("one was just added");
         open.extend_from_slice(samples);
         if open.len() > 4 * self.capacity {
             reduce(open, self.capacity, &self.random);
+        }
+    }
+
+    /// Halves the largest slots, oldest first. Each reduction adds an error, so few large ones beat many small ones.
+    fn limit_total(&mut self) {
+        while self.slots.iter().map(|(_, samples)| samples.len()).sum::<usize>() > self.total_capacity {
+            let slots = self.slots.iter_mut().rev().map(|(_, samples)| samples);
+            let largest = slots.max_by_key(|samples| samples.len()).expect("there are samples");
+            let half = largest.len() / 2;
+            reduce(largest, half, &self.random);
+            largest.shrink_to_fit();
         }
     }
 

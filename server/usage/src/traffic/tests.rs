@@ -76,12 +76,34 @@ fn memory_is_bounded_and_sums_are_kept() {
         traffic.collect(second * 1000);
     }
     let kept = lock(&traffic.slots).each_ref().map(|slots| slots.since(0).count());
-    assert!(kept[0] <= 64 * SHORT_STEP_SAMPLES && kept[1] <= 64 * LONG_STEP_SAMPLES, "{kept:?}");
+    assert!(kept[0] <= 64 * SHORT_STEP_SAMPLES && kept[1] <= 12 * LONG_STEP_SAMPLES, "{kept:?}");
     let request = pb::TrafficRequest { seconds: 3600, with_steps: true, ..pb::TrafficRequest::default() };
     let response = traffic.report(&request, &Scope::ROOT, 3_799_000);
     let steps = response.total.unwrap().steps;
     assert_eq!((response.step_ms, response.duration_ms, steps.len()), (60_000, 3_619_000, 61));
-    assert!(steps[0].reads.abs_diff(1200) <= 5 && steps[59].reads.abs_diff(18_000) <= 500, "{steps:?}");
+    assert!(steps[0].reads.abs_diff(1200) <= 20 && steps[59].reads.abs_diff(18_000) <= 500, "{steps:?}");
+}
+
+#[test]
+fn memory_is_flat_after_ten_minutes_and_old_steps_still_show_a_prefix() {
+    let (traffic, mut kept) = (Traffic::default(), Vec::new());
+    for minute in 0..60 {
+        for number in 0..2000 {
+            let key = format!("/{}/{minute}/{number}", if number % 4 == 0 { "quarter" } else { "rest" });
+            record(&traffic, (&key, ""), 0, Sums::of_requests(1, false, 0));
+        }
+        traffic.collect(minute * 60_000);
+        kept.push(lock(&traffic.slots)[1].since(0).count());
+    }
+    assert!(kept[10..].iter().all(|count| count.abs_diff(kept[10]) <= LONG_STEP_SAMPLES / 2), "{kept:?}");
+    let request = pb::TrafficRequest {
+        prefix: "/quarter/".into(),
+        seconds: 3600,
+        with_steps: true,
+        ..Default::default()
+    };
+    let steps = traffic.report(&request, &Scope::ROOT, 3_599_000).total.unwrap().steps;
+    assert!(steps.len() == 60 && steps.iter().all(|step| step.reads.abs_diff(500) <= 40), "{steps:?}");
 }
 
 #[test]
