@@ -11,12 +11,18 @@ use super::command::{Command, check_dir, make_names_unique};
 use super::placement::ClientsAt;
 use crate::error::{Error, Result};
 use crate::load::{
-    Kind, OPEN_CLIENTS, ReadOptions, ValueSizes, parse_duration, parse_duration_or_zero, rate,
+    Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, parse_duration,
+    parse_duration_or_zero, rate,
 };
 
 pub(super) const KEY_BYTES: usize = 16;
 /// The connections of an open loop to each member that gets requests.
 const OPEN_CONNECTIONS: usize = 2;
+/// The page size of Kubernetes' clients.
+const LIST_PAGE: u32 = 500;
+const MAX_WATCHED_KEYS: u64 = 10_000;
+/// Like three API servers.
+const WATCHERS_PER_KEY: u32 = 3;
 
 /// `graven-bench compare`.
 #[derive(Args, Clone, Debug)]
@@ -124,7 +130,7 @@ pub(crate) struct Arguments {
     /// The number of keys. All are written before the measurement.
     #[arg(long, value_name = "COUNT", default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(super) key_space: u64,
-    /// The size of a value, or a range of sizes (64-1024).
+    /// The size of a random value, a range of sizes (64-1024), or `pods` for generated pods of 3 to 20 KB.
     #[arg(long, value_name = "BYTES", default_value = "256")]
     pub(super) value_size: ValueSizes,
     /// The random seed.
@@ -166,6 +172,10 @@ pub(super) enum Workload {
     LeaderKilled,
     /// Puts at the followers, while the leader is frozen with SIGSTOP --failures times.
     LeaderFrozen,
+    /// Lists of all keys in pages of 500. Each page counts as a request.
+    List,
+    /// Puts to at most 10,000 keys, each of which has three watchers with prev-kv. Each event counts as a request.
+    Watch,
 }
 
 impl Workload {
@@ -181,6 +191,8 @@ impl Workload {
             Workload::MixedSlowLeader => "mixed-slow-leader",
             Workload::LeaderKilled => "leader-killed",
             Workload::LeaderFrozen => "leader-frozen",
+            Workload::List => "list",
+            Workload::Watch => "watch",
         }
     }
 
@@ -192,8 +204,14 @@ impl Workload {
         matches!(self, Workload::MixedSlowFollower | Workload::MixedSlowLeader)
     }
 
-    pub(super) fn kind(self) -> Kind {
+    pub(super) fn kind(self, key_space: u64) -> Kind {
         match self {
+            Workload::List => Kind::List { page: LIST_PAGE },
+            Workload::Watch => {
+                let watched_keys = key_space.min(MAX_WATCHED_KEYS) as u32;
+                let watchers = watched_keys * WATCHERS_PER_KEY;
+                Kind::Watch(WatchOptions { streams: WATCHERS_PER_KEY, watchers, watched_keys, prev_kv: true })
+            }
             Workload::Put | Workload::LeaderKilled | Workload::LeaderFrozen => Kind::Put,
             Workload::Range | Workload::RangeFollowers => Kind::Range(ReadOptions::default()),
             Workload::RangeSerializable => {
@@ -248,6 +266,12 @@ impl Arguments {
             return Err(Error::Usage(
                 "--replay needs an empty store: give one number as --clients".to_owned(),
             ));
+        }
+        if self.loads.contains(&Workload::Watch) && self.value_size.min < STAMP_BYTES {
+            let what = "to identify the put of an event";
+            return Err(Error::Usage(format!(
+                "--loads watch needs a --value-size of at least {STAMP_BYTES} {what}"
+            )));
         }
         self.check_members().map_err(Error::Usage)?;
         self.dirs().1.iter().try_for_each(|dir| check_dir(self.dirs().0, dir))?;

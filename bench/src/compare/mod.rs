@@ -26,6 +26,7 @@ mod placement;
 mod rounds;
 mod table;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::SystemTime;
 
@@ -74,7 +75,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let started = SystemTime::now();
     let progress = Progress::new(1);
     let reaper = Rc::new(Reaper::start()?);
-    let mut rounds = Rounds { arguments, disks, reaper, stop: &stop, progress, replay: replay.as_ref() };
+    let mut rounds = Rounds {
+        arguments,
+        disks,
+        reaper,
+        stop: &stop,
+        progress,
+        replay: replay.as_ref(),
+        load_count: Cell::new(0),
+    };
     let mut turns = Vec::new();
     let mut versions = vec![String::new(); commands.len()];
     let measured = measure_all(&mut rounds, &commands, &mut turns, &mut versions);

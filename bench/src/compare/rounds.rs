@@ -1,5 +1,6 @@
 //! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::process;
 use std::rc::Rc;
@@ -41,6 +42,8 @@ pub(super) struct Rounds<'a> {
     pub(super) stop: &'a Stop,
     pub(super) progress: Progress,
     pub(super) replay: Option<&'a ReplayLoad>,
+    /// The loads so far in this turn, including the fill and the warm-ups.
+    pub(super) load_count: Cell<u64>,
 }
 
 impl Rounds<'_> {
@@ -49,6 +52,7 @@ impl Rounds<'_> {
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("durability check and fill"));
+        self.load_count.set(0);
         let probes = self.disks.probe(self.arguments.probe, self.stop)?;
         let certificates = self.disks.scratch_dir(0, "certificates")?;
         // The ports stay reserved for members that restart.
@@ -189,7 +193,7 @@ impl Rounds<'_> {
         };
         let set_latency = |latency| slow.map_or(Ok(()), |slow| self.disks.set_sync_latency(slow, latency));
         set_latency(Some(self.arguments.slow_sync_latency))?;
-        let plan = self.paced_plan(server, workload.kind(), clients, &members);
+        let plan = self.paced_plan(server, workload.kind(self.arguments.key_space), clients, &members);
         if !self.arguments.warm_up.is_zero() {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
@@ -286,6 +290,9 @@ impl Rounds<'_> {
     }
 
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
+        // No load repeats the values of an earlier one, because a server that compresses would gain from it.
+        let count = self.load_count.replace(self.load_count.get() + 1);
+        let plan = &Plan { seed: plan.seed.wrapping_add(count << 32), ..plan.clone() };
         let measured = load::measure(plan, self.stop, &mut Progress::silent());
         self.stop.check()?;
         // If the server has exited, report that instead of the error it caused.
@@ -316,7 +323,11 @@ impl Rounds<'_> {
             pace: Pace::Closed,
             end: End::After(self.arguments.duration),
             warm_up: Duration::ZERO,
-            key_format: KeyFormat::Plain,
+            key_format: if self.arguments.value_size.are_pods {
+                KeyFormat::Kubernetes
+            } else {
+                KeyFormat::Plain
+            },
             key_size: KEY_BYTES,
             key_space: self.arguments.key_space,
             distribution: Distribution::Uniform,

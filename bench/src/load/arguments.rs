@@ -141,7 +141,7 @@ pub(crate) struct LoadArguments {
     /// The size of a plain key. [default: 16]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20), help_heading = DATA)]
     pub(crate) key_size: Option<u32>,
-    /// The size of a value, or a range of sizes (64-1024).
+    /// The size of a random value, a range of sizes (64-1024), or `pods` for generated pods of 3 to 20 KB.
     #[arg(long, visible_alias = "val-size", value_name = "BYTES", default_value = "256", help_heading = DATA)]
     pub(crate) value_size: ValueSizes,
     /// Write even if the prefix of the keys has keys that are not from graven-bench.

@@ -19,6 +19,7 @@ mod kubernetes;
 mod lease;
 mod live;
 mod login;
+mod manifests;
 mod other_keys;
 mod page;
 mod plan;
@@ -60,7 +61,9 @@ pub(crate) use run::{measure, run};
 pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use stm::StmArguments;
 pub(crate) use values::{ValueSizes, renew};
-pub(crate) use watching::{WatchArguments, WatchGetArguments, WatchLatencyArguments};
+pub(crate) use watching::{
+    STAMP_BYTES, WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions,
+};
 pub(crate) use workload::ReadOptions;
 
 impl crate::document::Document for Document {

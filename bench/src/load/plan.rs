@@ -60,6 +60,10 @@ pub(crate) enum Kind {
         options: ReadOptions,
     },
     Kubernetes(Cluster),
+    /// Lists of the whole key space, with this many keys in a page.
+    List {
+        page: u32,
+    },
     Replay(ReplayLoad),
 }
 
@@ -83,6 +87,7 @@ impl Kind {
             Kind::WatchLatency(_) => "watch-latency",
             Kind::WatchGet { .. } => "watch-get",
             Kind::Kubernetes(_) => Kind::KUBERNETES,
+            Kind::List { .. } => "list",
             Kind::Replay(_) => Kind::REPLAY,
         }
     }
@@ -122,6 +127,7 @@ impl Kind {
                 ([watching.details()].into_iter().chain(behind).collect(), Some(options))
             }
             Kind::Kubernetes(cluster) => (vec![cluster.details()], None),
+            Kind::List { page } => (vec![format!("pages of {page}")], None),
             Kind::Replay(load) => (vec![load.details()], None),
         };
         if let Some(options) = options {
@@ -161,7 +167,11 @@ impl Kind {
             Kind::TxnMixed { reads, .. } | Kind::Mixed { reads, .. } => *reads < 1.0,
             Kind::Lease(load) => load.keys > 0,
             Kind::Snapshot(load) => load.puts.is_some(),
-            Kind::Range(_) | Kind::Login { .. } | Kind::WatchGet { .. } | Kind::Kubernetes(_) => false,
+            Kind::Range(_)
+            | Kind::List { .. }
+            | Kind::Login { .. }
+            | Kind::WatchGet { .. }
+            | Kind::Kubernetes(_) => false,
         }
     }
 

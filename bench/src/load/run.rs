@@ -10,7 +10,7 @@ use measure::{Latencies, PauseMonitor, Progress, Stop};
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{self, Driver, ThreadResult, ThreadShare};
 use super::keys::Distribution;
-use super::kubernetes::ControlPlane;
+use super::kubernetes::{ControlPlane, Listing};
 use super::lease::Leases;
 use super::live::LiveLatencies;
 use super::login::Logins;
@@ -23,7 +23,6 @@ use super::schedule::{self, Clock};
 use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
 use super::stats::Stats;
 use super::stm::{self, Stm};
-use super::values::ValueSizes;
 use super::watching::{Watch, WatchGet, WatchMode};
 use super::workload::{self, RequestSource};
 use crate::client::{Client, find_leader, log_in};
@@ -120,7 +119,8 @@ fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
         end: End::Total(plan.key_space),
         warm_up: Duration::ZERO,
         distribution: Distribution::Sequential,
-        value_sizes: ValueSizes { ..plan.value_sizes },
+        // The load must not repeat these values, because a server that compresses would gain from it.
+        seed: !plan.seed,
         process: None,
         ..plan.clone()
     };
@@ -314,6 +314,7 @@ fn thread(
             shown,
         ),
         Kind::Replay(load) => drive(client, Replay::new(load, plan.seed, clients), part, clock, stop, shown),
+        Kind::List { page } => drive(client, Listing::new(plan, *page, clients), part, clock, stop, shown),
         Kind::Login { wrong } => {
             let credentials = plan.credentials.clone().expect("the plan requires credentials for logins");
             drive(client, Logins::new(credentials, *wrong, number), part, clock, stop, shown)

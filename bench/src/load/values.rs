@@ -5,21 +5,28 @@ use std::str::FromStr;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::manifests::{Manifests, POD_BYTES, RUNNING};
+
 /// An inclusive range of value sizes, all equally likely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValueSizes {
     pub(crate) min: usize,
     pub(crate) max: usize,
+    /// The values are generated pods, which have their own sizes in this range.
+    pub(crate) are_pods: bool,
 }
 
 impl FromStr for ValueSizes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ValueSizes, String> {
-        let wrong = || "give a number of bytes, or a range such as 64-1024".to_owned();
+        if text == "pods" {
+            return Ok(ValueSizes { min: POD_BYTES.0, max: POD_BYTES.1, are_pods: true });
+        }
+        let wrong = || "give a number of bytes, or a range such as 64-1024, or pods".to_owned();
         let (min, max) = text.split_once('-').unwrap_or((text, text));
         let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
-        let sizes = ValueSizes { min: number(min)?, max: number(max)? };
+        let sizes = ValueSizes { min: number(min)?, max: number(max)?, are_pods: false };
         if sizes.min > sizes.max {
             return Err(wrong());
         }
@@ -39,11 +46,19 @@ impl std::fmt::Display for ValueSizes {
 /// Larger than any request that a server accepts, and not a multiple of a common size, so that values differ.
 const NOISE_BYTES: usize = (4 << 20) + 61;
 
-/// Incompressible values, sliced from one random buffer.
+/// Generated pods, or incompressible values that are sliced from one random buffer.
 pub(crate) struct Values {
     sizes: ValueSizes,
     noise: Vec<u8>,
     next: usize,
+    pods: Option<Pods>,
+}
+
+/// Running pods, each of them once.
+struct Pods {
+    manifests: Manifests,
+    count: u64,
+    last: Vec<u8>,
 }
 
 impl Values {
@@ -52,11 +67,18 @@ impl Values {
         let bytes = (sizes.max * 4).next_power_of_two().clamp(64 << 10, NOISE_BYTES) + 61;
         let mut noise = vec![0; bytes];
         random.fill(&mut noise[..]);
-        Values { sizes, noise, next: 0 }
+        let pods = || Pods { manifests: Manifests::new(random.random()), count: 0, last: Vec::new() };
+        Values { sizes, noise, next: 0, pods: sizes.are_pods.then(pods) }
     }
 
     pub(crate) fn next(&mut self, random: &mut ChaCha8Rng) -> &[u8] {
-        let ValueSizes { min, max } = self.sizes;
+        if let Some(Pods { manifests, count, last }) = &mut self.pods {
+            last.clear();
+            manifests.pod(*count, RUNNING, last);
+            *count += 1;
+            return last;
+        }
+        let ValueSizes { min, max, .. } = self.sizes;
         let length = if min == max { min } else { random.random_range(min..=max) };
         if self.next + length > self.noise.len() {
             self.next %= 61;
@@ -96,7 +118,7 @@ mod tests {
             [("0", 0, 0), ("256", 256, 256), ("10-2000", 10, 2000), ("4194304", 1 << 22, 1 << 22)]
         {
             let sizes: ValueSizes = text.parse().unwrap();
-            assert_eq!(sizes, ValueSizes { min, max });
+            assert_eq!(sizes, ValueSizes { min, max, are_pods: false });
             let mut random = ChaCha8Rng::seed_from_u64(1);
             let mut values = Values::new(sizes, ChaCha8Rng::seed_from_u64(1));
             let lengths: Vec<usize> = (0..300).map(|_| values.next(&mut random).len()).collect();

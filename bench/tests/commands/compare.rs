@@ -69,6 +69,18 @@ fn uses_tls_for_a_command_with_https() {
     assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
 }
 
+#[test]
+fn lists_and_watches_generated_pods() {
+    let (dir, graven) = (memory_dir(), graven_command());
+    // The list has two pages.
+    let more = "--rounds 1 --retries 0 --loads list,watch --clients 2 --value-size pods --key-space 510";
+    let more: Vec<&str> = more.split(' ').collect();
+    let (document, _) = crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
+    let samples = document["turns"][0]["samples"].as_array().unwrap();
+    assert_eq!(samples.iter().map(|sample| &sample["name"]).collect::<Vec<_>>(), ["list", "watch"]);
+    assert!(samples.iter().all(|sample| sample["requests"].as_u64().unwrap() > 0), "{samples:?}");
+}
+
 fn check_load(load: &Value) {
     let number = |what: &str| load[what].as_f64().unwrap_or_else(|| panic!("{what} of {load}"));
     assert!(number("least_per_second") <= number("per_second"), "{load}");

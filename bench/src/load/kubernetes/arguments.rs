@@ -8,6 +8,7 @@ use measure::units;
 use super::super::arguments::{LoadArguments, parse_duration};
 use super::super::plan::{Pace, Plan};
 use super::kind;
+use super::resource::Resource;
 use crate::error::{Error, Result};
 
 /// The simulated cluster.
@@ -54,12 +55,12 @@ const RENEWAL_SECONDS: f64 = 10.0;
 const STATUS_SECONDS: f64 = 300.0;
 /// Pods created per second and node.
 const CHURN: f64 = 0.004;
-const UPDATES: f64 = 5.0;
+pub(super) const UPDATES: f64 = 5.0;
 const EVENTS: f64 = 6.0;
 /// Lists per second in the whole cluster.
 const LISTS: f64 = 0.5;
 /// One count per minute for each resource.
-const COUNTS: f64 = 4.0 / 60.0;
+const COUNTS: f64 = Resource::ALL.len() as f64 / 60.0;
 
 impl Cluster {
     /// The requests per second of each kind, in the order of [`kind::NAMES`].

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use api::etcdserverpb::WatchCreateRequest;
-use bytes::Bytes;
 use measure::Stop;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::super::manifests::{Manifests, REPLICAS};
 use super::super::plan::Plan;
 use super::super::response;
 use super::super::scenario::{FinishedOp, OpResult, Scenario};
@@ -17,12 +17,11 @@ use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::watching::{Response, WatchMessage, create, parse_event};
 use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write};
-use super::arguments::Cluster;
+use super::arguments::{Cluster, UPDATES};
 use super::compaction::{Compactor, Ended};
 use super::events::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
-use super::prepare::value;
 use super::resource::{Resource, end_of};
 use super::{clean, kind, prepare, requests};
 use crate::client::{self, Client, Method, Outcome, Target};
@@ -37,9 +36,11 @@ pub(crate) struct ControlPlane {
     target: Target,
     rates: [f64; 8],
     random: ChaCha8Rng,
-    noise: Bytes,
+    manifests: Manifests,
+    /// The first pod of the workload that is being updated, and the number of its remaining updates.
+    rollout: (usize, usize),
     /// Indexed by [`Resource`].
-    objects: [Objects; 4],
+    objects: [Objects; 5],
     leases: Leases,
     compactor: Compactor,
     operations: Vec<Operation>,
@@ -93,9 +94,6 @@ enum NextStep {
 impl ControlPlane {
     pub(crate) fn new(plan: &Plan, cluster: &Cluster) -> ControlPlane {
         let now = Instant::now();
-        let mut random = ChaCha8Rng::seed_from_u64(plan.seed);
-        let mut noise = vec![0; 256 << 10];
-        random.fill(&mut noise[..]);
         let operation = Operation {
             kind: 0,
             connection: 0,
@@ -107,8 +105,9 @@ impl ControlPlane {
         ControlPlane {
             rates: cluster.rates(),
             target: plan.target.clone(),
-            random,
-            noise: noise.into(),
+            random: ChaCha8Rng::seed_from_u64(plan.seed),
+            manifests: Manifests::new(plan.seed),
+            rollout: (0, 0),
             objects: Resource::ALL.map(|resource| Objects::new(&[], resource == Resource::Event)),
             leases: Leases::new(cluster.event_ttl),
             compactor: Compactor::new(&cluster.prefix, cluster.compact_every, now, 0),
@@ -166,11 +165,13 @@ impl ControlPlane {
                 let number = self.of(Resource::Pod).create(intended);
                 return Some(self.write(client, Resource::Pod, number, Change::Put { lease: 0 }));
             }
-            kind::UPDATE | kind::DELETE => {
-                let ControlPlane { objects, random, .. } = self;
-                let number = objects[Resource::Pod as usize].any(random)?;
-                let change = if kind == kind::DELETE { Change::Delete } else { Change::Put { lease: 0 } };
-                return Some(self.write(client, Resource::Pod, number, change));
+            kind::UPDATE => {
+                let number = self.pod_to_update()?;
+                return Some(self.write(client, Resource::Pod, number, Change::Put { lease: 0 }));
+            }
+            kind::DELETE => {
+                let number = self.objects[Resource::Pod as usize].any(&mut self.random)?;
+                return Some(self.write(client, Resource::Pod, number, Change::Delete));
             }
             _ => {
                 let resource = if kind == kind::STATUS { Resource::Node } else { Resource::Lease };
@@ -180,6 +181,21 @@ impl ControlPlane {
         };
         self.operations[client].step = step;
         Some((method, message))
+    }
+
+    /// The pods of one workload are updated at about the same time, as in a rollout.
+    fn pod_to_update(&mut self) -> Option<usize> {
+        let (pods, replicas) = (&self.objects[Resource::Pod as usize], REPLICAS as usize);
+        let (first, left) = &mut self.rollout;
+        if *left == 0 {
+            (*first, *left) =
+                (pods.any(&mut self.random)? / replicas * replicas, replicas * UPDATES as usize);
+        }
+        let number = pods
+            .any_of(*first..*first + replicas, &mut self.random)
+            .or_else(|| pods.any(&mut self.random))?;
+        *left -= 1;
+        Some(number)
     }
 
     fn write(
@@ -197,9 +213,8 @@ impl ControlPlane {
         let message = match change {
             Change::Delete => requests::delete(&key, mod_revision),
             Change::Put { lease } => {
-                // Vary the value with each write.
-                let nonce = number.wrapping_add(mod_revision as usize);
-                requests::put(&key, mod_revision, value(resource, nonce, &self.noise), lease)
+                let version = self.of(resource).next_version(number);
+                requests::put(&key, mod_revision, resource.value(&self.manifests, number, version), lease)
             }
         };
         (Method::Txn, message)
@@ -437,7 +452,7 @@ impl Streams for ControlPlane {
     fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
         prepare::check_empty(grpc, &self.cluster.prefix)?;
         self.is_ours = true;
-        let (revisions, highest) = prepare::create(grpc, &self.cluster, &self.noise, stop)?;
+        let (revisions, highest) = prepare::create(grpc, &self.cluster, &self.manifests, stop)?;
         for (resource, revisions) in Resource::ALL.into_iter().zip(revisions) {
             self.objects[resource as usize] = Objects::new(&revisions, resource == Resource::Event);
         }

@@ -23,6 +23,9 @@
 //! server's cache. Arrivals are Poisson. An object is not written again until its previous write has completed and its
 //! event has arrived.
 //!
+//! The values are [generated objects](super::manifests). Each workload has 20 pods and a ConfigMap, and the pod updates
+//! go to one workload after another.
+//!
 //! All results are checked. A transaction on the right `mod_revision` must succeed. Each write must reach its watch
 //! exactly once, in order and with the right prev_kv. A list or count must find as many objects as existed at its
 //! revision.
@@ -33,6 +36,7 @@ mod compaction;
 mod control_plane;
 mod events;
 mod list;
+mod listing;
 mod objects;
 mod prepare;
 mod requests;
@@ -40,6 +44,7 @@ mod resource;
 
 pub(crate) use arguments::{Cluster, KubernetesArguments};
 pub(super) use control_plane::ControlPlane;
+pub(super) use listing::Listing;
 
 /// The kinds of operations in the results.
 mod kind {

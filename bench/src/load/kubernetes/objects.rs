@@ -1,10 +1,13 @@
 //! A model of all objects of one resource: their writes, their watch events, and their number at each revision.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use rand::RngExt;
+use rand::seq::IteratorRandom;
 use rand_chacha::ChaCha8Rng;
 
+use super::super::manifests::RUNNING;
 use super::super::workload::Violation;
 
 pub(super) const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event twice or out of order";
@@ -38,6 +41,8 @@ pub(super) struct Objects {
 struct Object {
     /// 0 if the object does not exist.
     mod_revision: i64,
+    /// The version of the next value. It counts the acknowledged writes.
+    version: u64,
     position: Option<usize>,
     write: Option<Write>,
     /// A write failed, so only the server knows the `mod_revision`.
@@ -68,6 +73,7 @@ impl Objects {
     pub(super) fn new(mod_revisions: &[i64], may_expire: bool) -> Objects {
         let object = |(position, mod_revision): (usize, &i64)| Object {
             mod_revision: *mod_revision,
+            version: RUNNING + 1,
             position: Some(position),
             write: None,
             is_unknown: false,
@@ -84,7 +90,13 @@ impl Objects {
     }
 
     pub(super) fn create(&mut self, intended: Instant) -> usize {
-        self.list.push(Object { mod_revision: 0, position: None, write: None, is_unknown: false });
+        self.list.push(Object {
+            mod_revision: 0,
+            version: 0,
+            position: None,
+            write: None,
+            is_unknown: false,
+        });
         let number = self.list.len() - 1;
         self.write(number, false, intended);
         number
@@ -96,6 +108,16 @@ impl Objects {
         let first = if count == 0 { return None } else { random.random_range(0..count) };
         let mut order = (first..count).chain(0..first).map(|position| self.existing[position]);
         order.find(|number| self.list[*number].write.is_none())
+    }
+
+    /// Like [`Objects::any`], among `numbers`.
+    pub(super) fn any_of(&self, numbers: Range<usize>, random: &mut ChaCha8Rng) -> Option<usize> {
+        let is_free = |object: &Object| object.position.is_some() && object.write.is_none();
+        numbers.filter(|number| self.list.get(*number).is_some_and(is_free)).choose(random)
+    }
+
+    pub(super) fn next_version(&self, number: usize) -> u64 {
+        self.list[number].version
     }
 
     /// The next object with no pending write.
@@ -119,6 +141,7 @@ impl Objects {
         let object = &mut self.list[number];
         let Some(write) = &mut object.write else { return Ok(()) };
         write.acknowledged = Some(revision);
+        object.version += 1;
         if std::mem::take(&mut object.is_unknown) {
             // An event that arrived meanwhile may belong to the previous write, which appeared to fail.
             write.seen = write.seen.filter(|seen| *seen == revision);

@@ -1,11 +1,11 @@
-//! Creates the initial nodes, node Leases and pods.
+//! Creates the initial nodes, node Leases, pods and ConfigMaps.
 
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
-use bytes::Bytes;
 use measure::Stop;
 
+use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::response;
 use super::arguments::Cluster;
 use super::requests;
@@ -48,16 +48,22 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
 pub(super) fn create(
     grpc: &mut Client,
     cluster: &Cluster,
-    noise: &Bytes,
+    manifests: &Manifests,
     stop: &Stop,
-) -> Result<([Vec<i64>; 4], i64)> {
+) -> Result<([Vec<i64>; 5], i64)> {
     let nodes = cluster.nodes as usize;
     let pods = nodes * cluster.pods_per_node as usize;
     let mut highest = 0;
     let mut made = |resource, count| -> Result<Vec<i64>> {
         let revisions = vec![0; count];
-        let mut creations =
-            Creator { resource, root: &cluster.prefix, noise, next: 0, in_flight: [0; CLIENTS], revisions };
+        let mut creations = Creator {
+            resource,
+            root: &cluster.prefix,
+            manifests,
+            next: 0,
+            in_flight: [0; CLIENTS],
+            revisions,
+        };
         if let Err(error) = drive(grpc, CLIENTS, stop, &mut creations) {
             drain(grpc);
             return Err(error);
@@ -65,8 +71,13 @@ pub(super) fn create(
         highest = creations.revisions.iter().copied().fold(highest, i64::max);
         Ok(creations.revisions)
     };
-    let all =
-        [made(Resource::Pod, pods)?, made(Resource::Node, nodes)?, made(Resource::Lease, nodes)?, Vec::new()];
+    let all = [
+        made(Resource::Pod, pods)?,
+        made(Resource::Node, nodes)?,
+        made(Resource::Lease, nodes)?,
+        Vec::new(),
+        made(Resource::ConfigMap, pods.div_ceil(REPLICAS as usize))?,
+    ];
     Ok((all, highest))
 }
 
@@ -84,7 +95,7 @@ fn drain(grpc: &mut Client) {
 struct Creator<'a> {
     resource: Resource,
     root: &'a str,
-    noise: &'a Bytes,
+    manifests: &'a Manifests,
     next: usize,
     in_flight: [usize; CLIENTS],
     revisions: Vec<i64>,
@@ -96,7 +107,7 @@ impl CallSource for Creator<'_> {
             return Ok(NextCall::End);
         }
         let key = self.resource.key(self.root, self.next);
-        message.extend(requests::put(&key, 0, value(self.resource, self.next, self.noise), 0));
+        message.extend(requests::put(&key, 0, self.resource.value(self.manifests, self.next, RUNNING), 0));
         self.in_flight[client] = self.next;
         self.next += 1;
         Ok(NextCall::Call(Method::Txn))
@@ -113,12 +124,4 @@ impl CallSource for Creator<'_> {
             _ => Err(rejected("a create transaction did not succeed".to_owned())),
         }
     }
-}
-
-/// An object's value: a slice of `noise` with the size of its resource, at an offset that depends on `number`.
-pub(super) fn value(resource: Resource, number: usize, noise: &Bytes) -> Bytes {
-    let bytes = resource.bytes();
-    // A prime step, so that the offsets do not repeat early.
-    let from = number.wrapping_mul(61) % (noise.len() - bytes);
-    noise.slice(from..from + bytes)
 }

@@ -1,6 +1,8 @@
-//! The Kubernetes resources, with their keys and sizes.
+//! The Kubernetes resources, with their keys and values.
 
 use bytes::Bytes;
+
+use super::super::manifests::{self, Manifests};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
@@ -8,12 +10,14 @@ pub(super) enum Resource {
     Node,
     Lease,
     Event,
+    ConfigMap,
 }
 
-const NAMESPACES: usize = 97;
+const NAMESPACES: usize = manifests::NAMESPACES as usize;
 
 impl Resource {
-    pub(super) const ALL: [Resource; 4] = [Resource::Pod, Resource::Node, Resource::Lease, Resource::Event];
+    pub(super) const ALL: [Resource; 5] =
+        [Resource::Pod, Resource::Node, Resource::Lease, Resource::Event, Resource::ConfigMap];
 
     /// The resource's name in keys. Nodes are still stored under their old name, "minions".
     fn key_segment(self) -> &'static str {
@@ -22,19 +26,21 @@ impl Resource {
             Resource::Node => "minions",
             Resource::Lease => "leases",
             Resource::Event => "events",
+            Resource::ConfigMap => "configmaps",
         }
     }
 
-    /// The stored size of an object. Pods lie between the 4 KB that etcd's limits once assumed and today's 10 to 20 KB
-    /// (etcd issue 22332). The other sizes are estimates for protobuf: a Node lists its images and conditions, a Lease
-    /// has five fields, and an Event has a message and two references.
-    pub(super) fn bytes(self) -> usize {
+    /// An object after `version` updates. Events and ConfigMaps are never updated.
+    pub(super) fn value(self, manifests: &Manifests, number: usize, version: u64) -> Bytes {
+        let (number, mut out) = (number as u64, Vec::new());
         match self {
-            Resource::Pod => 8 << 10,
-            Resource::Node => 12 << 10,
-            Resource::Lease => 400,
-            Resource::Event => 900,
+            Resource::Pod => manifests.pod(number, version, &mut out),
+            Resource::Node => manifests.node(number, version, &mut out),
+            Resource::Lease => manifests.lease(number, version, &mut out),
+            Resource::Event => manifests.event(number, &mut out),
+            Resource::ConfigMap => manifests.config_map(number, &mut out),
         }
+        out.into()
     }
 
     pub(super) fn prefix(self, root: &str) -> String {
@@ -49,6 +55,7 @@ impl Resource {
             Resource::Node => format!("{prefix}node-{number:06}"),
             Resource::Lease => format!("{prefix}kube-node-lease/node-{number:06}"),
             Resource::Event => format!("{prefix}namespace-{namespace:02}/pod-{number:010}"),
+            Resource::ConfigMap => format!("{prefix}namespace-{namespace:02}/config-{number:010}"),
         }
         .into()
     }
@@ -57,7 +64,7 @@ impl Resource {
     pub(super) fn parts(self, root: &str) -> Vec<String> {
         let prefix = self.prefix(root);
         match self {
-            Resource::Pod | Resource::Event => {
+            Resource::Pod | Resource::Event | Resource::ConfigMap => {
                 (0..NAMESPACES).map(|namespace| format!("{prefix}namespace-{namespace:02}/")).collect()
             }
             Resource::Node | Resource::Lease => vec![prefix],
@@ -70,7 +77,7 @@ impl Resource {
     }
 }
 
-/// The range end of a prefix that ends with a slash.
+/// The range end of a prefix that ends with an ASCII character.
 pub(super) fn end_of(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {

@@ -27,6 +27,7 @@ pub(crate) use arguments::{WatchArguments, WatchGetArguments, WatchLatencyArgume
 pub(super) use create::{Created, WatchMessage, create, parse_event};
 pub(super) use get::WatchGet;
 pub(super) use response::{Event, Response};
+pub(crate) use stamp::BYTES as STAMP_BYTES;
 pub(super) use watch::{Watch, WatchMode};
 
 /// A number that distinguishes the stamps of this run from those of others.

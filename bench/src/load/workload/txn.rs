@@ -151,7 +151,7 @@ mod tests {
 
     use super::super::super::{
         keys::{Distribution, KeyFormat, Keys},
-        values::{ValueSizes, Values},
+        values::Values,
     };
     use super::*;
 
@@ -159,7 +159,7 @@ mod tests {
         RequestSource {
             random: ChaCha8Rng::seed_from_u64(3),
             keys: Keys::new(KeyFormat::Plain, 8, 5, Distribution::Sequential, &Arc::default()),
-            values: Values::new(ValueSizes { min: 3, max: 3 }, ChaCha8Rng::seed_from_u64(4)),
+            values: Values::new("3".parse().unwrap(), ChaCha8Rng::seed_from_u64(4)),
         }
     }
 
