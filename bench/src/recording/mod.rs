@@ -99,21 +99,19 @@ impl Recording {
 
     /// Appends the next change. Returns false at the end of the input.
     fn read_change(&mut self, input: &mut dyn BufRead, max_bytes: u64) -> io::Result<bool> {
-        if input.fill_buf()?.is_empty() {
-            return Ok(false);
-        }
+        let Some(&kind) = input.fill_buf()?.first() else { return Ok(false) };
         let invalid = |reason: String| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-        let mut header = [0; HEADER_BYTES];
-        input.read_exact(&mut header)?;
-        let [kind, a, b, c, d, lengths @ ..] = header;
-        let key_bytes = u64::from(u32::from_le_bytes([a, b, c, d]));
-        let length = key_bytes + u64::from(u32::from_le_bytes(lengths));
-        let start = self.bytes.len();
         if kind > 1 {
             return invalid(format!("{kind} is not a kind of change; give a file of `graven-bench record`"));
         }
+        let mut header = [0; HEADER_BYTES];
+        input.read_exact(&mut header)?;
+        let [_, a, b, c, d, lengths @ ..] = header;
+        let key_bytes = u64::from(u32::from_le_bytes([a, b, c, d]));
+        let length = key_bytes + u64::from(u32::from_le_bytes(lengths));
+        let start = self.bytes.len();
         if key_bytes == 0 {
-            return invalid("the key is empty".to_owned());
+            return invalid("the key is empty; give a file of `graven-bench record`".to_owned());
         }
         if length > MAX_CHANGE_BYTES {
             return invalid(format!("a change of {length} bytes exceeds {}", units::bytes(MAX_CHANGE_BYTES)));
@@ -204,7 +202,7 @@ mod tests {
             error(&bytes, MAX_BYTES)
         };
         assert!(changed(13, 7).starts_with("offset 13: 7 is not a kind"));
-        assert_eq!(changed(14, 0), "offset 13: the key is empty");
+        assert!(changed(14, 0).starts_with("offset 13: the key is empty"));
         assert!(changed(21, 0xff).starts_with("offset 13: a change of 4278190081 bytes exceeds"));
         assert_eq!(error(&plain[..plain.len() - 1], MAX_BYTES), "offset 23: the recording is truncated");
         assert!(error(&plain, 4).starts_with("offset 13: the recording needs more than"));

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use serde_json::Value;
-use test_support::{TIMEOUT, memory_dir, server_binary};
+use test_support::{TIMEOUT, memory_dir, poll, server_binary};
 
 use crate::fake::process as fake_process;
-use crate::{assert_error, command, entries, in_parallel, send_ctrl_c, text};
+use crate::{assert_error, command, entries, in_parallel, pause, send_ctrl_c, text};
 
 /// A comparison in `dir` whose loads each run for `duration`.
 pub(crate) fn compare_for(duration: &str, dir: &Path, a: &str, b: &str, more: &[&str]) -> Command {
@@ -79,6 +79,25 @@ fn lists_and_watches_generated_pods() {
     let samples = document["turns"][0]["samples"].as_array().unwrap();
     assert_eq!(samples.iter().map(|sample| &sample["name"]).collect::<Vec<_>>(), ["list", "watch"]);
     assert!(samples.iter().all(|sample| sample["requests"].as_u64().unwrap() > 0), "{samples:?}");
+}
+
+#[test]
+fn names_the_server_and_the_load_of_a_pause() {
+    let (dir, out, fake) = (memory_dir(), memory_dir(), fake_process::command(None));
+    let (log, more) =
+        (out.path().join("stderr"), ["--rounds", "100", "--loads", "range", "--name-a", "first"]);
+    let mut command = compare(dir.path(), &fake, &fake, &more);
+    let mut child = command.stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    let has = |text: &str| fs::read_to_string(&log).unwrap().contains(text).then_some(());
+    poll(|| has("range, clients: 1"));
+    // A pause between two loads is not reported, so it may take several.
+    let found = poll(|| {
+        pause(&child);
+        has("first, range: the machine paused this program")
+    });
+    send_ctrl_c(&child);
+    child.wait().unwrap();
+    assert!(found.is_some(), "{}", fs::read_to_string(&log).unwrap());
 }
 
 fn check_load(load: &Value) {

@@ -297,18 +297,11 @@ fn ctrl_c_prints_partial_results() {
 
 #[test]
 fn reports_a_pause_of_its_own_process() {
-    use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-    use test_support::poll;
-
     let fake = Fake::start(Faults::default());
     let child =
         load(&fake, &["put", "--duration", "10m"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
-    let (pid, running) = (Pid::from_child(&child), poll(|| (fake.request_count() >= 100).then_some(())));
-    kill_process(pid, Signal::STOP).unwrap();
-    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-    // This is the length of the pause.
-    std::thread::sleep(std::time::Duration::from_millis(200));
-    kill_process(pid, Signal::CONT).unwrap();
+    let running = test_support::poll(|| (fake.request_count() >= 100).then_some(()));
+    crate::pause(&child);
     crate::send_ctrl_c(&child);
     let stdout = text(&child.wait_with_output().unwrap().stdout);
     assert!(running.is_some() && stdout.contains("pauses: the machine paused this program"), "{stdout}");

@@ -24,8 +24,9 @@ mod watch;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
 use test_support::{Port, memory_dir, poll};
 
@@ -113,6 +114,16 @@ fn rejected(arguments: &[&str]) -> String {
 
 fn send_ctrl_c(child: &Child) {
     kill_process(Pid::from_child(child), Signal::INT).unwrap();
+}
+
+/// Stops a process for longer than the 100 ms from which it reports a single pause.
+fn pause(child: &Child) {
+    let pid = Pid::from_child(child);
+    kill_process(pid, Signal::STOP).unwrap();
+    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+    let end = Instant::now() + Duration::from_millis(110);
+    poll(|| (Instant::now() >= end).then_some(()));
+    kill_process(pid, Signal::CONT).unwrap();
 }
 
 /// Starts a load, sends Ctrl-C once `is_running` returns true, and asserts exit code 130. Returns stdout and stderr.

@@ -11,6 +11,8 @@ use tempfile::TempDir;
 use test_support::{memory_dir, server_binary};
 
 use crate::cluster::graven_member;
+use crate::fake::watch::Fault;
+use crate::fake::{Fake, Faults};
 use crate::{command, measured, rejected, send_ctrl_c, text};
 
 /// A key and its value. `None` is a deletion.
@@ -126,6 +128,53 @@ fn names_the_file_and_the_offset_of_a_truncated_recording() {
     let expected = format!("{path}: offset {}: the recording is truncated", encode(&history()[..3]).len());
     let error = rejected(&["replay", &path]);
     assert!(error.contains(&expected), "{error}");
+}
+
+#[test]
+fn names_the_cause_for_a_file_that_is_no_recording() {
+    let (dir, compressed) = (memory_dir(), zstd::encode_all(&encode(&history())[..], 1).unwrap());
+    let path = dir.path().join("foreign").display().to_string();
+    let cases: [(&[u8], &str); 5] = [
+        (b"", "the recording is empty"),
+        (b"{}\n", "give a file of `graven-bench record`"),
+        (&[0; 4096], "give a file of `graven-bench record`"),
+        (&zstd::encode_all(&b"text"[..], 1).unwrap(), "give a file of `graven-bench record`"),
+        (&compressed[..compressed.len() - 1], "the recording is truncated"),
+    ];
+    for (bytes, cause) in cases {
+        fs::write(&path, bytes).unwrap();
+        let error = rejected(&["replay", &path]);
+        assert!(error.contains(&path) && error.contains(cause), "{error}");
+    }
+}
+
+/// Records the whole history of a fake whose watch has a fault in its second response.
+fn record_with_fault(fault: Fault, code: i32) -> (Vec<Change>, String) {
+    let (dir, fake) = (memory_dir(), Fake::start(Faults { watch: Some((fault, 120)), ..Faults::default() }));
+    puts(150).iter().for_each(|(key, _)| fake.put(key));
+    let path = dir.path().join("recording");
+    let mut record = command(&["record", "--from-revision", "1", "--duration", "0", "--endpoints"]);
+    let output = record.arg(fake.address.to_string()).arg(&path).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{}", text(&output.stderr));
+    (decode(&path), text(&output.stderr))
+}
+
+fn puts(count: usize) -> Vec<Change> {
+    (0..count).map(|number| (format!("/{number}"), Some(String::new()))).collect()
+}
+
+#[test]
+fn record_continues_after_a_lost_watch_without_a_gap() {
+    let (changes, stderr) = record_with_fault(Fault::StreamEnds, 0);
+    assert!(stderr.contains("reconnecting to continue after revision 101"), "{stderr}");
+    assert_eq!(changes, puts(150));
+}
+
+#[test]
+fn record_ends_at_a_compaction_and_keeps_the_earlier_changes() {
+    let (changes, stderr) = record_with_fault(Fault::Canceled, 2);
+    assert!(stderr.contains("are compacted; the recording ends early, at revision 101"), "{stderr}");
+    assert_eq!(changes, puts(100));
 }
 
 /// Compares two clusters with a relay between their members. Returns the first turn and stdout.

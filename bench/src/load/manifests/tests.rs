@@ -1,3 +1,5 @@
+use std::io::Write;
+
 use prost::Message;
 
 use super::*;
@@ -73,4 +75,19 @@ fn pods_have_real_sizes_and_every_version_differs() {
         assert!(versions.windows(2).all(|pair| pair[0] != pair[1]));
         assert!(versions.iter().all(|pod| (POD_BYTES.0..=POD_BYTES.1).contains(&pod.len())), "{number}");
     }
+}
+
+/// A recording of a real control plane shrinks 2.7 times value by value, and 25 times as a stream.
+#[test]
+fn pods_compress_like_real_objects() {
+    let (manifests, mut stream) = (Manifests::new(1), zstd::Encoder::new(Vec::new(), 1).unwrap());
+    let (mut plain, mut alone) = (0, 0);
+    for number in 0..600 {
+        let pod = generated(|out| manifests.pod(number, RUNNING, out));
+        stream.write_all(&pod).and_then(|()| stream.flush()).unwrap();
+        plain += pod.len();
+        alone += zstd::bulk::compress(&pod, 1).unwrap().len();
+    }
+    let [alone, together] = [alone, stream.finish().unwrap().len()].map(|bytes| plain as f64 / bytes as f64);
+    assert!((2.4..3.0).contains(&alone) && (18.0..28.0).contains(&together), "{alone} {together}");
 }
