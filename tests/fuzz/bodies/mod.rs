@@ -16,6 +16,7 @@ mod http;
 mod http2_server;
 mod log;
 mod peers;
+mod recording;
 mod scripts;
 mod settings;
 mod text;
@@ -69,4 +70,5 @@ pub const ALL: &[Target] = &[
     Target { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
     Target { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
     Target { name: "lean_client", feed: client::frames, examples: client::responses, rounds: 100_000 },
+    Target { name: "recording", feed: recording::read, examples: recording::examples, rounds: 50_000 },
 ];
