@@ -246,9 +246,13 @@ impl ControlPlane {
 
     /// Starts the waiting operations that can now proceed.
     fn launch_waiting(&mut self, grpc: &mut Client) {
+        // The search for a free object is slow if there is none, so it fails at most once for each kind.
+        let mut must_wait = [false; kind::NAMES.len()];
         for _ in 0..self.waiting.len() {
             let Some(client) = self.waiting.pop_front() else { return };
-            if !self.launch(grpc, client) {
+            let kind = self.operations[client].kind;
+            if must_wait[kind] || !self.launch(grpc, client) {
+                must_wait[kind] = true;
                 self.waiting.push_back(client);
             }
         }
