@@ -403,7 +403,7 @@ impl Maintainer {
         }
         let repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
         let is_due = self.schedule.extents_are_due(backlog, repacking)
-            || (store.is_rewriting_values() && self.schedule.had_space());
+            || (store.is_compression_due() && self.schedule.had_space());
         let mut extents = is_due.then(|| store.begin_extents(EXTENTS_BYTES)).flatten();
         if extents.is_none() && repacking && self.schedule.extents_are_due(store.checkpoint_backlog(), true) {
             extents = store.begin_extents_as_they_are(EXTENTS_BYTES);

@@ -53,6 +53,10 @@ impl Store {
         self.appended += bytes.len() as u64;
         self.state.history_bytes =
             self.state.history_bytes.saturating_add((bytes.len() + DIR_ENTRY_BYTES) as u64);
+        if self.state.compressed {
+            self.state.recent.bytes =
+                self.state.recent.bytes.saturating_add((bytes.len() + DIR_ENTRY_BYTES) as u64);
+        }
         self.tail = Some(tail);
         Ok(Location { offset, len })
     }

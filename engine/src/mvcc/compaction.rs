@@ -56,6 +56,8 @@ const MAX_SCAN_BYTES: usize = 1 << 20;
 #[derive(Default)]
 struct ScanResult {
     visited: usize,
+    /// The bytes of the visited records that the state counts as recent.
+    recent_bytes: u64,
     obsolete: Vec<Revision>,
     /// The obsolete tombstones with their keys in the bucket `keys`, whose heads may be obsolete too.
     entries: Vec<(Revision, Vec<u8>)>,
@@ -101,9 +103,13 @@ impl Store {
             let mut found = ScanResult::default();
             let scan = self.visit(max_records, &mut found)?;
             left -= found.visited;
+            let recent_bytes = found.recent_bytes;
             removed = self.drop_records(found)?;
             // Advance only now, so that a failed slice is scanned again.
             self.state.scan = scan;
+            if self.state.compressed {
+                self.state.recent.advance(scan, recent_bytes);
+            }
             if !self.state.scan_pending() {
                 self.state.sweep = Revision::default();
             }
@@ -141,6 +147,9 @@ impl Store {
                 found.obsolete.push(revision);
             }
             found.visited += 1;
+            if let Some(recent) = contents.recent() {
+                found.recent_bytes += recent.bytes_of(&record)?;
+            }
             bytes += record.event().len();
             scan = Revision::new(revision.main, revision.sub + 1);
         }

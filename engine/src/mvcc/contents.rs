@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mutants::fault;
 
 use super::compression::Retained;
+use super::data_bytes::Recent;
 use super::extent::Location;
 use super::head::{Newest, StoredHead};
 use super::prefetch::prefetch_record;
@@ -177,6 +178,11 @@ impl<'v> Contents<'v> {
     /// Whether any extent has a compressed value.
     pub(crate) fn has_compressed_values(&self) -> bool {
         self.state.compressed
+    }
+
+    /// `None` in a store without compressed values.
+    pub(super) fn recent(&self) -> Option<Recent> {
+        self.state.compressed.then_some(self.state.recent)
     }
 
     pub(crate) fn retained(&self) -> &'v Retained {

@@ -3,7 +3,9 @@
 //! The file also holds the index of the keys, free pages, pages that wait for a checkpoint, and pages that old views pin.
 //! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
 
-use super::extent::HEAD_BYTES;
+use super::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
+use super::record::Record;
+use super::records::revision_of;
 use super::state::State;
 use super::{Contents, Revision, Store};
 use crate::btree::{Cursor, Tree};
@@ -13,7 +15,57 @@ use crate::schema;
 /// The bytes that a lease counts: a little less than it takes in etcd's file.
 const LEASE_BYTES: u64 = 32;
 
+/// The size before compression of the records that compaction has not scanned yet. The lengths of compressed extents
+/// do not show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recent {
+    pub(super) from: Revision,
+    /// Of the records from `from` on, with their directory entries. None of them is dropped.
+    pub(super) bytes: u64,
+}
+
+impl Recent {
+    pub(super) const NONE: Recent = Recent { from: Revision { main: 0, sub: 0 }, bytes: 0 };
+
+    /// What a record contributes to `bytes`.
+    pub(super) fn bytes_of(self, record: &Record<'_>) -> Result<u64, Error> {
+        if record.revision < self.from {
+            return Ok(0);
+        }
+        Ok((record.links_len() + record.as_stored().plain_len()? + DIR_ENTRY_BYTES) as u64)
+    }
+
+    /// Removes the records before `to`, which contribute `bytes`.
+    pub(super) fn advance(&mut self, to: Revision, bytes: u64) {
+        *self = Recent { from: self.from.max(to), bytes: self.bytes.saturating_sub(bytes) };
+    }
+}
+
 impl Store {
+    /// Counts the extents that begin after the compact revision, while no value is compressed. Reads one page per
+    /// hundred extents.
+    pub(super) fn count_recent(&self) -> Result<Recent, Error> {
+        let (from, open) = (Revision::new(self.state.compact + 1, 0), self.contents().open_extent());
+        let mut recent = Recent { from: Revision::new(self.state.revision + 1, 0), bytes: 0 };
+        let mut add = |first: Revision, bytes: usize| {
+            recent = Recent { from: recent.from.min(first), bytes: recent.bytes + bytes as u64 };
+        };
+        let mut cursor = self.tree.cursor(schema::REVISIONS);
+        let mut found = cursor.seek(&from.to_key())?;
+        while found {
+            let first = revision_of(cursor.key())?;
+            // The tree may hold an older version of the open extent.
+            if open.is_none_or(|open| first < open.first) {
+                add(first, cursor.value_len().saturating_sub(HEAD_BYTES));
+            }
+            found = cursor.next()?;
+        }
+        if let Some(open) = open.filter(|open| open.first >= from) {
+            add(open.first, open.bytes());
+        }
+        Ok(recent)
+    }
+
     /// Bytes of the leases and of the records that compaction has not dropped, published or not, before compression.
     /// etcd's file needs more than this for the same data. Cheap.
     pub fn data_bytes(&self) -> u64 {
@@ -25,10 +77,10 @@ impl Store {
 impl Contents<'_> {
     /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
     /// history is shorter. Bytes count before compression. In a store without compressed values it reads no records,
-    /// and one page per hundred extents.
+    /// and one page per hundred extents. In others it reads only the records up to the result.
     pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
-        if self.has_compressed_values() {
-            return self.revision_before_last_plain_bytes(bytes);
+        if let Some(recent) = self.recent() {
+            return self.revision_before_last_plain_bytes(recent, bytes);
         }
         let mut cursor = self.cursor(schema::REVISIONS);
         let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
@@ -47,20 +99,15 @@ impl Contents<'_> {
     }
 
     /// Reads the headers of the records, because one compressed extent may hold many megabytes.
-    fn revision_before_last_plain_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
-        let from = Revision::new(self.compact_revision().max(0) + 1, 0);
-        let (mut records, mut total) = (self.records(from), 0);
-        while let Some(record) = records.try_next()? {
-            total += record.as_stored().plain_len()? as u64;
-        }
-        let (mut records, mut revision) = (self.records(from), None);
+    fn revision_before_last_plain_bytes(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
+        let (mut records, mut total, mut revision) = (self.records(recent.from), recent.bytes, None);
         while total >= bytes
             && let Some(record) = records.try_next()?
         {
             revision = Some(record.revision.main - 1);
-            total -= record.as_stored().plain_len()? as u64;
+            total = total.saturating_sub(recent.bytes_of(&record)?);
         }
-        Ok(revision)
+        Ok(revision.filter(|revision| *revision >= self.compact_revision()))
     }
 }
 

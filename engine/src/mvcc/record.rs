@@ -182,6 +182,11 @@ impl<'v> Record<'v> {
         Record { event, ..self }
     }
 
+    /// The length of the bytes before the event.
+    pub(crate) fn links_len(&self) -> usize {
+        1 + self.links.len()
+    }
+
     /// Appends the bytes before the event.
     pub(crate) fn put_links(&self, out: &mut Vec<u8>) {
         out.push(self.flags);

@@ -3,17 +3,21 @@
 //! ```text
 //! version u32 | revision i64 | compact i64 | scan main i64 | scan sub i64 | applied index u64 | term u64
 //!             | sweep main i64 | sweep sub i64 | dropped bytes u64 | history bytes u64
-//!             | saved bytes u64 | flags u64
+//!             | saved bytes u64 | flags u64 | recent: main i64, sub i64, bytes u64
+//!             | progress of compression: main i64, sub i64, pass u64, minimum dictionary u64
 //! ```
 //!
 //! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero. The version is 3 at
 //! first. It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys. It is 5
 //! after the first user or role, because older releases would not enforce authentication. Older releases
 //! write zero for the history bytes, which are then counted when the store is opened. The version is 6 while any value
-//! is compressed. Only then are the last two words used: the flags are 1 for long keys and 2 for users.
+//! is compressed. Only then are the saved bytes, the flags and the recent bytes used: the flags are 1 for long keys and
+//! 2 for users. Older releases ignore the progress and write zeros, which start compression from the beginning.
 
 use super::Revision;
+use super::compression::Progress;
 use super::contents::inconsistent;
+use super::data_bytes::Recent;
 use crate::btree::UserMeta;
 use crate::error::Error;
 
@@ -57,6 +61,9 @@ pub(crate) struct State {
     pub(crate) saved_bytes: u64,
     /// Whether any extent has a compressed value.
     pub(crate) compressed: bool,
+    /// Counted only while `compressed` is set.
+    pub(crate) recent: Recent,
+    pub(crate) progress: Progress,
     /// Whether a long key was ever put.
     pub(crate) long_keys: bool,
     /// Whether a user or a role was ever stored.
@@ -74,6 +81,8 @@ impl State {
         history_bytes: 0,
         saved_bytes: 0,
         compressed: false,
+        recent: Recent::NONE,
+        progress: Progress::NONE,
         long_keys: false,
         users: false,
     };
@@ -126,7 +135,11 @@ impl State {
             self.history_bytes,
             self.saved_bytes,
             if self.compressed { u64::from(self.long_keys) | u64::from(self.users) << 1 } else { 0 },
+            self.recent.from.main as u64,
+            self.recent.from.sub as u64,
+            self.recent.bytes,
         ];
+        let words = words.into_iter().chain(self.progress.encode());
         for (chunk, word) in meta[4..].chunks_exact_mut(8).zip(words) {
             chunk.copy_from_slice(&word.to_le_bytes());
         }
@@ -160,14 +173,19 @@ impl State {
             compressed: version == VERSION_WITH_COMPRESSION,
             long_keys: version >= VERSION_WITH_LONG_KEYS,
             users: version == VERSION_WITH_USERS,
+            ..State::NEW
         };
+        let flags = word();
+        state.recent = Recent { from: Revision::new(word() as i64, word() as i64), bytes: word() };
+        state.progress = Progress::decode([word(), word(), word(), word()])
+            .ok_or_else(|| inconsistent(format_args!("the progress of compression is malformed")))?;
         if state.compressed {
-            let flags = word();
             (state.long_keys, state.users) = (flags & 1 != 0, flags & 2 != 0);
         }
         let valid = state.revision >= FIRST_REVISION
             && (NEVER_COMPACTED..=state.revision).contains(&state.compact)
             && state.scan >= Revision::new(0, 0)
+            && state.recent.from >= Revision::new(0, 0)
             && state.sweep >= Revision::new(0, 0)
             && state.scan.main <= state.compact.saturating_add(1);
         if valid { Ok(state) } else { Err(inconsistent(format_args!("the store's state is {state:?}"))) }
@@ -202,10 +220,7 @@ mod tests {
             sweep: Revision::new(99, 1),
             dropped_bytes: 123_456,
             history_bytes: 654_321,
-            saved_bytes: 0,
-            compressed: false,
-            long_keys: false,
-            users: false,
+            ..State::NEW
         };
         assert_eq!(State::decode(&state.encode()).unwrap(), state);
         assert_eq!(state.encode()[0], 3, "releases without long keys can read it");
@@ -219,7 +234,9 @@ mod tests {
         assert!(State::decode(&State { compact: 901, ..state }.encode()).is_err());
         assert!(State::decode(&State { revision: 0, ..state }.encode()).is_err());
         for plain in [state, long, users] {
-            let compressed = State { compressed: true, saved_bytes: 7, ..plain };
+            let recent = Recent { from: Revision::new(451, 2), bytes: 8000 };
+            let progress = Progress::decode([500, 1, 2, 9]).unwrap();
+            let compressed = State { compressed: true, saved_bytes: 7, recent, progress, ..plain };
             assert_eq!(State::decode(&compressed.encode()).unwrap(), compressed);
             assert_eq!(compressed.encode()[0], 6, "releases without compression reject it");
         }

@@ -1,7 +1,7 @@
 //! The bucket `dictionaries`, and the counting of references to its entries.
 //!
 //! ```text
-//! id BE8, 0       the dictionary: eight zeros, so that zstd takes it as raw content, then sample values
+//! id BE8, 0       the dictionary: sample values, or nothing
 //! id BE8, 1       u64, little endian: the records in all extents that name it, dropped ones included
 //! ```
 
@@ -14,12 +14,11 @@ use super::{MAX_DICTIONARY_BYTES, StoredRecord};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::contents::{Contents, inconsistent};
+use crate::mvcc::data_bytes::Recent;
 use crate::mvcc::extent::Extent;
 use crate::mvcc::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Revision, Store};
 use crate::schema;
-
-pub(super) const EMPTY_DICTIONARY: [u8; 8] = [0; 8];
 
 const CONTENT: u8 = 0;
 const REFERENCES: u8 = 1;
@@ -33,9 +32,7 @@ fn key(id: u64, part: u8) -> [u8; 9] {
 /// Validates the format of an entry of the bucket.
 pub(crate) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), String> {
     match key.get(8..) {
-        Some([CONTENT]) if value.starts_with(&EMPTY_DICTIONARY) && value.len() <= MAX_DICTIONARY_BYTES => {
-            Ok(())
-        }
+        Some([CONTENT]) if value.len() <= MAX_DICTIONARY_BYTES => Ok(()),
         Some([REFERENCES]) if value.len() == 8 && value != [0; 8] => Ok(()),
         _ => Err(format!("the dictionary entry \"{}\" is malformed", key.escape_ascii())),
     }
@@ -81,7 +78,7 @@ impl<'v> Contents<'v> {
         count.map_err(|_| inconsistent(format_args!("the reference count of dictionary {id} is malformed")))
     }
 
-    /// Checks that every compressed value decompresses, and that the reference counts and the saved bytes are exact.
+    /// Checks that every compressed value decompresses, and that the reference counts and the byte counts are exact.
     pub(crate) fn audit_compression(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let (mut usage, mut saved, mut buffer) = (Usage::default(), 0, Vec::new());
         let open = self.open_extent();
@@ -94,6 +91,7 @@ impl<'v> Contents<'v> {
         }
         open.map_or(Ok(()), |open| usage.count_extent(&open, 1))?;
         let mut records = self.records(Revision::default());
+        let (recent, mut recent_bytes) = (self.recent(), 0);
         while let Some(record) = records.try_next()? {
             match self.read_record(record.as_stored(), &mut buffer) {
                 Ok(plain) => saved += plain.len().saturating_sub(record.event().len()) as u64,
@@ -103,6 +101,13 @@ impl<'v> Contents<'v> {
                 }
                 Err(error) => return Err(error),
             }
+            if let Some(recent) = recent {
+                recent_bytes += recent.bytes_of(&record)?;
+            }
+        }
+        if let Some(recent) = recent.filter(|recent| recent.bytes != recent_bytes) {
+            findings
+                .push(format!("the state stores {recent:?}, but these records have {recent_bytes} bytes"));
         }
         for (&id, &records) in &usage.0 {
             let stored = self.references(id)?;
@@ -149,7 +154,12 @@ impl Store {
                 )?;
             }
         }
-        self.state.compressed = self.tree.bucket(schema::DICTIONARIES).root.count > 0;
+        let is_compressed = self.tree.bucket(schema::DICTIONARIES).root.count > 0;
+        if is_compressed != self.state.compressed {
+            self.state.recent = if is_compressed { self.count_recent()? } else { Recent::NONE };
+            self.state.compressed = is_compressed;
+            self.save_progress();
+        }
         Ok(())
     }
 }

@@ -5,20 +5,23 @@
 //! with fewer, repacked extents (`schedule.rs`). Only the value field of a record changes (`value.rs`). So keys, links
 //! and lengths are read without decompressing, and one value needs only its record and its dictionary.
 //!
-//! A dictionary is a series of sample values (`learn.rs`). It grows at its end while new kinds of values appear, and a
-//! record names the length that it was compressed with. A full dictionary is followed by a new one. A reader uses a
-//! dictionary in place, in the tree of its own view, so there is no cache and an old view keeps its dictionaries.
+//! A value is stored as literals and copies from its dictionary (`sequences.rs`). A dictionary is a series of sample
+//! values (`encoder.rs`). It only grows at its end, while new kinds of values appear, so earlier values stay readable.
+//! A full dictionary is followed by a new one. A reader uses a dictionary in place, in the tree of its own view, so
+//! there is no cache and an old view keeps its dictionaries.
 //!
 //! # Crash safety
 //!
 //! New extents, their dictionary and its reference count (`dictionaries.rs`) enter the tree between two publishes. So a
-//! checkpoint contains all of them or none. A dictionary is deleted together with the last record that names it.
+//! checkpoint contains all of them or none. A dictionary is deleted together with the last record that names it. The
+//! position of the jobs is in the same checkpoint, so a restart resumes there.
 
 mod dictionaries;
+mod encoder;
 mod job;
-mod learn;
 mod retained;
 mod schedule;
+mod sequences;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -30,7 +33,7 @@ use mutants::fault;
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
-pub(crate) use schedule::Compressor;
+pub(crate) use schedule::{Compressor, Progress};
 pub use value::StoredRecord;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.

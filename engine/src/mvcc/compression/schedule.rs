@@ -2,18 +2,19 @@
 //!
 //! Jobs follow the new history. A *rewrite* also passes over all older extents, while no new history is waiting. The
 //! store may change an extent while a job works on its copy. The job's group with that extent is then discarded.
+//! The state stores the oldest position that a job has yet to visit, so a restart resumes there.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mutants::fault;
 
+use super::encoder::Encoder;
 use super::{Compression, Job, JobDone};
 use crate::btree::Shortage;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
-use crate::mvcc::extent::AS_APPENDED;
-use crate::mvcc::records::{first_of, revision_of};
+use crate::mvcc::records::revision_of;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
@@ -29,6 +30,39 @@ pub(super) const MAX_PROBES: u32 = 16;
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
 
+/// Where the jobs resume after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Jobs have visited all extents before this key.
+    from: Revision,
+    pass: Pass,
+    min_dictionary: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pass {
+    NewHistory,
+    CompressingRewrite,
+    DecompressingRewrite,
+}
+
+impl Progress {
+    pub(crate) const NONE: Progress =
+        Progress { from: Revision { main: 0, sub: 0 }, pass: Pass::NewHistory, min_dictionary: 0 };
+
+    pub(crate) fn encode(self) -> [u64; 4] {
+        [self.from.main as u64, self.from.sub as u64, self.pass as u64, self.min_dictionary]
+    }
+
+    /// `None` if a word is out of range.
+    pub(crate) fn decode([main, sub, pass, min_dictionary]: [u64; 4]) -> Option<Progress> {
+        let from = Revision::new(main.try_into().ok()?, sub.try_into().ok()?);
+        let passes = [Pass::NewHistory, Pass::CompressingRewrite, Pass::DecompressingRewrite];
+        let pass = *passes.get(usize::try_from(pass).ok()?)?;
+        (min_dictionary < u64::MAX).then_some(Progress { from, pass, min_dictionary })
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Compressor {
     pub(crate) settings: Option<Compression>,
@@ -36,13 +70,19 @@ pub(crate) struct Compressor {
     next: Revision,
     /// The keys of the extents that the rewrite has yet to visit.
     rewrite: Option<std::ops::Range<Revision>>,
+    /// Where a full disk has ended the rewrite. It resumes at the next start.
+    suspended: Option<Revision>,
     min_dictionary: u64,
+    /// Absent while a job has it.
+    encoder: Option<Box<Encoder>>,
     running: Option<Running>,
     retries: u32,
     /// The jobs of a rewrite that nobody requested, until one has compressed something.
     probes: Option<u32>,
     /// The last job found nothing to compress.
     was_useless: bool,
+    /// A whole batch of new history was waiting when the last job ended, or at the start.
+    is_behind: bool,
 }
 
 struct Running {
@@ -65,24 +105,37 @@ impl Compressor {
 
     /// The key from which extents wait for compression, so that writing them early would be wasted.
     pub(crate) fn waiting_from(&self) -> Option<Revision> {
-        self.settings.as_ref().map(|_| self.next)
+        (self.settings.is_some() && !self.was_useless).then_some(self.next)
     }
 }
 
 impl Store {
     /// Sets what the writes of [`Store::begin_extents`] compress. A store that was just opened compresses nothing, and
-    /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too.
+    /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too. An
+    /// interrupted rewrite resumes.
     pub fn set_compression(&mut self, settings: Option<Compression>) {
-        let end = self.end_of_closed_extents();
-        let is_enough =
-            settings.as_ref().is_some_and(|new| self.state.history_bytes >= new.min_batch_bytes as u64);
-        let rewrite = (is_enough && !self.state.compressed).then(|| Revision::default()..end);
-        // An error means a bad page. The next read that needs the page reports it.
-        let next = match rewrite {
-            None => self.start_of_plain_extents().unwrap_or(end),
-            Some(_) => end,
+        let (Progress { from, pass, min_dictionary }, end) =
+            (self.state.progress, self.end_of_closed_extents());
+        let is_untouched = self.state.progress == Progress::NONE && !self.state.compressed;
+        let rewrite_from = match (pass, &settings) {
+            (Pass::CompressingRewrite, Some(_)) | (Pass::DecompressingRewrite, None) => Some(from),
+            (Pass::DecompressingRewrite, Some(_)) => Some(Revision::default()),
+            (_, None) => None,
+            (_, Some(new)) if is_untouched => {
+                (self.state.history_bytes >= new.min_batch_bytes as u64).then_some(from)
+            }
+            // A long backlog must not delay the new history, which is still in memory.
+            (_, Some(_)) => self.has_whole_batch(from).then_some(from),
         };
-        self.compressor = Compressor { settings, next, rewrite, probes: Some(0), ..Compressor::default() };
+        self.compressor = Compressor {
+            settings,
+            next: if rewrite_from.is_some() { end } else { from.min(end) },
+            rewrite: rewrite_from.map(|from| from..end),
+            min_dictionary,
+            probes: is_untouched.then_some(0),
+            ..Compressor::default()
+        };
+        self.compressor.is_behind = self.new_extents(0).is_some();
     }
 
     /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
@@ -95,8 +148,30 @@ impl Store {
             let (next, settings) = (self.end_of_closed_extents(), self.compressor.settings.take());
             let rewrite = Some(Revision::default()..next);
             self.compressor = Compressor { settings, next, rewrite, min_dictionary, ..Compressor::default() };
+            self.save_progress();
         }
         Ok(())
+    }
+
+    /// Copies the position of the jobs into the state. A store without compressed values keeps only that of a requested
+    /// rewrite, so that values which do not compress cause no checkpoints.
+    pub(super) fn save_progress(&mut self) {
+        let Compressor { settings, next, rewrite, suspended, min_dictionary, probes, .. } = &self.compressor;
+        let rewrite_from = rewrite.as_ref().map(|range| range.start).or(*suspended);
+        let (from, pass) = match (rewrite_from, settings) {
+            (Some(from), Some(_)) if self.state.compressed || probes.is_none() => {
+                (from, Pass::CompressingRewrite)
+            }
+            _ if !self.state.compressed => return self.state.progress = Progress::NONE,
+            (Some(from), _) => (from, Pass::DecompressingRewrite),
+            (None, _) => (*next, Pass::NewHistory),
+        };
+        self.state.progress = Progress { from, pass, min_dictionary: *min_dictionary };
+    }
+
+    /// Whether a job is due even if no extents wait to be written.
+    pub(crate) fn is_compression_due(&self) -> bool {
+        self.compressor.is_behind || self.is_rewriting_values()
     }
 
     /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
@@ -113,18 +188,9 @@ impl Store {
         self.tail.map_or(Revision::new(self.state.revision + 1, 0), |tail| tail.first)
     }
 
-    /// The first of the newest extents that are as appended, within one batch.
-    fn start_of_plain_extents(&self) -> Result<Revision, Error> {
-        let (mut start, mut bytes) = (self.end_of_closed_extents(), 0);
-        let bucket = self.tree.bucket(schema::REVISIONS);
-        while bytes < MAX_BATCH_BYTES
-            && let Some(found) = bucket.floor(start.to_number().saturating_sub(1))?
-            && found.weight() == AS_APPENDED
-        {
-            start = first_of(found)?;
-            bytes += found.value().len().max(1);
-        }
-        Ok(start)
+    /// An error means a bad page. The next read that needs the page reports it.
+    fn has_whole_batch(&self, from: Revision) -> bool {
+        self.extents_in(from..Revision::END, MAX_BATCH_BYTES).is_ok_and(|(_, bytes)| bytes >= MAX_BATCH_BYTES)
     }
 
     /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
@@ -169,6 +235,7 @@ impl Store {
         if !self.is_published() || self.tree.check_usable().is_err() {
             return None;
         }
+        self.compressor.is_behind = false;
         let (extents, is_rewrite) = match self.new_extents(max_bytes) {
             Some(extents) => (extents, false),
             None => (self.extents_to_rewrite(max_bytes)?, true),
@@ -176,6 +243,7 @@ impl Store {
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let range = *extents.first()?..=*extents.last()?;
         self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
+        let encoder = self.compressor.encoder.take();
         let Compressor { settings, min_dictionary, .. } = &self.compressor;
         Some(Job {
             number,
@@ -185,12 +253,17 @@ impl Store {
             extents,
             min_dictionary: (*min_dictionary).max(1),
             is_rewrite,
+            encoder,
         })
     }
 
     /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
     fn extents_to_rewrite(&mut self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let range = self.compressor.rewrite.take().filter(|_| self.tree.shortage() == Shortage::None)?;
+        let range = self.compressor.rewrite.take()?;
+        if self.tree.shortage() != Shortage::None {
+            self.compressor.suspended = Some(range.start);
+            return None;
+        }
         let (extents, _) =
             self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
         self.compressor.rewrite = Some(range);
@@ -199,7 +272,7 @@ impl Store {
 
     /// Replaces extents with the results of the job. Ignores any job but the last one.
     pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
-        let JobDone { number, last, groups, dictionary } = done;
+        let JobDone { number, last, groups, dictionary, encoder } = done;
         let Some(running) = self.compressor.running.take_if(|running| running.number == number) else {
             return Ok(());
         };
@@ -209,7 +282,8 @@ impl Store {
             self.compressor.probes =
                 self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
         }
-        let mut is_complete = true;
+        let (content, mut is_complete) =
+            (encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary()), true);
         for group in groups {
             let is_stale = running.changed.iter().any(|first| group.removes(*first));
             fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
@@ -218,15 +292,16 @@ impl Store {
                 continue;
             }
             // Compaction may have deleted the dictionary meanwhile.
-            let stored = self.contents().trusting().dictionary(dictionary.id)?.map(<[u8]>::len);
-            let is_needed = group.uses_dictionary && stored != Some(dictionary.content.len());
+            let stored = self.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
+            let is_needed = group.uses_dictionary && stored != Some(content.len());
             fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
             if is_needed {
-                self.put_dictionary(dictionary.id, &dictionary.content)?;
+                self.put_dictionary(dictionary, content)?;
             }
             self.replace(group)?;
         }
         let compressor = &mut self.compressor;
+        compressor.encoder = encoder;
         compressor.retries += 1;
         if is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite {
             compressor.retries = 0;
@@ -236,9 +311,14 @@ impl Store {
                 _ => self.compressor.next = next,
             }
         }
-        if self.compressor.probes == Some(MAX_PROBES) {
+        if let Some(range) = self.compressor.rewrite.clone().filter(|_| running.is_rewrite)
+            && (self.compressor.probes == Some(MAX_PROBES) || self.extents_in(range, 1)?.0.is_empty())
+        {
             self.compressor.rewrite = None;
         }
+        self.compressor.is_behind =
+            self.compressor.settings.is_some() && self.has_whole_batch(self.compressor.next);
+        self.save_progress();
         Ok(())
     }
 }

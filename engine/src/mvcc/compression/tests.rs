@@ -26,7 +26,8 @@ fn random(seed: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// Values of one kind differ in a few bytes. Without a dictionary they do not compress at all.
+/// Values of one kind differ in a few bytes. Without a dictionary they do not compress at all, so the
+/// first few stay plain.
 fn similar(kind: u64, number: u64) -> Vec<u8> {
     let mut value = random(kind, VALUE_BYTES);
     value[1000..1040].copy_from_slice(&random(!number, 40));
@@ -141,7 +142,7 @@ fn random_values_are_left_as_they_are() {
     fixture.put_all("random/", |number| random(number, VALUE_BYTES));
     let job = fixture.store.begin_compression(usize::MAX).unwrap();
     let done = job.run(&mut |_| ()).unwrap();
-    assert!(done.groups.is_empty() && done.dictionary.content.is_empty(), "the probe ends the job");
+    assert!(done.groups.is_empty() && done.encoder.is_none(), "the probe ends the job");
     fixture.settle();
     assert_eq!((fixture.format(), fixture.store.saved_bytes()), (3, 0));
 }
@@ -155,7 +156,7 @@ fn secrets_stay_apart() -> bool {
         let start = random(kind, 64);
         fixture.dictionaries().concat().windows(start.len()).any(|window| window == start)
     };
-    assert!(is_learned(1) && fixture.is_compressed("pod/000"));
+    assert!(is_learned(1) && fixture.is_compressed("pod/100"));
     !is_learned(7) && (0..KEYS).all(|number| !fixture.is_compressed(&format!("secret/{number:03}")))
 }
 
@@ -181,7 +182,7 @@ fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
     assert_eq!((fixture.dictionaries().len(), fixture.format(), fixture.store.saved_bytes()), (0, 3, 0));
     fixture.put_all("other/", |number| similar(2, number));
     fixture.settle();
-    assert_eq!(old.get_key_value(b"pod/007", 0).unwrap().unwrap().value, similar(1, 7));
+    assert_eq!(old.get_key_value(b"pod/107", 0).unwrap().unwrap().value, similar(1, 107));
 }
 
 #[test]
@@ -215,10 +216,10 @@ fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
         assert_eq!(fixture.store.contents().hash_all().unwrap(), hash);
         fixture
     };
-    assert!(reopen(settings(), false).is_compressed("a/000"));
+    assert!(reopen(settings(), false).is_compressed("a/100"));
     assert!(reopen(settings(), true).store.sizes().file_bytes * 4 < plain_bytes);
     let fixture = reopen(Some(Compression::except(["a/"])), true);
-    assert!(!fixture.is_compressed("a/000") && fixture.is_compressed("h/199"));
+    assert!(!fixture.is_compressed("a/100") && fixture.is_compressed("h/199"));
     assert!(!fixture.dictionaries().concat().windows(64).any(|window| window == random(b'a'.into(), 64)));
     drop(fixture);
     assert_eq!(reopen(None, false).format(), 6);
@@ -244,8 +245,11 @@ fn only_slices_of_the_view_keep_values_in_memory() {
     }
     view.hash_all().unwrap();
     assert_eq!(view.retained.len(), 0);
-    let values = [0, 1, 0].map(|number| view.get_key_value(format!("pod/00{number}").as_bytes(), 0));
-    assert_eq!(values.map(|found| found.unwrap().unwrap().value), [0, 1, 0].map(|number| similar(1, number)));
+    let values = [100, 101, 100].map(|number| view.get_key_value(format!("pod/{number}").as_bytes(), 0));
+    assert_eq!(
+        values.map(|found| found.unwrap().unwrap().value),
+        [100, 101, 100].map(|number| similar(1, number))
+    );
     assert_eq!((view.retained.len(), view.clone().retained.len()), (2, 0));
 }
 
@@ -255,7 +259,7 @@ fn forged_values_and_dictionaries_are_errors() {
     fixture.put_all("pod/", |number| similar(1, number));
     fixture.settle();
     let view = fixture.store.reader().view();
-    let record = view.get(b"pod/005", 0).unwrap().unwrap().stored_record().unwrap();
+    let record = view.get(b"pod/105", 0).unwrap().unwrap().stored_record().unwrap();
     let read = |event: &[u8]| {
         let mut buffer = Vec::new();
         let result =
@@ -274,7 +278,7 @@ fn forged_values_and_dictionaries_are_errors() {
     for (len, frame) in [(u64::MAX, 10), (65 << 20, 10_000), (1 << 20, 10), (0, 10)] {
         let (mut field, mut forged) = (Vec::new(), [before, &[0x3a]].concat());
         varint::put(&mut field, len);
-        field.extend([&[1, 8][..], &vec![0; 4 + frame]].concat());
+        field.extend([&[1, 0][..], &vec![0; 4 + frame]].concat());
         varint::put(&mut forged, field.len() as u64);
         let (result, allocated) = read(&[forged, field].concat());
         assert!(matches!(result, Err(Error::Inconsistent { .. })) && allocated == 0, "{len}: {result:?}");
@@ -284,7 +288,7 @@ fn forged_values_and_dictionaries_are_errors() {
     fixture.store.put_dictionary(1, &dictionary).unwrap();
     assert!(fixture.store.contents().audit().unwrap()[0].contains("wrong checksum"));
     fixture.store.tree.delete(schema::DICTIONARIES, &[0, 0, 0, 0, 0, 0, 0, 1, 0]).unwrap();
-    let error = fixture.store.contents().get_key_value(b"pod/005", 0).unwrap_err();
+    let error = fixture.store.contents().get_key_value(b"pod/105", 0).unwrap_err();
     assert!(error.to_string().contains("its dictionary is missing"), "{error}");
 }
 
@@ -305,7 +309,7 @@ fn a_defragmentation_removes_deleted_values_from_the_dictionaries() {
     fixture.store.rewrite_values().unwrap();
     fixture.store.publish();
     fixture.settle();
-    assert!(!has_sample(&fixture) && fixture.is_compressed("pod/000"));
+    assert!(!has_sample(&fixture) && fixture.is_compressed("pod/100"));
 }
 
 #[test]
@@ -323,6 +327,64 @@ fn a_start_probes_only_the_beginning_of_a_history_that_does_not_compress() {
         jobs += 1;
     }
     assert_eq!(jobs, schedule::MAX_PROBES);
+}
+
+/// A store of 4.8 MB that was written without compression.
+fn plain_history(mut fixture: Fixture) -> Arc<dyn File> {
+    fixture.store.set_compression(None);
+    for prefix in ["a/", "b/", "c/", "d/", "e/", "f/", "g/", "h/"] {
+        fixture.put_all(prefix, |number| similar(1, number));
+    }
+    fixture.settle();
+    fixture.file
+}
+
+#[test]
+fn an_interrupted_rewrite_resumes_after_a_restart() {
+    let file = plain_history(Fixture::new(None));
+    // The first start, a defragmentation with a new prefix, and one without compression.
+    let without_h = Some(Compression::except(["h/"]));
+    for (settings, is_requested, key, ends_compressed) in
+        [(settings(), false, "h/100", true), (without_h, true, "h/100", false), (None, true, "g/100", false)]
+    {
+        let mut fixture = Fixture::open(Arc::clone(&file), settings.clone());
+        if is_requested {
+            fixture.store.rewrite_values().unwrap();
+            fixture.store.publish();
+        }
+        let done = fixture.store.begin_compression(1).unwrap().run(&mut |_| ()).unwrap();
+        fixture.store.end_compression(done).unwrap();
+        fixture.store.checkpoint_now().unwrap();
+        drop(fixture);
+        let mut fixture = Fixture::open(Arc::clone(&file), settings);
+        assert!(fixture.is_compressed(key) != ends_compressed);
+        fixture.settle();
+        assert!(fixture.is_compressed(key) == ends_compressed);
+    }
+}
+
+#[test]
+fn history_that_a_checkpoint_has_stored_plain_is_compressed_after_a_restart() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    let mut fixture = Fixture::open(plain_history(fixture), settings());
+    fixture.settle();
+    assert!(fixture.is_compressed("a/100") && fixture.is_compressed("h/100"));
+}
+
+#[test]
+fn retention_counts_bytes_before_compression() {
+    let mut fixture = Fixture::new(settings());
+    for round in 0..4 {
+        fixture.put_all("pod/", |number| similar(1, number));
+        fixture.settle();
+        let (store, keep) = (&mut fixture.store, 150 * VALUE_BYTES as u64);
+        let revision = store.contents().revision_before_last_bytes(keep).unwrap().unwrap();
+        assert!((145..=150).contains(&(store.revision() - revision)), "round {round}: {revision}");
+        store.compact(revision).unwrap();
+        assert_eq!(store.contents().revision_before_last_bytes(keep + 20_000).unwrap(), None);
+    }
 }
 
 /// A dictionary grows and loses records, and a compaction runs during a job. `settle` audits the store.

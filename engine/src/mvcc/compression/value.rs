@@ -4,27 +4,36 @@
 //!
 //! ```text
 //! length          varint: of the plain value
-//! dictionary      varint id, varint length: the value was compressed with this prefix of the dictionary
+//! dictionary      varint: its id
+//! sequences       varint: their length if they are in a zstd frame, otherwise 0
 //! checksum u32    CRC-32 of the plain value, little endian
-//! frame           one zstd frame
+//! payload         the sequences (`sequences.rs`), or that frame
 //! ```
 //!
 //! The checksum covers the way from the dictionary's pages to the result. So a read that must verify everything it uses
 //! need not verify a whole dictionary for each value.
 
 use std::cell::RefCell;
-use std::io::Cursor;
 
-use zstd::zstd_safe::DCtx;
+use bytes::BufMut;
+use zstd::zstd_safe::{self, CCtx, DCtx};
 
+use super::encoder::Encoder;
+use super::sequences;
 use crate::error::Error;
 use crate::limits::MAX_VALUE_BYTES;
 use crate::mvcc::contents::{Contents, inconsistent};
 use crate::mvcc::record::{COMPRESSED_VALUE, VALUE, split_at_value};
 use crate::mvcc::{Revision, varint};
 
-/// A zstd block takes at least 4 bytes and yields at most 128 KiB.
+/// The maximum length of a value for each byte of its payload.
 const MAX_RATIO: usize = 32 << 10;
+/// Sequences are at most this much longer than their value.
+const MAX_EXCESS_BYTES: usize = 16;
+/// zstd takes microseconds to decompress even a short frame. So it is for values that would otherwise stay plain, and
+/// for sequences of this length that are more than a quarter of their value.
+const MIN_ZSTD_BYTES: usize = 2 << 10;
+const ZSTD_LEVEL: i32 = 1;
 
 thread_local! {
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -38,13 +47,14 @@ pub(super) struct CompressedEvent<'v> {
     after: &'v [u8],
     pub(super) value_len: usize,
     pub(super) dictionary: u64,
-    pub(super) dictionary_len: usize,
+    /// The length of the sequences if the payload is a zstd frame, otherwise 0.
+    sequences_len: usize,
     checksum: u32,
-    frame: &'v [u8],
+    payload: &'v [u8],
 }
 
 impl<'v> CompressedEvent<'v> {
-    /// `None` for a plain event. Rejects a length that the frame cannot yield, before anything is allocated.
+    /// `None` for a plain event. Rejects a length that the payload cannot yield, before anything is allocated.
     #[inline]
     pub(super) fn of(record: StoredRecord<'v>) -> Result<Option<CompressedEvent<'v>>, Error> {
         let Some((before, [COMPRESSED_VALUE, rest @ ..])) = split_at_value(record.event) else {
@@ -60,12 +70,18 @@ impl<'v> CompressedEvent<'v> {
         let (mut field, after) = rest.split_at_checked(field_len)?;
         let value_len = length(&mut field)?;
         let dictionary = varint::take(&mut field)?;
-        let dictionary_len = length(&mut field)?;
-        let (checksum, frame) = field.split_first_chunk()?;
+        let sequences_len = length(&mut field)?;
+        let (checksum, payload) = field.split_first_chunk()?;
         let checksum = u32::from_le_bytes(*checksum);
-        (1..=MAX_VALUE_BYTES.min(frame.len().saturating_mul(MAX_RATIO))).contains(&value_len).then_some(
-            CompressedEvent { before, after, value_len, dictionary, dictionary_len, checksum, frame },
-        )
+        are_plausible(value_len, sequences_len, payload.len()).then_some(CompressedEvent {
+            before,
+            after,
+            value_len,
+            dictionary,
+            sequences_len,
+            checksum,
+            payload,
+        })
     }
 
     /// The length of the plain event.
@@ -73,40 +89,86 @@ impl<'v> CompressedEvent<'v> {
         self.before.len() + 1 + varint::length(self.value_len as u64) + self.value_len + self.after.len()
     }
 
-    /// Appends the plain event. The error says what is wrong.
+    /// Replaces `out` with the plain event. The error says what is wrong.
     fn decompress(&self, dictionary: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
-        let dictionary = dictionary.get(..self.dictionary_len).ok_or("needs a longer dictionary")?;
-        out.reserve_exact(self.plain_len());
-        out.extend_from_slice(self.before);
-        out.push(VALUE);
-        varint::put(out, self.value_len as u64);
-        let start = out.len();
-        let mut end = Cursor::new(&mut *out);
-        end.set_position(start as u64);
-        // This writes only into the capacity of `out`, and allocates no window.
-        let written =
-            DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress_using_dict(&mut end, self.frame, dictionary));
-        if written.map_err(zstd::zstd_safe::get_error_name)? != self.value_len {
-            return Err("has the wrong length");
+        // Only the bytes that a reused buffer lacks are cleared.
+        out.reserve_exact(self.plain_len().saturating_sub(out.len()));
+        out.resize(self.plain_len(), 0);
+        let mut rest = &mut out[..];
+        rest.put_slice(self.before);
+        rest.put_u8(VALUE);
+        varint::put(&mut rest, self.value_len as u64);
+        let (value, after) = rest.split_at_mut(self.value_len);
+        after.copy_from_slice(self.after);
+        let mut unpacked = Vec::new();
+        if self.sequences_len > 0 {
+            unpacked.reserve_exact(self.sequences_len);
+            // This writes only into the capacity, and allocates no window.
+            let len = DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(&mut unpacked, self.payload));
+            if len.map_err(zstd_safe::get_error_name)? != self.sequences_len {
+                return Err("has the wrong length");
+            }
         }
-        if crc32fast::hash(&out[start..]) != self.checksum {
+        let sequences = if self.sequences_len > 0 { &unpacked } else { self.payload };
+        sequences::decode(sequences, dictionary, value).ok_or("has a malformed sequence")?;
+        if crc32fast::hash(value) != self.checksum {
             return Err("has the wrong checksum");
         }
-        out.extend_from_slice(self.after);
         Ok(())
     }
 }
 
-/// Appends the field that replaces `value`. `dictionary` is the id and the length that `frame` was made with.
-pub(super) fn encode_field(out: &mut Vec<u8>, value: &[u8], dictionary: (u64, usize), frame: &[u8]) {
-    let numbers = [value.len() as u64, dictionary.0, dictionary.1 as u64];
-    let checksum = crc32fast::hash(value).to_le_bytes();
-    let len = numbers.map(varint::length).iter().sum::<usize>() + checksum.len() + frame.len();
-    out.push(COMPRESSED_VALUE);
-    varint::put(out, len as u64);
-    numbers.into_iter().for_each(|number| varint::put(out, number));
-    out.extend_from_slice(&checksum);
-    out.extend_from_slice(frame);
+fn are_plausible(value_len: usize, sequences_len: usize, payload_len: usize) -> bool {
+    (1..=MAX_VALUE_BYTES.min(payload_len.saturating_mul(MAX_RATIO))).contains(&value_len)
+        && sequences_len <= value_len + MAX_EXCESS_BYTES
+}
+
+/// Whether a saving justifies the cost of decompressing: a third. Random text saves a quarter.
+pub(super) fn saves_enough(plain: usize, compressed: usize) -> bool {
+    compressed * 3 <= plain * 2
+}
+
+/// Compresses values with one dictionary.
+pub(super) struct FieldWriter<'e> {
+    pub(super) encoder: &'e mut Encoder,
+    dictionary: u64,
+    zstd: CCtx<'static>,
+    sequences: Vec<u8>,
+    frame: Vec<u8>,
+}
+
+impl<'e> FieldWriter<'e> {
+    pub(super) fn new(encoder: &'e mut Encoder, dictionary: u64) -> FieldWriter<'e> {
+        FieldWriter { encoder, dictionary, zstd: CCtx::create(), sequences: Vec::new(), frame: Vec::new() }
+    }
+
+    /// Appends the field that replaces `value`. Returns false, and appends nothing, if the value stays plain.
+    pub(super) fn append(&mut self, value: &[u8], out: &mut Vec<u8>) -> bool {
+        self.encoder.encode(value, &mut self.sequences);
+        let (mut payload, mut sequences_len) = (&self.sequences, 0);
+        let len = payload.len();
+        if !saves_enough(value.len(), len) || (len >= MIN_ZSTD_BYTES && len * 4 > value.len()) {
+            self.frame.clear();
+            self.frame.reserve(zstd_safe::compress_bound(len));
+            let is_better = |packed| packed * 8 < len * 7 && are_plausible(value.len(), len, packed);
+            if self.zstd.compress(&mut self.frame, payload, ZSTD_LEVEL).is_ok_and(is_better) {
+                (payload, sequences_len) = (&self.frame, len);
+            }
+        }
+        if !saves_enough(value.len(), payload.len()) {
+            return false;
+        }
+        assert!(are_plausible(value.len(), sequences_len, payload.len()), "a reader accepts the field");
+        let numbers = [value.len() as u64, self.dictionary, sequences_len as u64];
+        let checksum = crc32fast::hash(value).to_le_bytes();
+        let len = numbers.map(varint::length).iter().sum::<usize>() + checksum.len() + payload.len();
+        out.push(COMPRESSED_VALUE);
+        varint::put(out, len as u64);
+        numbers.into_iter().for_each(|number| varint::put(out, number));
+        out.extend_from_slice(&checksum);
+        out.extend_from_slice(payload);
+        true
+    }
 }
 
 fn invalid(revision: Revision, what: &str) -> Error {
@@ -169,10 +231,10 @@ impl<'v> Contents<'v> {
         event: &CompressedEvent<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        out.clear();
         let missing = || invalid(revision, "its dictionary is missing");
         let dictionary = self.trusting().dictionary(event.dictionary)?.ok_or_else(missing)?;
         event.decompress(dictionary, out).or_else(|what| {
+            out.clear();
             // If a page has changed since it was verified, report that page.
             let contents = self.verifying();
             contents.dictionary(event.dictionary)?;

@@ -1,0 +1,288 @@
+//! Finding the copies in a value, and choosing the sample values of a dictionary.
+//!
+//! The encoder counts fingerprints of the bytes for which it finds no copy. A value joins the dictionary once that
+//! would have saved about its own length in earlier values. So a unique value never joins, and a dictionary costs about
+//! as much as its absence has cost before. Whole values give longer copies than single fragments, and so decode faster.
+
+use super::MAX_DICTIONARY_BYTES;
+use super::sequences::{MAX_COPY_BYTES, Source, Writer};
+
+/// Only this much of a value is a sample. A longer value mostly finds its copies in itself.
+const MAX_SAMPLE_BYTES: usize = 64 << 10;
+/// A sample must have been able to save this percentage of its own length.
+const MIN_GAIN_PERCENT: usize = 75;
+
+/// The bytes that are hashed.
+const WORD_BYTES: usize = 8;
+/// The index lists one of this many offsets of the dictionary. A copy that is found late is extended backward.
+const INDEX_STEP: usize = 4;
+const INDEX_BITS: u32 = 16;
+/// An entry of the index has an offset, and above it more bits of the hash.
+const OFFSET_MASK: u32 = MAX_DICTIONARY_BYTES as u32 - 1;
+const RECENT_BITS: u32 = 12;
+const MISS_BITS: u32 = 15;
+/// One of this many hashes is a fingerprint.
+const FINGERPRINT_EVERY: u64 = 8;
+
+/// A copy must save as many bytes as one of this length from an absolute offset.
+const MIN_SCORE: usize = 8;
+/// An aligned copy of this length ends the search.
+const GOOD_COPY_BYTES: usize = 32;
+/// The search takes longer steps after each of this many literals, so random bytes cost little.
+const LITERALS_PER_STEP: usize = 64;
+/// It is odd, so that the search reaches the offsets that the index lists.
+const MAX_STEP: usize = 17;
+
+const _: () = assert!(MAX_DICTIONARY_BYTES.is_power_of_two() && MAX_DICTIONARY_BYTES <= 1 << 24);
+
+/// A dictionary with its index. It passes from one job to the next.
+pub(super) struct Encoder {
+    dictionary: Vec<u8>,
+    /// By hash: the two newest offsets in the dictionary.
+    index: Vec<[u32; 2]>,
+    /// By hash: the low bits of the last offset in the value. An entry may be from an earlier value.
+    recent: Vec<u16>,
+    /// By fingerprint: more of its bits, and the number of values in which it was a literal.
+    miss_counts: Vec<(u16, u16)>,
+    /// The fingerprints of the last value's literals, and how many bytes each stands for.
+    misses: Vec<(u64, usize)>,
+}
+
+#[derive(Clone, Copy)]
+struct Match {
+    at: usize,
+    len: usize,
+    source: Source,
+    /// The length, plus the bytes by which the source field is shorter than an absolute offset.
+    score: usize,
+}
+
+impl Encoder {
+    pub(super) fn new() -> Encoder {
+        Encoder {
+            dictionary: Vec::new(),
+            index: vec![[0; 2]; 1 << INDEX_BITS],
+            recent: vec![0; 1 << RECENT_BITS],
+            miss_counts: vec![(0, 0); 1 << MISS_BITS],
+            misses: Vec::new(),
+        }
+    }
+
+    pub(super) fn dictionary(&self) -> &[u8] {
+        &self.dictionary
+    }
+
+    /// Replaces the dictionary, unless it is the same.
+    pub(super) fn set_dictionary(&mut self, content: &[u8]) {
+        if self.dictionary != content {
+            self.dictionary.clear();
+            self.index.fill([0; 2]);
+            self.extend_dictionary(content);
+        }
+    }
+
+    /// Whether a dictionary of this length takes no more samples.
+    pub(super) fn is_full(len: usize) -> bool {
+        len + MAX_SAMPLE_BYTES > MAX_DICTIONARY_BYTES
+    }
+
+    /// Replaces `out` with the sequences of `value`, which may join the dictionary first.
+    pub(super) fn encode(&mut self, value: &[u8], out: &mut Vec<u8>) {
+        self.write_sequences(value, out);
+        let sample = &value[..value.len().min(MAX_SAMPLE_BYTES)];
+        if self.count_misses() * 100 >= sample.len() * MIN_GAIN_PERCENT
+            && !Encoder::is_full(self.dictionary.len())
+        {
+            self.misses.iter().for_each(|(hash, _)| self.miss_counts[slot(*hash, MISS_BITS)] = (0, 0));
+            self.extend_dictionary(sample);
+            self.write_sequences(value, out);
+        }
+    }
+
+    fn extend_dictionary(&mut self, sample: &[u8]) {
+        let start = self.dictionary.len();
+        self.dictionary.extend_from_slice(sample);
+        assert!(self.dictionary.len() <= MAX_DICTIONARY_BYTES);
+        for (at, word) in sample.windows(WORD_BYTES).enumerate().step_by(INDEX_STEP) {
+            let hash = hash(word.first_chunk().expect("a window has a word"));
+            let entries = &mut self.index[slot(hash, INDEX_BITS)];
+            *entries = [index_tag(hash) | (start + at) as u32, entries[0]];
+        }
+    }
+
+    /// Returns the bytes that earlier values have had as literals too, summed over these values.
+    fn count_misses(&mut self) -> usize {
+        // Repeats within one value need no dictionary.
+        self.misses.sort_unstable_by_key(|(hash, _)| *hash);
+        self.misses.dedup_by_key(|(hash, _)| *hash);
+        let mut gain = 0;
+        for &(hash, bytes) in &self.misses {
+            let (entry, tag) = (&mut self.miss_counts[slot(hash, MISS_BITS)], (hash >> 32) as u16);
+            let count = if entry.0 == tag { entry.1 } else { 0 };
+            gain += usize::from(count) * bytes;
+            *entry = (tag, count.saturating_add(1));
+        }
+        gain
+    }
+
+    fn write_sequences(&mut self, value: &[u8], out: &mut Vec<u8>) {
+        out.clear();
+        self.misses.clear();
+        let (mut writer, mut at) = (Writer::new(value, out), 0);
+        while let Some(word) = value.get(at..).and_then(<[u8]>::first_chunk) {
+            let hash = hash(word);
+            let best = self.best_match(value, at, hash, &writer);
+            if best.score >= MIN_SCORE {
+                writer.copy(best.at, best.len, best.source);
+                at = writer.done();
+                continue;
+            }
+            let step = (1 + (at - writer.done()) / LITERALS_PER_STEP).min(MAX_STEP);
+            if (hash >> 29).is_multiple_of(FINGERPRINT_EVERY) && at < MAX_SAMPLE_BYTES {
+                self.misses.push((hash, step * FINGERPRINT_EVERY as usize));
+            }
+            at += step;
+        }
+        writer.finish();
+    }
+
+    /// The best copy that includes the word at `at`. Its score is 0 if there is none.
+    #[inline(always)]
+    fn best_match(&mut self, value: &[u8], at: usize, hash: u64, writer: &Writer<'_>) -> Match {
+        let (dictionary, aligned) = (&self.dictionary[..], writer.aligned(at));
+        // How far `bytes` at `offset` equal the value before and from `at`. Most candidates fail in the first bytes.
+        let compare = |bytes: &[u8], offset: usize| {
+            let (before, after) = bytes.split_at_checked(offset)?;
+            (after.first_chunk::<4>() == value[at..].first_chunk()).then(|| {
+                let ahead = common_prefix(after, &value[at..value.len().min(at + MAX_COPY_BYTES)]);
+                let back = common_suffix(before, &value[writer.done()..at]).min(MAX_COPY_BYTES - ahead);
+                (back, back + ahead)
+            })
+        };
+        let mut best = Match { at, len: 0, source: Source::Back(0), score: 0 };
+        if let Some((back, len)) = compare(dictionary, aligned) {
+            best = Match { at: at - back, len, source: Source::Dictionary(aligned - back), score: len + 3 };
+            if len >= GOOD_COPY_BYTES {
+                return best;
+            }
+        }
+        for entry in self.index[slot(hash, INDEX_BITS)] {
+            let offset = (entry & OFFSET_MASK) as usize;
+            if entry & !OFFSET_MASK == index_tag(hash)
+                && let Some((back, len)) = compare(dictionary, offset)
+                && len > best.score
+            {
+                best = Match { at: at - back, len, source: Source::Dictionary(offset - back), score: len };
+            }
+        }
+        let last = std::mem::replace(&mut self.recent[slot(hash, RECENT_BITS)], at as u16);
+        let distance = (at as u16).wrapping_sub(last);
+        if distance > 0
+            && let Some((back, len)) = compare(value, at.wrapping_sub(distance.into()))
+            && len + 1 > best.score
+        {
+            best = Match { at: at - back, len, source: Source::Back(distance), score: len + 1 };
+        }
+        best
+    }
+}
+
+/// The high bits depend on all bytes.
+#[inline(always)]
+fn hash(word: &[u8; WORD_BYTES]) -> u64 {
+    u64::from_le_bytes(*word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+#[inline(always)]
+fn slot(hash: u64, bits: u32) -> usize {
+    (hash >> (64 - bits)) as usize
+}
+
+#[inline(always)]
+fn index_tag(hash: u64) -> u32 {
+    (hash >> (32 - INDEX_BITS)) as u32 & !OFFSET_MASK
+}
+
+#[inline]
+fn common_prefix(one: &[u8], other: &[u8]) -> usize {
+    let mut len = 0;
+    for (one, other) in one.as_chunks().0.iter().zip(other.as_chunks().0) {
+        let difference = u128::from_le_bytes(*one) ^ u128::from_le_bytes(*other);
+        if difference != 0 {
+            return len + difference.trailing_zeros() as usize / 8;
+        }
+        len += size_of::<u128>();
+    }
+    len + one[len..].iter().zip(&other[len..]).take_while(|(one, other)| one == other).count()
+}
+
+#[inline]
+fn common_suffix(one: &[u8], other: &[u8]) -> usize {
+    one.iter().rev().zip(other.iter().rev()).take_while(|(one, other)| one == other).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use super::super::sequences::decode;
+    use super::*;
+
+    /// Values of random bytes, runs, and pieces of earlier values and of themselves, around the limits of each field.
+    #[test]
+    fn every_value_decodes_with_the_final_dictionary() {
+        for seed in 0..8 {
+            let (mut rng, mut encoder) = (ChaCha8Rng::seed_from_u64(seed), Encoder::new());
+            let (mut text, mut encoded) = (vec![0], Vec::new());
+            for _ in 0..100 {
+                let start = text.len();
+                for _ in 0..rng.random_range(0..12) {
+                    let around = [2, 8, 32, 63, 128, 255, 3000, 1 << 16][rng.random_range(0..8)];
+                    let (len, end) = (around + rng.random_range(0..5) - 2, text.len());
+                    let from = rng.random_range(0..end.min(200_000));
+                    match rng.random_range(0..4) {
+                        0 => text.resize(end + len, rng.random()),
+                        1 => text.extend((0..len).map(|_| rng.random::<u8>())),
+                        2 => text.extend_from_within(from..end.min(from + len)),
+                        _ => text.extend_from_within(end.saturating_sub(len)..),
+                    }
+                }
+                if rng.random_bool(0.1) && !Encoder::is_full(encoder.dictionary().len()) {
+                    encoder.extend_dictionary(&text[start.saturating_sub(MAX_SAMPLE_BYTES)..start]);
+                }
+                let mut out = Vec::new();
+                encoder.encode(&text[start..], &mut out);
+                encoded.push((start..text.len(), out));
+            }
+            for (range, mut sequences) in encoded {
+                let mut value = vec![0; range.len()];
+                assert_eq!(decode(&sequences, encoder.dictionary(), &mut value), Some(()), "seed {seed}");
+                assert!(value == text[range], "seed {seed}");
+                // Corrupt sequences may fail, but must not panic.
+                for _ in 0..sequences.len().min(20) {
+                    let at = rng.random_range(0..sequences.len().min(64));
+                    sequences[at] = rng.random();
+                    _ = decode(&sequences, encoder.dictionary(), &mut value);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_what_repeats_joins_the_dictionary() {
+        let (mut rng, mut encoder, mut out) = (ChaCha8Rng::seed_from_u64(1), Encoder::new(), Vec::new());
+        let mut value = vec![0; 5000];
+        for _ in 0..1000 {
+            rng.fill(&mut value[..]);
+            encoder.encode(&value, &mut out);
+        }
+        assert!(encoder.dictionary().is_empty());
+        // Each version is shifted against the last one.
+        for _ in 0..100 {
+            value.insert(rng.random_range(0..3), rng.random());
+            encoder.encode(&value, &mut out);
+        }
+        assert!(out.len() < 200 && encoder.dictionary().len() < 2 * value.len());
+    }
+}

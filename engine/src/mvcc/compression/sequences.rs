@@ -1,0 +1,201 @@
+//! The encoding of a value as literals and copies, and its decoding.
+//!
+//! A value is a series of sequences. Each has some literal bytes, and then a copy from the dictionary or from the
+//! value's own earlier bytes. There is no entropy coding, so decoding takes little longer than a plain copy.
+//!
+//! ```text
+//! u8              bits 0..2: the length of the source field. Bits 2..8: the number of literals, or 63
+//! u8              the length of the copy, or 255. It is 0 in a last sequence that has only literals
+//! source          no byte: the dictionary, at the same alignment to the value as the previous copy from it
+//!                 i8:      the dictionary, this far from that position
+//!                 u16:     the value, this far back. The copy may overlap its source
+//!                 u24:     the dictionary, at this offset
+//! varint          the number of literals, if it is 63 or more
+//! u16             the length of the copy, if it is 255 or more
+//! literals
+//! ```
+//!
+//! Numbers are little endian. An object differs from a similar one in names, ids and times, so most copies keep the
+//! alignment or change it a little.
+
+use crate::mvcc::varint;
+
+pub(super) const MAX_COPY_BYTES: usize = u16::MAX as usize;
+
+const LONG_LITERALS: usize = 63;
+const LONG_COPY: usize = 255;
+/// The decoder copies this many bytes at once where they fit, and then overwrites the excess.
+const WIDE_BYTES: usize = 32;
+
+// The kinds of source, by the length of the field.
+const ALIGNED: usize = 0;
+const SHIFTED: usize = 1;
+const BACK: usize = 2;
+const ABSOLUTE: usize = 3;
+
+#[derive(Clone, Copy)]
+pub(super) enum Source {
+    /// An offset in the dictionary.
+    Dictionary(usize),
+    /// A distance in the value.
+    Back(u16),
+}
+
+/// Appends the sequences of one value.
+pub(super) struct Writer<'w> {
+    value: &'w [u8],
+    out: &'w mut Vec<u8>,
+    /// The bytes of the value that are encoded.
+    done: usize,
+    /// The offset in the dictionary minus the offset in the value, wrapping.
+    alignment: usize,
+}
+
+impl<'w> Writer<'w> {
+    pub(super) fn new(value: &'w [u8], out: &'w mut Vec<u8>) -> Writer<'w> {
+        Writer { value, out, done: 0, alignment: 0 }
+    }
+
+    pub(super) fn done(&self) -> usize {
+        self.done
+    }
+
+    /// The offset in the dictionary from which a copy to `at` needs no source field. It may be out of bounds.
+    pub(super) fn aligned(&self, at: usize) -> usize {
+        at.wrapping_add(self.alignment)
+    }
+
+    /// Encodes the bytes before `at` as literals, and the next `len` bytes as a copy.
+    #[inline]
+    pub(super) fn copy(&mut self, at: usize, len: usize, source: Source) {
+        let (kind, field) = match source {
+            Source::Back(distance) => (BACK, distance.into()),
+            Source::Dictionary(offset) => {
+                let shift = offset.wrapping_sub(self.aligned(at));
+                self.alignment = offset.wrapping_sub(at);
+                match shift.cast_signed() {
+                    0 => (ALIGNED, 0),
+                    -128..128 => (SHIFTED, shift),
+                    _ => (ABSOLUTE, offset),
+                }
+            }
+        };
+        let literals = &self.value[self.done..at];
+        let header = kind | literals.len().min(LONG_LITERALS) << 2 | len.min(LONG_COPY) << 8 | field << 16;
+        let end = self.out.len() + 2 + kind;
+        self.out.extend_from_slice(&header.to_le_bytes());
+        self.out.truncate(end);
+        if literals.len() >= LONG_LITERALS {
+            varint::put(self.out, literals.len() as u64);
+        }
+        if len >= LONG_COPY {
+            let len = u16::try_from(len).expect("a copy has at most MAX_COPY_BYTES");
+            self.out.extend_from_slice(&len.to_le_bytes());
+        }
+        self.out.extend_from_slice(literals);
+        self.done = at + len;
+    }
+
+    /// Encodes the rest as literals.
+    pub(super) fn finish(mut self) {
+        let end = self.value.len();
+        if self.done < end {
+            self.copy(end, 0, Source::Dictionary(self.aligned(end)));
+        }
+    }
+}
+
+/// Fills `value`. `None` if the sequences are malformed, leave the dictionary, or yield another length.
+pub(super) fn decode(mut input: &[u8], dictionary: &[u8], value: &mut [u8]) -> Option<()> {
+    let (mut at, mut alignment) = (0_usize, 0_usize);
+    while !input.is_empty() {
+        let header = first_word(input) as usize;
+        let (kind, field) = (header & 3, header >> 16);
+        let (mut literals, mut len) = (header >> 2 & LONG_LITERALS, header >> 8 & LONG_COPY);
+        input = input.get(2 + kind..)?;
+        if literals == LONG_LITERALS {
+            literals = usize::try_from(varint::take(&mut input)?).ok()?;
+        }
+        if len == LONG_COPY {
+            let (long, rest) = input.split_first_chunk()?;
+            (len, input) = (u16::from_le_bytes(*long).into(), rest);
+        }
+        copy(value.get_mut(at..)?, input, literals)?;
+        input = input.get(literals..)?;
+        at += literals;
+        if kind == BACK {
+            copy_back(value, at, field & 0xffff, len)?;
+        } else if len > 0 {
+            // A table, because a branch on the kind would often be mispredicted.
+            let shifted = alignment.wrapping_add_signed((field as i8).into());
+            alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
+            copy(value.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
+        }
+        at += len;
+    }
+    (at == value.len()).then_some(())
+}
+
+/// The first eight bytes, padded with zeros.
+#[inline(always)]
+fn first_word(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(word) => u64::from_le_bytes(*word),
+        None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
+}
+
+/// Copies `len` bytes. It may also overwrite the bytes after them.
+#[inline(always)]
+fn copy(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
+    match (to.first_chunk_mut::<WIDE_BYTES>(), from.first_chunk()) {
+        (Some(to), Some(from)) if len <= WIDE_BYTES => *to = *from,
+        _ => to.get_mut(..len)?.copy_from_slice(from.get(..len)?),
+    }
+    Some(())
+}
+
+#[inline(always)]
+fn copy_back(value: &mut [u8], mut at: usize, distance: usize, len: usize) -> Option<()> {
+    let (from, end) = (at.checked_sub(distance)?, at + len);
+    if distance == 0 || end > value.len() {
+        return None;
+    }
+    if len <= distance {
+        let (earlier, rest) = value.split_at_mut(at);
+        return copy(rest, &earlier[from..], len);
+    }
+    // The bytes from `from` on repeat, so each step can copy twice as many.
+    while at < end {
+        let step = (end - at).min(at - from);
+        value.copy_within(from..from + step, at);
+        at += step;
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn matches_the_documented_format() {
+        let dictionary = [&[b'.'; 300][..], b"name: pod-1, node: a"].concat();
+        let value = b"name: pod-2, node: name: xxxxxx!";
+        let mut out = Vec::new();
+        let mut writer = Writer::new(value, &mut out);
+        writer.copy(0, 10, Source::Dictionary(300));
+        writer.copy(11, 8, Source::Dictionary(311));
+        writer.copy(19, 6, Source::Dictionary(300));
+        writer.copy(26, 5, Source::Back(1));
+        writer.finish();
+        assert_eq!(out, [3, 10, 44, 1, 0, 4, 8, b'2', 1, 6, 237, 6, 5, 1, 0, b'x', 4, 0, b'!']);
+        let mut decoded = [0; 32];
+        assert_eq!((decode(&out, &dictionary, &mut decoded), &decoded), (Some(()), value));
+        assert_eq!(decode(&out, &dictionary[..315], &mut decoded), None);
+        assert_eq!(decode(&out, &dictionary, &mut [0; 31]), None);
+        assert_eq!(decode(&out, &dictionary, &mut [0; 33]), None);
+        assert!((0..out.len()).all(|cut| decode(&out[..cut], &dictionary, &mut decoded).is_none()));
+        assert_eq!(decode(&[6, 5, 0, 0, b'x'], &[], &mut [0; 6]), None, "a distance of 0");
+    }
+}
