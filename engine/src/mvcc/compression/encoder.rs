@@ -40,7 +40,7 @@ pub(super) struct Encoder {
     dictionary: Vec<u8>,
     /// By hash: the two newest offsets in the dictionary.
     index: Vec<[u32; 2]>,
-    /// By hash: the low bits of the last offset in the value. An entry may be from an earlier value.
+    /// By hash: the low bits of the last offset in the event. An entry may be from an earlier event.
     recent: Vec<u16>,
     /// By fingerprint: more of its bits, and the number of values in which it was a literal.
     miss_counts: Vec<(u16, u16)>,
@@ -86,16 +86,17 @@ impl Encoder {
         len + MAX_SAMPLE_BYTES > MAX_DICTIONARY_BYTES
     }
 
-    /// Replaces `out` with the sequences of `value`, which may join the dictionary first.
-    pub(super) fn encode(&mut self, value: &[u8], out: &mut Vec<u8>) {
-        self.write_sequences(value, out);
+    /// Replaces `out` with the sequences of the value `text[start..]`, which may join the dictionary first.
+    pub(super) fn encode(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) {
+        self.write_sequences(text, start, out);
+        let value = &text[start..];
         let sample = &value[..value.len().min(MAX_SAMPLE_BYTES)];
         if self.count_misses() * 100 >= sample.len() * MIN_GAIN_PERCENT
             && !Encoder::is_full(self.dictionary.len())
         {
             self.misses.iter().for_each(|(hash, _)| self.miss_counts[slot(*hash, MISS_BITS)] = (0, 0));
             self.extend_dictionary(sample);
-            self.write_sequences(value, out);
+            self.write_sequences(text, start, out);
         }
     }
 
@@ -125,20 +126,24 @@ impl Encoder {
         gain
     }
 
-    fn write_sequences(&mut self, value: &[u8], out: &mut Vec<u8>) {
+    fn write_sequences(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) {
         out.clear();
         self.misses.clear();
-        let (mut writer, mut at) = (Writer::new(value, out), 0);
-        while let Some(word) = value.get(at..).and_then(<[u8]>::first_chunk) {
+        for (at, word) in text[..start].windows(WORD_BYTES).enumerate() {
+            self.recent[slot(hash(word.first_chunk().expect("a window has a word")), RECENT_BITS)] =
+                at as u16;
+        }
+        let (mut writer, mut at) = (Writer::new(text, start, out), start);
+        while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
             let hash = hash(word);
-            let best = self.best_match(value, at, hash, &writer);
+            let best = self.best_match(text, at, hash, &writer);
             if best.score >= MIN_SCORE {
                 writer.copy(best.at, best.len, best.source);
                 at = writer.done();
                 continue;
             }
             let step = (1 + (at - writer.done()) / LITERALS_PER_STEP).min(MAX_STEP);
-            if (hash >> 29).is_multiple_of(FINGERPRINT_EVERY) && at < MAX_SAMPLE_BYTES {
+            if (hash >> 29).is_multiple_of(FINGERPRINT_EVERY) && at - start < MAX_SAMPLE_BYTES {
                 self.misses.push((hash, step * FINGERPRINT_EVERY as usize));
             }
             at += step;
@@ -148,14 +153,14 @@ impl Encoder {
 
     /// The best copy that includes the word at `at`. Its score is 0 if there is none.
     #[inline(always)]
-    fn best_match(&mut self, value: &[u8], at: usize, hash: u64, writer: &Writer<'_>) -> Match {
+    fn best_match(&mut self, text: &[u8], at: usize, hash: u64, writer: &Writer<'_>) -> Match {
         let (dictionary, aligned) = (&self.dictionary[..], writer.aligned(at));
-        // How far `bytes` at `offset` equal the value before and from `at`. Most candidates fail in the first bytes.
+        // How far `bytes` at `offset` equal the text before and from `at`. Most candidates fail in the first bytes.
         let compare = |bytes: &[u8], offset: usize| {
             let (before, after) = bytes.split_at_checked(offset)?;
-            (after.first_chunk::<4>() == value[at..].first_chunk()).then(|| {
-                let ahead = common_prefix(after, &value[at..value.len().min(at + MAX_COPY_BYTES)]);
-                let back = common_suffix(before, &value[writer.done()..at]).min(MAX_COPY_BYTES - ahead);
+            (after.first_chunk::<4>() == text[at..].first_chunk()).then(|| {
+                let ahead = common_prefix(after, &text[at..text.len().min(at + MAX_COPY_BYTES)]);
+                let back = common_suffix(before, &text[writer.done()..at]).min(MAX_COPY_BYTES - ahead);
                 (back, back + ahead)
             })
         };
@@ -178,7 +183,7 @@ impl Encoder {
         let last = std::mem::replace(&mut self.recent[slot(hash, RECENT_BITS)], at as u16);
         let distance = (at as u16).wrapping_sub(last);
         if distance > 0
-            && let Some((back, len)) = compare(value, at.wrapping_sub(distance.into()))
+            && let Some((back, len)) = compare(text, at.wrapping_sub(distance.into()))
             && len + 1 > best.score
         {
             best = Match { at: at - back, len, source: Source::Back(distance), score: len + 1 };
@@ -252,18 +257,24 @@ mod tests {
                     encoder.extend_dictionary(&text[start.saturating_sub(MAX_SAMPLE_BYTES)..start]);
                 }
                 let mut out = Vec::new();
-                encoder.encode(&text[start..], &mut out);
-                encoded.push((start..text.len(), out));
+                let key_len = start.min(100);
+                encoder.encode(&text[start - key_len..], key_len, &mut out);
+                encoded.push((start - key_len..text.len(), key_len, out));
             }
-            for (range, mut sequences) in encoded {
-                let mut value = vec![0; range.len()];
-                assert_eq!(decode(&sequences, encoder.dictionary(), &mut value), Some(()), "seed {seed}");
+            for (range, key_len, mut sequences) in encoded {
+                let mut value = text[range.clone()].to_vec();
+                value[key_len..].fill(0);
+                assert_eq!(
+                    decode(&sequences, encoder.dictionary(), &mut value, key_len),
+                    Some(()),
+                    "seed {seed}"
+                );
                 assert!(value == text[range], "seed {seed}");
                 // Corrupt sequences may fail, but must not panic.
                 for _ in 0..sequences.len().min(20) {
                     let at = rng.random_range(0..sequences.len().min(64));
                     sequences[at] = rng.random();
-                    _ = decode(&sequences, encoder.dictionary(), &mut value);
+                    _ = decode(&sequences, encoder.dictionary(), &mut value, key_len);
                 }
             }
         }
@@ -275,13 +286,13 @@ mod tests {
         let mut value = vec![0; 5000];
         for _ in 0..1000 {
             rng.fill(&mut value[..]);
-            encoder.encode(&value, &mut out);
+            encoder.encode(&value, 0, &mut out);
         }
         assert!(encoder.dictionary().is_empty());
         // Each version is shifted against the last one.
         for _ in 0..100 {
             value.insert(rng.random_range(0..3), rng.random());
-            encoder.encode(&value, &mut out);
+            encoder.encode(&value, 0, &mut out);
         }
         assert!(out.len() < 200 && encoder.dictionary().len() < 2 * value.len());
     }

@@ -180,13 +180,14 @@ impl Output<'_> {
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
         let (before, mut rest) = split_at_value(event).expect("the event was parsed");
         let (start, mut is_compressed) = (self.bytes.len(), false);
+        let value_at = before.len() + 1 + varint::length(value.len() as u64);
         record.put_links(&mut self.bytes);
         self.bytes.extend_from_slice(before);
         if let Some((settings, writer)) = &mut self.compression
             && settings.accepts(key, value.len())
-            && writer.append(value, &mut self.bytes)
+            && writer.append(&event[..value_at + value.len()], value_at, &mut self.bytes)
         {
-            rest = &rest[1 + varint::length(value.len() as u64) + value.len()..];
+            rest = &event[value_at + value.len()..];
             is_compressed = true;
         }
         self.bytes.extend_from_slice(rest);

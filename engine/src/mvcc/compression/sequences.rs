@@ -1,14 +1,15 @@
 //! The encoding of a value as literals and copies, and its decoding.
 //!
 //! A value is a series of sequences. Each has some literal bytes, and then a copy from the dictionary or from the
-//! value's own earlier bytes. There is no entropy coding, so decoding takes little longer than a plain copy.
+//! earlier bytes of its event. Those include the key, whose parts a value often repeats. There is no entropy coding, so
+//! decoding takes little longer than a plain copy.
 //!
 //! ```text
 //! u8              bits 0..2: the length of the source field. Bits 2..8: the number of literals, or 63
 //! u8              the length of the copy, or 255. It is 0 in a last sequence that has only literals
 //! source          no byte: the dictionary, at the same alignment to the value as the previous copy from it
 //!                 i8:      the dictionary, this far from that position
-//!                 u16:     the value, this far back. The copy may overlap its source
+//!                 u16:     the event, this far back. The copy may overlap its source
 //!                 u24:     the dictionary, at this offset
 //! varint          the number of literals, if it is 63 or more
 //! u16             the length of the copy, if it is 255 or more
@@ -37,23 +38,24 @@ const ABSOLUTE: usize = 3;
 pub(super) enum Source {
     /// An offset in the dictionary.
     Dictionary(usize),
-    /// A distance in the value.
+    /// A distance in the event.
     Back(u16),
 }
 
 /// Appends the sequences of one value.
 pub(super) struct Writer<'w> {
-    value: &'w [u8],
+    /// The event up to the end of the value. Offsets count from its start.
+    text: &'w [u8],
     out: &'w mut Vec<u8>,
-    /// The bytes of the value that are encoded.
+    /// The end of the encoded bytes.
     done: usize,
-    /// The offset in the dictionary minus the offset in the value, wrapping.
+    /// The offset in the dictionary minus the offset in the text, wrapping.
     alignment: usize,
 }
 
 impl<'w> Writer<'w> {
-    pub(super) fn new(value: &'w [u8], out: &'w mut Vec<u8>) -> Writer<'w> {
-        Writer { value, out, done: 0, alignment: 0 }
+    pub(super) fn new(text: &'w [u8], start: usize, out: &'w mut Vec<u8>) -> Writer<'w> {
+        Writer { text, out, done: start, alignment: 0 }
     }
 
     pub(super) fn done(&self) -> usize {
@@ -80,7 +82,7 @@ impl<'w> Writer<'w> {
                 }
             }
         };
-        let literals = &self.value[self.done..at];
+        let literals = &self.text[self.done..at];
         let header = kind | literals.len().min(LONG_LITERALS) << 2 | len.min(LONG_COPY) << 8 | field << 16;
         let end = self.out.len() + 2 + kind;
         self.out.extend_from_slice(&header.to_le_bytes());
@@ -98,16 +100,16 @@ impl<'w> Writer<'w> {
 
     /// Encodes the rest as literals.
     pub(super) fn finish(mut self) {
-        let end = self.value.len();
+        let end = self.text.len();
         if self.done < end {
             self.copy(end, 0, Source::Dictionary(self.aligned(end)));
         }
     }
 }
 
-/// Fills `value`. `None` if the sequences are malformed, leave the dictionary, or yield another length.
-pub(super) fn decode(mut input: &[u8], dictionary: &[u8], value: &mut [u8]) -> Option<()> {
-    let (mut at, mut alignment) = (0_usize, 0_usize);
+/// Fills `text` from `start` on. `None` if the sequences are malformed, leave the dictionary, or yield another length.
+pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
+    let (mut at, mut alignment) = (start, 0_usize);
     while !input.is_empty() {
         let header = first_word(input) as usize;
         let (kind, field) = (header & 3, header >> 16);
@@ -120,20 +122,20 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], value: &mut [u8]) -> O
             let (long, rest) = input.split_first_chunk()?;
             (len, input) = (u16::from_le_bytes(*long).into(), rest);
         }
-        copy(value.get_mut(at..)?, input, literals)?;
+        copy(text.get_mut(at..)?, input, literals)?;
         input = input.get(literals..)?;
         at += literals;
         if kind == BACK {
-            copy_back(value, at, field & 0xffff, len)?;
+            copy_back(text, at, field & 0xffff, len)?;
         } else if len > 0 {
             // A table, because a branch on the kind would often be mispredicted.
             let shifted = alignment.wrapping_add_signed((field as i8).into());
             alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
-            copy(value.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
+            copy(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
         }
         at += len;
     }
-    (at == value.len()).then_some(())
+    (at == text.len()).then_some(())
 }
 
 /// The first eight bytes, padded with zeros.
@@ -156,19 +158,19 @@ fn copy(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
 }
 
 #[inline(always)]
-fn copy_back(value: &mut [u8], mut at: usize, distance: usize, len: usize) -> Option<()> {
+fn copy_back(text: &mut [u8], mut at: usize, distance: usize, len: usize) -> Option<()> {
     let (from, end) = (at.checked_sub(distance)?, at + len);
-    if distance == 0 || end > value.len() {
+    if distance == 0 || end > text.len() {
         return None;
     }
     if len <= distance {
-        let (earlier, rest) = value.split_at_mut(at);
+        let (earlier, rest) = text.split_at_mut(at);
         return copy(rest, &earlier[from..], len);
     }
     // The bytes from `from` on repeat, so each step can copy twice as many.
     while at < end {
         let step = (end - at).min(at - from);
-        value.copy_within(from..from + step, at);
+        text.copy_within(from..from + step, at);
         at += step;
     }
     Some(())
@@ -183,7 +185,7 @@ mod tests {
         let dictionary = [&[b'.'; 300][..], b"name: pod-1, node: a"].concat();
         let value = b"name: pod-2, node: name: xxxxxx!";
         let mut out = Vec::new();
-        let mut writer = Writer::new(value, &mut out);
+        let mut writer = Writer::new(value, 0, &mut out);
         writer.copy(0, 10, Source::Dictionary(300));
         writer.copy(11, 8, Source::Dictionary(311));
         writer.copy(19, 6, Source::Dictionary(300));
@@ -191,11 +193,11 @@ mod tests {
         writer.finish();
         assert_eq!(out, [3, 10, 44, 1, 0, 4, 8, b'2', 1, 6, 237, 6, 5, 1, 0, b'x', 4, 0, b'!']);
         let mut decoded = [0; 32];
-        assert_eq!((decode(&out, &dictionary, &mut decoded), &decoded), (Some(()), value));
-        assert_eq!(decode(&out, &dictionary[..315], &mut decoded), None);
-        assert_eq!(decode(&out, &dictionary, &mut [0; 31]), None);
-        assert_eq!(decode(&out, &dictionary, &mut [0; 33]), None);
-        assert!((0..out.len()).all(|cut| decode(&out[..cut], &dictionary, &mut decoded).is_none()));
-        assert_eq!(decode(&[6, 5, 0, 0, b'x'], &[], &mut [0; 6]), None, "a distance of 0");
+        assert_eq!((decode(&out, &dictionary, &mut decoded, 0), &decoded), (Some(()), value));
+        assert_eq!(decode(&out, &dictionary[..315], &mut decoded, 0), None);
+        assert_eq!(decode(&out, &dictionary, &mut [0; 31], 0), None);
+        assert_eq!(decode(&out, &dictionary, &mut [0; 33], 0), None);
+        assert!((0..out.len()).all(|cut| decode(&out[..cut], &dictionary, &mut decoded, 0).is_none()));
+        assert_eq!(decode(&[6, 5, 0, 0, b'x'], &[], &mut [0; 6], 0), None, "a distance of 0");
     }
 }

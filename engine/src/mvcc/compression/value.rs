@@ -98,7 +98,8 @@ impl<'v> CompressedEvent<'v> {
         rest.put_slice(self.before);
         rest.put_u8(VALUE);
         varint::put(&mut rest, self.value_len as u64);
-        let (value, after) = rest.split_at_mut(self.value_len);
+        let (text, after) = out.split_at_mut(self.plain_len() - self.after.len());
+        let start = text.len() - self.value_len;
         after.copy_from_slice(self.after);
         let mut unpacked = Vec::new();
         if self.sequences_len > 0 {
@@ -110,8 +111,8 @@ impl<'v> CompressedEvent<'v> {
             }
         }
         let sequences = if self.sequences_len > 0 { &unpacked } else { self.payload };
-        sequences::decode(sequences, dictionary, value).ok_or("has a malformed sequence")?;
-        if crc32fast::hash(value) != self.checksum {
+        sequences::decode(sequences, dictionary, text, start).ok_or("has a malformed sequence")?;
+        if crc32fast::hash(&text[start..]) != self.checksum {
             return Err("has the wrong checksum");
         }
         Ok(())
@@ -142,9 +143,11 @@ impl<'e> FieldWriter<'e> {
         FieldWriter { encoder, dictionary, zstd: CCtx::create(), sequences: Vec::new(), frame: Vec::new() }
     }
 
-    /// Appends the field that replaces `value`. Returns false, and appends nothing, if the value stays plain.
-    pub(super) fn append(&mut self, value: &[u8], out: &mut Vec<u8>) -> bool {
-        self.encoder.encode(value, &mut self.sequences);
+    /// Appends the field that replaces the value `text[start..]`, where `text` begins with its event. Returns false,
+    /// and appends nothing, if the value stays plain.
+    pub(super) fn append(&mut self, text: &[u8], start: usize, out: &mut Vec<u8>) -> bool {
+        let value = &text[start..];
+        self.encoder.encode(text, start, &mut self.sequences);
         let (mut payload, mut sequences_len) = (&self.sequences, 0);
         let len = payload.len();
         if !saves_enough(value.len(), len) || (len >= MIN_ZSTD_BYTES && len * 4 > value.len()) {
