@@ -30,6 +30,7 @@ mod catalog;
 mod checkpoint;
 mod checkpointer;
 mod clock;
+mod compress;
 mod continuity;
 #[rustfmt::skip]
 mod deprecated;
@@ -55,6 +56,7 @@ mod retention;
 mod retrying_client;
 mod risk;
 mod schedule;
+mod secrets;
 mod service;
 mod settings;
 mod shared;

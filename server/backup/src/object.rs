@@ -4,24 +4,24 @@
 //! "GRAVENBK" | format u8 = 1 | key id u64, 0 for none | salt [32] | length of name u16 | name | body | SHA-256 of all before
 //! ```
 //!
-//! The body is one zstd frame. With a key it is encrypted with AES-256-GCM, which also authenticates the header. Each
-//! object has its own key, derived from the salt, so the nonce can be zero.
+//! The body is one zstd frame (`compress.rs`). With a key it is encrypted with AES-256-GCM, which also authenticates the
+//! header. Each object has its own key, derived from the salt, so the nonce can be zero.
 
 use std::io::{self, Read as _};
+use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 use ring::aead::{Aad, Nonce};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use crate::buffer::MAX_BUFFER_BYTES;
+use crate::compress::compress;
 use crate::error::Error;
 use crate::key::Key;
 
 const MAGIC: &[u8] = b"GRAVENBK";
 const FORMAT: u8 = 1;
 const SALT_BYTES: usize = 32;
-/// The fastest regular zstd level, to leave the CPU to requests.
-const LEVEL: i32 = 1;
 
 /// An object is closed once it has this many uncompressed bytes.
 pub(crate) const TARGET_OBJECT_BYTES: usize = 4 << 20;
@@ -34,9 +34,15 @@ struct Header<'a> {
     name: &'a [u8],
 }
 
-pub(crate) fn seal(name: &str, contents: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
+/// `secrets` are the parts of `contents` that must not be compressed, ascending.
+pub(crate) fn seal(
+    name: &str,
+    contents: &[u8],
+    secrets: &[Range<usize>],
+    key: Option<&Key>,
+) -> Result<Vec<u8>, Error> {
     let salt = random()?;
-    let mut body = zstd::bulk::compress(contents, LEVEL)?;
+    let mut body = compress(contents, secrets)?;
     let mut object = MAGIC.to_vec();
     object.put_u8(FORMAT);
     object.put_u64(key.map_or(0, Key::id));

@@ -20,6 +20,7 @@ use crate::location::{Backend, Location};
 use crate::object;
 use crate::point::Time;
 use crate::retrying_client::RetryingConnector;
+use crate::secrets;
 use crate::settings::Settings;
 use crate::transport::Transport;
 
@@ -31,6 +32,8 @@ const DELETE_BATCH: usize = 1000;
 /// Seals the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
     pub(crate) location: Location,
+    /// The keys with these prefixes are not compressed.
+    pub(crate) secret_prefixes: Vec<Vec<u8>>,
     key: Option<Key>,
     settings: Settings,
     policy: Arc<RetryPolicy>,
@@ -77,6 +80,7 @@ impl Remote {
         };
         let remote = Remote {
             location,
+            secret_prefixes: Vec::new(),
             key,
             settings,
             policy: Arc::new(policy),
@@ -100,7 +104,8 @@ impl Remote {
 
     /// Returns the stored size. A retry does not write an object that an earlier attempt has stored.
     pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
-        let sealed = Bytes::from(object::seal(name, contents, self.key.as_ref())?);
+        let secrets = secrets::find(name, contents, &self.secret_prefixes);
+        let sealed = Bytes::from(object::seal(name, contents, &secrets, self.key.as_ref())?);
         let attempt = async |store: &dyn ObjectStore| {
             let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
             if is_retry && if_found(store.get(&name.into()).await)?.is_some() {

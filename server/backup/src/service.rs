@@ -58,6 +58,15 @@ impl Prepared {
         Ok(Prepared { for_log, for_checkpoints, encrypted: key.is_some(), options })
     }
 
+    /// Keeps the keys with these prefixes, and their values, out of compression, as passwords always are.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_secret_prefixes(mut self, prefixes: &[Vec<u8>]) -> Prepared {
+        self.for_log.secret_prefixes = prefixes.to_vec();
+        self.for_checkpoints.secret_prefixes = prefixes.to_vec();
+        self
+    }
+
     /// Starts the threads. Call it after the member has replayed its log.
     pub fn start(self, member: Member, buffer: ChangeBuffer) -> Result<Backup, Error> {
         let Prepared { options, encrypted, for_log, for_checkpoints } = self;

@@ -62,6 +62,8 @@ pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
 pub use server::pages::{PageServer, serve_pages};
+#[doc(hidden)]
+pub use snapshot::SnapshotSink;
 pub use transport::Peers;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -160,6 +160,16 @@ impl Peers {
         head: &SnapshotHeader,
         database: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
+        self.send_snapshot_with_secrets(head, |out| database(out))
+    }
+
+    /// Like [`Peers::send_snapshot`], for a `database` that marks its secrets.
+    #[doc(hidden)]
+    pub fn send_snapshot_with_secrets(
+        &self,
+        head: &SnapshotHeader,
+        database: impl FnOnce(&mut snapshot::SnapshotSink<'_>) -> io::Result<()>,
+    ) -> Result<(), Error> {
         snapshot::send(&self.0, head, database)
     }
 

@@ -138,6 +138,7 @@ pub(super) fn assemble(
         let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members)?;
         let transport = RaftTransport::new(
             links.peers.clone(),
+            config.storage.compression.uncompressed_prefixes().to_vec(),
             Arc::clone(data_dir.member()),
             hosting.file_setup(config),
             Arc::clone(&handles.metrics),

@@ -30,6 +30,7 @@ impl BackupSetup {
         let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
         let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
         let prepared = Prepared::new(backup.options.clone(), key).context("--backup-url")?;
+        let prepared = prepared.with_secret_prefixes(config.storage.compression.uncompressed_prefixes());
         Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), ..BackupSetup::default() })
     }
 

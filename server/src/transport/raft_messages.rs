@@ -24,6 +24,8 @@ pub(crate) struct RaftTransport(Arc<Inner>);
 
 struct Inner {
     peers: Peers,
+    /// Snapshots do not compress the keys with these prefixes.
+    secret_prefixes: Vec<Vec<u8>>,
     staging: StagingDir,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
@@ -35,13 +37,21 @@ impl RaftTransport {
     /// `directory` has the member's database. Removes partial snapshots of an earlier run.
     pub(crate) fn new(
         peers: Peers,
+        secret_prefixes: Vec<Vec<u8>>,
         directory: Arc<wal::Directory>,
         file_setup: fn(OsFile) -> OsFile,
         metrics: Arc<Metrics>,
         fail_stop: FailStop,
     ) -> RaftTransport {
         let staging = StagingDir::clear(directory, file_setup);
-        RaftTransport(Arc::new(Inner { peers, staging, metrics, fail_stop, member: OnceLock::new() }))
+        RaftTransport(Arc::new(Inner {
+            peers,
+            secret_prefixes,
+            staging,
+            metrics,
+            fail_stop,
+            member: OnceLock::new(),
+        }))
     }
 
     /// Call this after the driver starts, and before peers are served.
@@ -56,7 +66,7 @@ impl RaftTransport {
     fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
         let (index, began) = (snapshot.at.index, Instant::now());
         events::snapshot::sending(to, index);
-        match send(&self.0.peers, to, term, snapshot) {
+        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes) {
             Ok(bytes) => {
                 events::snapshot::sent(to, index, bytes, began.elapsed());
                 return SnapshotDelivery::Arrived;

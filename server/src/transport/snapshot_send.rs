@@ -23,14 +23,22 @@ pub(super) enum SendError {
 
 /// Blocks until the peer has stored the snapshot, and returns the database's size. The view is released once it is
 /// sent.
-pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<u64, SendError> {
+pub(super) fn send(
+    peers: &Peers,
+    to: u64,
+    term: u64,
+    snapshot: Snapshot<View>,
+    secret_prefixes: &[Vec<u8>],
+) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
     let (head, writer) = prepare(snapshot)?;
     let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
     let (bytes, mut corruption) = (writer.file_bytes(), None);
     let found = &mut corruption;
-    let sent = peers.send_snapshot(&head, move |out| {
-        writer.write(out).map(drop).map_err(|error| {
+    let sent = peers.send_snapshot_with_secrets(&head, move |out| {
+        let written =
+            writer.write_marking_secrets(secret_prefixes, |bytes, is_secret| out.append(bytes, is_secret));
+        written.map_err(|error| {
             let reported = io::Error::other(error.to_string());
             *found = matches!(error, snapshot::Error::Store(_)).then_some(error);
             reported

@@ -8,6 +8,7 @@ mod machine;
 mod overflows;
 mod rejections;
 mod restores;
+mod secrets;
 mod simulation;
 mod stores;
 mod verification;
@@ -125,8 +126,11 @@ impl Site {
     fn remote_on(&self, machine: &Arc<Machine>, retry_period: Duration) -> Remote {
         let policy = RetryPolicy::new(Arc::clone(machine) as _, retry_period, |_| {});
         let transport = self.bucket.clone().map(|bucket| Arc::new(bucket) as _);
-        Remote::with_environment(self.location(), self.key.clone(), policy, owned(&VARIABLES), transport)
-            .unwrap()
+        let mut remote =
+            Remote::with_environment(self.location(), self.key.clone(), policy, owned(&VARIABLES), transport)
+                .unwrap();
+        remote.secret_prefixes = vec![b"secret/".to_vec()];
+        remote
     }
 
     fn start(&self, member_id: u64, data: Data) -> Running {

@@ -37,7 +37,7 @@ fn errors_name_each_corrupt_missing_or_swapped_object() {
 #[test]
 fn an_object_needs_the_right_key_and_every_byte_is_verified() {
     let (key, other) = (Key::parse(&[b'a'; 64]), Key::parse(&[b'b'; 64]));
-    let [plain, sealed] = [&None, &key].map(|key| object::seal("n", b"secret", key.as_ref()).unwrap());
+    let [plain, sealed] = [&None, &key].map(|key| object::seal("n", b"secret", &[], key.as_ref()).unwrap());
     let leaks = |object: &[u8]| object.windows(6).any(|bytes| bytes == b"secret");
     assert!(leaks(&plain) && !leaks(&sealed));
     assert_eq!(object::open("n", &sealed, key.as_ref()).unwrap(), b"secret");

@@ -28,6 +28,7 @@ mod new_directory;
 mod new_member;
 mod restore;
 mod save;
+mod secrets;
 mod spill;
 
 pub use deprecated::*;
@@ -41,6 +42,8 @@ pub use name_key::name_key;
 pub use new_member::{InitialLog, NewMember};
 pub use restore::{Compacted, compact, restore};
 pub use save::SnapshotWriter;
+#[doc(hidden)]
+pub use secrets::is_secret_record;
 pub use spill::checkpoint_if_needed;
 pub use stream::restore_stream;
 

@@ -11,8 +11,10 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::leases::{LeaseTimes, renewed};
+use crate::secrets::{Marking, OpenPage};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
+pub(crate) const HISTORY: &str = "key";
 /// The bucket that follows `key`.
 const AFTER_HISTORY: &str = "lease";
 
@@ -81,6 +83,20 @@ impl SnapshotWriter {
         let Hashing { sink, hash } = self.write(Hashing { sink, hash: Sha256::new() })?;
         Ok((sink, hash.finalize().into()))
     }
+
+    /// Like [`SnapshotWriter::write`], but also tells `sink` whether the bytes may hold a secret. That is true for the
+    /// pages with a key that has one of the prefixes, and for all pages outside the history, which have the passwords.
+    #[doc(hidden)]
+    pub fn write_marking_secrets(
+        &self,
+        secret_prefixes: &[Vec<u8>],
+        sink: impl FnMut(&[u8], bool) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let page = OpenPage::default();
+        let mut pass = Marking::begin(sink, self.layout, &page, secret_prefixes)?;
+        emit_buckets(&self.view, &self.meta, &mut pass)?;
+        Ok(pass.finish()?)
+    }
 }
 
 struct Hashing<W> {
@@ -101,7 +117,7 @@ impl<W: Write> Write for Hashing<W> {
 }
 
 /// One of the two passes.
-trait Pass {
+pub(crate) trait Pass {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error>;
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error>;
 }
@@ -156,7 +172,7 @@ fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Resul
     if let Some(downgrade) = view.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
-    pass.bucket("key")?;
+    pass.bucket(HISTORY)?;
     emit_history(view, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {

@@ -350,3 +350,36 @@ fn a_snapshot_of_an_unused_store_has_the_keys_of_a_new_etcd() {
     restore(&reader, &mut restored, Compacted::AsSaved).unwrap();
     assert_eq!(restored.system_get(SystemBucket::Auth, b"authRevision").unwrap(), None);
 }
+
+#[test]
+fn all_bytes_of_secrets_and_passwords_are_marked() {
+    const SECRET: [u8; 4] = [0xfa; 4];
+    for seed in 0..SEEDS {
+        let (mut stores, mut random) = (Stores::new(), ChaCha8Rng::seed_from_u64(seed));
+        let mut store = stores.store();
+        // One user is inline in the root bucket, and more have pages of their own.
+        for user in 0..=seed as u8 {
+            store.system_put(SystemBucket::AuthUsers, &[user], &SECRET.repeat(150)).unwrap();
+        }
+        for number in 0..WRITES {
+            let (key, byte) = if number % 9 == 0 { ("secret/a", SECRET[0]) } else { ("public", b'p') };
+            let mut write = store.begin();
+            write.put(key.as_bytes(), &vec![byte; random.random_range(10..5000)], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.publish();
+        let writer = SnapshotWriter::begin(store.reader().view()).unwrap();
+        let (mut all, mut public) = (Vec::new(), Vec::new());
+        let sink = |bytes: &[u8], is_secret: bool| {
+            all.extend_from_slice(bytes);
+            public.extend_from_slice(if is_secret { &[] } else { bytes });
+            Ok(())
+        };
+        writer.write_marking_secrets(&[b"secret/".to_vec()], sink).unwrap();
+        assert!(all == writer.write(Vec::new()).unwrap(), "seed {seed}");
+        assert!(
+            !public.windows(4).any(|bytes| bytes == SECRET) && 2 * public.len() > all.len(),
+            "seed {seed}"
+        );
+    }
+}

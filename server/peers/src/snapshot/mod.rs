@@ -3,8 +3,8 @@
 //! Blocking threads produce and store the database, with a few chunks buffered between them and the connection. An
 //! interrupted body is never terminated normally, because nothing else shows the receiver that it is incomplete.
 //!
-//! If the peer accepts compression, each chunk is one zstd frame with a checksum. If etcd received such a body, it
-//! would read an invalid length and reject it.
+//! If the peer accepts compression, the body is a series of zstd frames with checksums: one for each chunk, and more
+//! around secrets. If etcd received such a body, it would read an invalid length and reject it.
 
 mod compress;
 mod receive;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use crate::error::Error;
 
 pub(crate) use receive::receive;
+pub use send::SnapshotSink;
 pub(crate) use send::send;
 
 pub(crate) const PATH: &str = "/raft/snapshot";

@@ -1,13 +1,14 @@
 //! Sends a snapshot.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
 
-use super::compress::ChunkCompressor;
+use super::compress::{CHUNK_BYTES, ChunkCompressor};
 use super::{MAX_BUFFERED_CHUNKS, PATH, TimeBudget};
 use crate::body::{Chunk, ChunkStream};
 use crate::client::{Request, Response};
@@ -19,8 +20,6 @@ use crate::stream_writer::Compression;
 use crate::url::Url;
 use crate::{headers, lock};
 
-const CHUNK_BYTES: usize = 128 << 10;
-
 /// How long the receiver may take to store the snapshot. No view is held by then.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
@@ -30,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) fn send(
     shared: &Arc<Shared>,
     head: &SnapshotHeader,
-    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
 ) -> Result<(), Error> {
     let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
     let compression = peer.writer().map_or(Compression::None, |writer| writer.compression);
@@ -54,42 +53,69 @@ fn write(
     chunks: &mpsc::Sender<Chunk>,
     compression: Compression,
     head: &SnapshotHeader,
-    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let compressor = (compression == Compression::Zstd).then(ChunkCompressor::new).transpose()?;
-    let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { chunks, compressor });
+    let mut out = SnapshotSink { chunks, compressor, chunk: Vec::new(), secrets: Vec::new() };
     let head = head.encode();
     out.write_all(&(head.len() as u64).to_be_bytes())?;
     out.write_all(&head)?;
     database(&mut out)?;
     out.flush()?;
-    out.get_ref().send(Chunk::End)
+    out.send(Chunk::End)
 }
 
-/// Passes written bytes to the connection, blocking under backpressure.
-struct ChunkWriter<'a> {
+/// Passes the bytes of a snapshot to the connection in chunks, blocking under backpressure.
+#[doc(hidden)]
+pub struct SnapshotSink<'a> {
     chunks: &'a mpsc::Sender<Chunk>,
     compressor: Option<ChunkCompressor>,
+    chunk: Vec<u8>,
+    /// The parts of `chunk` that must not be compressed.
+    secrets: Vec<Range<usize>>,
 }
 
-impl ChunkWriter<'_> {
+impl SnapshotSink<'_> {
+    /// Writes all of `bytes`. If they may hold a secret, they are not compressed and no other bytes refer to them.
+    pub fn append(&mut self, mut bytes: &[u8], is_secret: bool) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let start = self.chunk.len();
+            let (part, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - start));
+            self.chunk.reserve_exact(CHUNK_BYTES - start);
+            self.chunk.extend_from_slice(part);
+            if is_secret {
+                let start = self.secrets.pop_if(|last| last.end == start).map_or(start, |last| last.start);
+                self.secrets.push(start..self.chunk.len());
+            }
+            if self.chunk.len() == CHUNK_BYTES {
+                self.flush()?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
     fn send(&self, chunk: Chunk) -> io::Result<()> {
         self.chunks.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl Write for ChunkWriter<'_> {
+impl Write for SnapshotSink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        let data = match &mut self.compressor {
-            Some(compressor) => compressor.compress(chunk)?,
-            None => chunk.to_vec(),
-        };
-        self.send(Chunk::Data(data.into())).map(|()| chunk.len())
+        self.append(bytes, false).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        if self.chunk.is_empty() {
+            return Ok(());
+        }
+        let data = match &mut self.compressor {
+            Some(compressor) => compressor.compress(&self.chunk, &self.secrets)?,
+            None => std::mem::take(&mut self.chunk),
+        };
+        self.chunk.clear();
+        self.secrets.clear();
+        self.send(Chunk::Data(data.into()))
     }
 }
 

@@ -46,6 +46,27 @@ fn a_snapshot_is_compressed_only_for_a_peer_that_offered_it() {
 }
 
 #[test]
+fn the_size_does_not_show_whether_a_guess_of_a_secret_is_right() {
+    let noise = test_support::incompressible(6000);
+    let (right, wrong) = noise.split_at(3000);
+    // The second secret lies across the end of a chunk.
+    let guess = [&b"a page ".repeat(8800), right].concat();
+    let sent_bytes = |secret, is_marked| {
+        let (one, two) = pair(true);
+        let parts = [(&guess[..], false), (secret, is_marked)].repeat(2);
+        let sent = one.peers.send_snapshot_with_secrets(&head(), |out| {
+            parts.iter().try_for_each(|(bytes, is_secret)| out.append(bytes, *is_secret))
+        });
+        sent.unwrap();
+        assert!(two.snapshots.try_recv().unwrap().1 == Some([&guess, secret].concat().repeat(2)));
+        one.metrics.sent_bytes.with_label_values(&["2"]).get()
+    };
+    let bytes = sent_bytes(right, true);
+    assert!(bytes == sent_bytes(wrong, true) && bytes < 20_000, "{bytes}");
+    assert!(sent_bytes(right, false) < sent_bytes(wrong, false));
+}
+
+#[test]
 fn an_interrupted_snapshot_is_not_accepted_as_complete() {
     for compresses in [true, false] {
         let (one, two) = pair(compresses);

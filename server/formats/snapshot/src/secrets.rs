@@ -1,0 +1,88 @@
+//! Finds the records and the pages that hold secrets, so that they are not compressed together with other data.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+
+use bolt::{Layout, Writer};
+
+use crate::save::{HISTORY, Pass};
+
+/// The tag of the key, which is the first field of a `mvccpb.KeyValue`.
+const KEY_TAG: u8 = 0x0a;
+
+/// Whether the key of an encoded `mvccpb.KeyValue` has one of the prefixes, or cannot be found.
+#[doc(hidden)]
+pub fn is_secret_record(record: &[u8], secret_prefixes: &[Vec<u8>]) -> bool {
+    let key = record.strip_prefix(&[KEY_TAG]).and_then(|mut rest| {
+        let length = prost::decode_length_delimiter(&mut rest).ok()?;
+        rest.get(..length)
+    });
+    key.is_none_or(|key| secret_prefixes.iter().any(|prefix| key.starts_with(prefix)))
+}
+
+/// The leaf that the writer holds. It is written when the next record does not fit, or its bucket ends.
+#[derive(Default)]
+pub(crate) struct OpenPage {
+    has_secret: Cell<bool>,
+    was_written: Cell<bool>,
+}
+
+struct MarkingSink<'a, F> {
+    sink: F,
+    page: &'a OpenPage,
+}
+
+impl<F: FnMut(&[u8], bool) -> io::Result<()>> Write for MarkingSink<'_, F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.page.was_written.set(true);
+        (self.sink)(bytes, self.page.has_secret.get()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The second pass, for a sink that needs to know which bytes may hold a secret.
+pub(crate) struct Marking<'a, F> {
+    writer: Writer<MarkingSink<'a, F>>,
+    page: &'a OpenPage,
+    secret_prefixes: &'a [Vec<u8>],
+    is_in_history: bool,
+}
+
+impl<'a, F: FnMut(&[u8], bool) -> io::Result<()>> Marking<'a, F> {
+    pub(crate) fn begin(
+        sink: F,
+        layout: Layout,
+        page: &'a OpenPage,
+        secret_prefixes: &'a [Vec<u8>],
+    ) -> Result<Self, bolt::Error> {
+        let writer = Writer::begin(MarkingSink { sink, page }, layout)?;
+        Ok(Marking { writer, page, secret_prefixes, is_in_history: false })
+    }
+
+    pub(crate) fn finish(self) -> Result<(), bolt::Error> {
+        self.writer.finish().map(drop)
+    }
+}
+
+impl<F: FnMut(&[u8], bool) -> io::Result<()>> Pass for Marking<'_, F> {
+    fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
+        // This may write a page of the root bucket, which contains the small buckets.
+        self.page.has_secret.set(true);
+        self.writer.bucket(name.as_bytes())?;
+        self.is_in_history = name == HISTORY;
+        self.page.has_secret.set(!self.is_in_history);
+        Ok(())
+    }
+
+    fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
+        self.page.was_written.set(false);
+        self.writer.record(key, value)?;
+        let follows_secret = self.page.has_secret.get() && !self.page.was_written.get();
+        let is_secret = !self.is_in_history || is_secret_record(value, self.secret_prefixes);
+        self.page.has_secret.set(follows_secret || is_secret);
+        Ok(())
+    }
+}
