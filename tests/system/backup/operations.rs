@@ -215,3 +215,16 @@ fn rejects_invalid_settings_before_creating_anything() {
         assert_eq!(dir_contents(dir.path()).len(), 1, "{flag}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn keys_with_an_uncompressed_prefix_are_not_compressed() {
+    let site = BackupStore::new();
+    let server = site.member(&["--uncompressed-prefixes=/vault/"]);
+    let mut clients = tests::Clients::connect(&server.endpoint()).await.unwrap();
+    for (revision, key, secrets) in [(2, "/public", 0), (3, "/vault/a", 1), (4, "/registry/secrets/a", 2)] {
+        let (key, value) = (key.into(), vec![7; 100_000].into());
+        clients.kv.put(PutRequest { key, value, ..Default::default() }).await.unwrap();
+        wait_for_metric(&server, "revision", revision);
+        assert_eq!(metric(&server, "written_bytes_total") as u64 / 100_000, secrets);
+    }
+}
