@@ -20,7 +20,7 @@ use super::document::Document;
 use super::failover::wait_until_caught_up;
 use super::placement::all_except;
 use crate::client::Method;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::load::{self, LIVE_BYTES, WRITTEN_BYTES};
 use crate::preset::slow_call;
 use crate::process::usage_of_all;
@@ -100,7 +100,13 @@ impl<'a> Meter<'a> {
         let size = || -> Result<(Size, i64)> {
             let status: StatusResponse =
                 slow_call(target, None, 0, Method::Status, &StatusRequest {}, "read the status")?;
-            let size = Size { in_use: status.db_size_in_use.max(0).cast_unsigned(), files: file_bytes(dir) };
+            // Graven's Status reports the size before compression.
+            let page = crate::preset::read_metrics(target).map_err(Error::io("read the metrics of", dir))?;
+            let stored = text::metric_value(&page, "graven_db_in_use_bytes").map(|bytes| bytes as u64);
+            let size = Size {
+                in_use: stored.unwrap_or(status.db_size_in_use.max(0).cast_unsigned()),
+                files: file_bytes(dir),
+            };
             Ok((size, status.header.unwrap_or_default().revision))
         };
         let (with_history, revision) = size()?;

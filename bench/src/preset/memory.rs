@@ -32,7 +32,7 @@ pub fn read_local_metrics(port: u16) -> io::Result<String> {
     read_metrics(&Target::local(port, None))
 }
 
-fn read_metrics(target: &Target) -> io::Result<String> {
+pub(crate) fn read_metrics(target: &Target) -> io::Result<String> {
     let endpoint = target.endpoint(0);
     let stream = TcpStream::connect(&*dial::resolve(&endpoint.to_string())?)?;
     stream.set_nonblocking(true)?;

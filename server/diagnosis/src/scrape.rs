@@ -64,8 +64,12 @@ impl Scrape {
 
     /// etcd compares the length of its file with the quota.
     fn quota_used_bytes(&self) -> u64 {
-        let file = || self.value("etcd_mvcc_db_total_size_in_bytes");
-        self.value("graven_quota_used_bytes").or_else(file).unwrap_or(0.0) as u64
+        self.count_or("graven_quota_used_bytes", "etcd_mvcc_db_total_size_in_bytes")
+    }
+
+    /// The value of `name`, or of `fallback` for a member that does not have it.
+    fn count_or(&self, name: &str, fallback: &str) -> u64 {
+        self.value(name).map_or_else(|| self.count(fallback), |value| value as u64)
     }
 
     /// The counters from which recent figures follow.
@@ -126,8 +130,8 @@ impl Scrape {
             compact_revision: self.count("etcd_debugging_mvcc_compact_revision").cast_signed(),
             compacted_at_ms: time("etcd_debugging_mvcc_db_compaction_last"),
             keys: self.count("etcd_debugging_mvcc_keys_total"),
-            file_bytes: self.count("etcd_mvcc_db_total_size_in_bytes"),
-            in_use_bytes: self.count("etcd_mvcc_db_total_size_in_use_in_bytes"),
+            file_bytes: self.count_or("graven_db_file_bytes", "etcd_mvcc_db_total_size_in_bytes"),
+            in_use_bytes: self.count_or("graven_db_in_use_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"),
             quota_bytes: self.count("etcd_server_quota_backend_bytes"),
             quota_used_bytes: self.quota_used_bytes(),
             stall_ms: stall_ms.max(0).cast_unsigned(),

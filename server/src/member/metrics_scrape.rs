@@ -35,6 +35,8 @@ impl Member {
         let dropped = metrics.private.peer_messages_dropped_total.clone();
         let resent = metrics.private.proposals_resent_total.clone();
         let compressed_bytes = metrics.private.db_compressed_bytes.clone();
+        let stored_file_bytes = metrics.private.db_file_bytes.clone();
+        let stored_in_use_bytes = metrics.private.db_in_use_bytes.clone();
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -50,8 +52,11 @@ impl Member {
             advance_counter(&families.loop_turns_total, status.inline_iterations());
             advance_counter(&dropped, status.messages_dropped());
             advance_counter(&resent, status.proposals_resent());
-            families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
-            families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
+            let (file_bytes, in_use_bytes) = sizes.uncompressed_file_and_in_use_bytes();
+            families.mvcc_db_total_size_in_bytes.set(signed(file_bytes));
+            families.mvcc_db_total_size_in_use_in_bytes.set(signed(in_use_bytes));
+            stored_file_bytes.set(signed(sizes.file_bytes()));
+            stored_in_use_bytes.set(signed(sizes.in_use_bytes()));
             quota_used_bytes.set(signed(sizes.data_bytes()));
             compressed_bytes.set(signed(sizes.compressed_bytes()));
             families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());

@@ -32,10 +32,11 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
     let membership = member.members.get();
     let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
     let alarms = member.alarms.get();
+    let (file_bytes, in_use_bytes) = member.sizes.uncompressed_file_and_in_use_bytes();
     let response = StatusResponse {
         header: Some(member.header_now()),
         version: member.members.options().version.clone(),
-        db_size: member.sizes.file_bytes().max(MIN_FILE_BYTES).cast_signed(),
+        db_size: file_bytes.max(MIN_FILE_BYTES).cast_signed(),
         leader,
         raft_index: member.status.commit(),
         raft_term: member.status.term(),
@@ -45,7 +46,7 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
             .chain(member.unavailable().map(|why| why.to_string()))
             .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
             .collect(),
-        db_size_in_use: member.sizes.in_use_bytes().max(MIN_FILE_BYTES).cast_signed(),
+        db_size_in_use: in_use_bytes.max(MIN_FILE_BYTES).cast_signed(),
         is_learner: member.status.is_learner(),
         storage_version: membership.storage_version().unwrap_or_default(),
         db_size_quota: member.quota.bytes(),

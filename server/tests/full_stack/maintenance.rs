@@ -125,7 +125,7 @@ fn a_file_is_defragmented_while_the_member_serves() {
         let mut maintenance = MaintenanceClient::new(channel);
         let status = loop {
             let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
-            if status.db_size as u64 == file_bytes(dir.path()) {
+            if metric(&member, "graven_db_file_bytes") as u64 == file_bytes(dir.path()) {
                 break status;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use serde_json::{Value, json};
-use test_support::{Server, binary, http, poll, wait_until};
+use test_support::{MetricsPage, Server, binary, http, poll, wait_until};
 use tests::Clients;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
@@ -340,6 +340,9 @@ async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
     let hash = report(&server, "endpoint hashkv")[0]["HashKV"]["hash"].clone();
     ctl(&server, "defrag");
     server.kill().unwrap();
+    let library = graven::Store::open(server.data_dir()).unwrap();
+    assert!(library.get("/pods/007").unwrap().unwrap() == value(7).as_bytes());
+    drop(library);
     server.restart().unwrap();
 
     let values: String = (0..100).map(|number| value(number) + "\n").collect();
@@ -350,4 +353,17 @@ async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
         (du["database_stored_bytes"].as_u64().unwrap(), du["total"]["live_bytes"].as_u64().unwrap());
     assert!(stored * 4 < live, "{stored} of {live}");
     assert!(ctl(&server, "du").contains("the whole database is compressed to"));
+
+    // Alerts and scripts compare etcd's sizes with the quota, which counts bytes before compression.
+    let status = &report(&server, "endpoint status")[0]["Status"];
+    let page = MetricsPage::get(server.endpoint()).unwrap();
+    let metric = |name| page.value(name).unwrap() as u64;
+    let used = metric("graven_quota_used_bytes");
+    assert!(used >= live && metric("graven_db_file_bytes") * 2 < used);
+    for field in ["dbSize", "dbSizeInUse"] {
+        assert!(status[field].as_u64().unwrap() >= used, "{status}");
+    }
+    for name in ["etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"] {
+        assert!(metric(name) >= used, "{name}");
+    }
 }

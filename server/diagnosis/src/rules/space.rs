@@ -69,7 +69,8 @@ fn is_history_unbounded(facts: &MemberFacts) -> bool {
         0 => facts.uptime_ms,
         at => facts.time_ms.saturating_sub(at).max(0).cast_unsigned(),
     };
-    let size = facts.quota_used_bytes.min(facts.in_use_bytes);
+    // etcd's quota also counts free pages. Graven's counts the data before compression.
+    let size = if facts.graven_version.is_empty() { facts.in_use_bytes } else { facts.quota_used_bytes };
     let is_large = size >= LARGE_HISTORY_BYTES || (facts.quota_bytes > 0 && size >= facts.quota_bytes / 10);
     let is_mostly_history =
         kept_revisions(facts) >= facts.keys.saturating_mul(REVISIONS_PER_KEY).max(MIN_REVISIONS);

@@ -115,6 +115,7 @@ fn thresholds() {
         ("quota-exceeded", |f, _| f.alarms = vec![AlarmFacts { member_id: 9, name: "NOSPACE".into() }]),
         ("data-corrupt", |f, _| f.alarms = vec![AlarmFacts { member_id: 2, name: "CORRUPT".into() }]),
         ("no-compaction", |f, _| f.keys = 25_000),
+        ("no-compaction", |f, _| (f.keys, f.in_use_bytes) = (25_000, 50 << 20)),
         ("", |f, _| (f.keys, f.has_auto_compaction) = (10, true)),
         ("", |f, _| (f.keys, f.compact_revision) = (10, 5)),
         ("", |f, _| (f.keys, f.compact_revision, f.compacted_at_ms) = (10, 5, NOW_MS - 300_000)),

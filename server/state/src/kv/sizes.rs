@@ -42,6 +42,13 @@ impl StoreSizes {
         self.data_bytes().saturating_sub(self.saved.load(Ordering::Relaxed))
     }
 
+    /// The file's length and its bytes in use, as they would be without compression. etcd's API and metrics report
+    /// these, because alerts and scripts compare them with the quota.
+    pub fn uncompressed_file_and_in_use_bytes(&self) -> (u64, u64) {
+        let saved = self.saved.load(Ordering::Relaxed);
+        (self.file_bytes().saturating_add(saved), self.in_use_bytes().saturating_add(saved))
+    }
+
     /// The file's length in bytes after the next checkpoint.
     pub fn file_bytes(&self) -> u64 {
         self.file.load(Ordering::Relaxed)

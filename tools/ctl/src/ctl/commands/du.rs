@@ -8,8 +8,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{self as pb, usage_client::UsageClient};
-use api::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
+use admin_api::gravenpb::{self as pb, doctor_client::DoctorClient, usage_client::UsageClient};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -122,13 +121,15 @@ pub(super) fn explain(failure: &CallError) -> String {
     }
 }
 
-/// The bytes of the database file that are in use. `None` if the user may not know them.
+/// The bytes of the database file that are in use, which Status reports only before compression.
 fn stored_bytes(session: &Session) -> Option<u64> {
     let deadline = session.deadline();
     let send = async |channel| {
-        MaintenanceClient::new(channel).status(session.client.request(StatusRequest {}, deadline)).await
+        DoctorClient::new(channel).diagnose(session.client.request(pb::DiagnoseRequest {}, deadline)).await
     };
-    u64::try_from(session.call(Retry::Yes, deadline, send).ok()?.db_size_in_use).ok()
+    let response = session.call(Retry::Yes, deadline, send).ok()?;
+    let id = response.header?.member_id;
+    Some(response.members.into_iter().find(|member| member.id == id)?.facts?.in_use_bytes)
 }
 
 fn print(session: &Session, prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) -> Result<(), Exit> {
