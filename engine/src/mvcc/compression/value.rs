@@ -170,9 +170,8 @@ impl<'v> Contents<'v> {
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
         out.clear();
-        let missing = || invalid(revision, "its dictionary is missing");
-        let dictionary = self.trusting().dictionary(event.dictionary)?.ok_or_else(missing)?;
-        event.decompress(dictionary, out).or_else(|what| {
+        let dictionary = self.trusting().dictionary(event.dictionary)?.ok_or("its dictionary is missing");
+        dictionary.and_then(|dictionary| event.decompress(dictionary, out)).or_else(|what| {
             // If a page has changed since it was verified, report that page.
             let contents = self.verifying();
             contents.dictionary(event.dictionary)?;

@@ -10,7 +10,7 @@ use mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Slice, Slices};
+use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{NoLog, Runner, fingerprint, options};
 use crate::campaign::{memory_file, on_all_cores, plant, scaled, smoke_or};
@@ -18,7 +18,7 @@ use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
 /// The files to corrupt: many small pages, history, large values, a partial compaction, many free pages, nearly empty,
-/// long keys.
+/// long keys, compressed values.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(120, Small), Checkpoint, Batch(120, Small), Checkpoint],
     &[Batch(60, Mixed), Checkpoint, Batch(60, Mixed), Checkpoint, Batch(9, Mixed), Checkpoint],
@@ -36,6 +36,7 @@ const SAMPLES: &[&[Step]] = &[
     ],
     &[Batch(1, Small), Checkpoint, Batch(1, Small), Checkpoint],
     &[Batch(9, LongKeys), Checkpoint, Batch(9, LongKeys), Checkpoint],
+    &[Batch(6, Large), Extents(0), Checkpoint, Batch(6, Large), Extents(0), Checkpoint],
 ];
 /// The approximate number of corruptions, and the minimum number that must hit pages in use.
 const TRIED: u64 = 600_000;
@@ -79,6 +80,7 @@ fn sample(script: &[Step], seed: u64) -> Sample {
             checksums.push(fingerprint(&runner.store.reader().view()).unwrap());
         }
     }
+    runner.assert_compressed_by(script);
     let bytes = disk.image().files[0].to_vec();
     let [.., older, newest] = checksums[..] else { panic!("two checkpoints or more") };
     let mut loader = ImageLoader::new();

@@ -14,7 +14,7 @@ use fake_disk::{Disk, Image};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Repack, Slice, Slices};
+use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Repack, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{NoLog, Runner, fingerprint, options};
 use crate::campaign::{on_all_cores, scaled};
@@ -22,7 +22,8 @@ use crate::campaign::{on_all_cores, scaled};
 const PAGE: usize = 4096;
 const NAME: &str = "db";
 
-/// The files: a short last extent, dropped records, large values, long keys, and many free pages before the used ones.
+/// The files: a short last extent, dropped records, large values, long keys, many free pages before the used ones, and
+/// compressed values.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(8, Small)],
     &[Batch(120, Small), Checkpoint, Batch(30, Small)],
@@ -30,6 +31,7 @@ const SAMPLES: &[&[Step]] = &[
     &[Batch(9, Large), Checkpoint, Batch(20, Mixed)],
     &[Batch(12, LongKeys), Checkpoint, Batch(20, Small)],
     &[Batch(30, Large), Checkpoint, Batch(200, Small), Checkpoint, Compact(100), Slices, Checkpoint],
+    &[Batch(9, Large), Extents(0), Batch(9, Mixed)],
 ];
 
 /// What the writer does after the flip. Each script starts with another path that copies or interprets stored bytes.
@@ -69,6 +71,7 @@ fn sample(script: &[Step], seed: u64) -> Image {
         runner.store.system_put(SystemBucket::Lease, &[id; 8], &vec![id; bytes]).unwrap();
     }
     script.iter().for_each(|step| runner.step(*step).unwrap());
+    runner.assert_compressed_by(script);
     runner.store.checkpoint_now().unwrap();
     disk.image()
 }

@@ -23,6 +23,7 @@ fn every_planted_fault_is_found() {
         (EngineFault::FreeMapOmitsPages, "power cuts", POWER_CUTS),
         (EngineFault::OpensUnsynced, "restarts, then power cuts", RESTARTS),
         (EngineFault::OpensFromCache, "restarts, then power cuts", RESTARTS),
+        (EngineFault::DictionaryFreedEarly, "power cuts", POWER_CUTS),
         (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
         (EngineFault::TrustsAfterFailure, "disk failures", DISK_FAILURES),
         (EngineFault::FreesInFlightValue, "power cuts", POWER_CUTS),

@@ -151,6 +151,7 @@ pub(crate) struct Runner<L> {
     pub(crate) states: std::collections::BTreeMap<u64, u32>,
     held: Vec<(View, u32)>,
     state: u64,
+    compresses: bool,
 }
 
 pub(crate) fn options() -> Options {
@@ -161,7 +162,8 @@ impl<L: Log> Runner<L> {
     /// Wraps an open store, whose applied term is its state number.
     pub(crate) fn new(disk: Disk, mut store: Store, log: L, seed: u64) -> Runner<L> {
         // Plain extents are written early in other ways than compressed ones, so a third of the runs has them.
-        store.set_compression((seed % 3 != 1).then(super::compression));
+        let compresses = seed % 3 != 1;
+        store.set_compression(compresses.then(super::compression));
         let state = store.applied().term;
         let mut runner = Runner {
             disk,
@@ -170,10 +172,16 @@ impl<L: Log> Runner<L> {
             random: ChaCha8Rng::seed_from_u64(seed),
             states: Default::default(),
             held: Vec::new(),
+            compresses,
             state,
         };
         runner.remember();
         runner
+    }
+
+    /// Only [`Step::Extents`] compresses. Checks that it did, if the script has that step.
+    pub(crate) fn assert_compressed_by(&self, script: &[Step]) {
+        assert_eq!(self.store.saved_bytes() > 0, self.compresses && script.contains(&Step::Extents(0)));
     }
 
     pub(crate) fn step(&mut self, step: Step) -> Result<(), L::Failure> {
