@@ -1,5 +1,6 @@
 //! Blocking access to the directory or object store.
 
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,7 +21,6 @@ use crate::location::{Backend, Location};
 use crate::object;
 use crate::point::Time;
 use crate::retrying_client::RetryingConnector;
-use crate::secrets;
 use crate::settings::Settings;
 use crate::transport::Transport;
 
@@ -104,8 +104,17 @@ impl Remote {
 
     /// Returns the stored size. A retry does not write an object that an earlier attempt has stored.
     pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
-        let secrets = secrets::find(name, contents, &self.secret_prefixes);
-        let sealed = Bytes::from(object::seal(name, contents, &secrets, self.key.as_ref())?);
+        self.put_with_secrets(name, contents, &[])
+    }
+
+    /// Like `put`. The `secrets`, which ascend, are the parts of `contents` that must not be compressed.
+    pub(crate) fn put_with_secrets(
+        &self,
+        name: &str,
+        contents: &[u8],
+        secrets: &[Range<usize>],
+    ) -> Result<u64> {
+        let sealed = Bytes::from(object::seal(name, contents, secrets, self.key.as_ref())?);
         let attempt = async |store: &dyn ObjectStore| {
             let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
             if is_retry && if_found(store.get(&name.into()).await)?.is_some() {

@@ -17,6 +17,7 @@ use crate::location::Location;
 use crate::point::Point;
 use crate::remote::Remote;
 use crate::risk::Risk;
+use crate::secrets;
 use crate::timeline::Timeline;
 
 /// A persistent failure is logged at this interval.
@@ -177,7 +178,8 @@ impl Shared {
     }
 
     pub(crate) fn put(&self, remote: &Remote, name: &str, contents: &[u8]) -> Result<(), Error> {
-        let bytes = remote.put(name, contents)?;
+        let secrets = secrets::find(name, contents, &remote.secret_prefixes);
+        let bytes = remote.put_with_secrets(name, contents, &secrets)?;
         self.state().health.written_bytes += bytes;
         Ok(())
     }

@@ -11,7 +11,6 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::leases::{LeaseTimes, renewed};
-use crate::secrets::{Marking, OpenPage};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
 pub(crate) const HISTORY: &str = "key";
@@ -20,10 +19,10 @@ const AFTER_HISTORY: &str = "lease";
 
 /// A view prepared for saving. It prevents the reuse of the view's pages until it is dropped.
 pub struct SnapshotWriter {
-    view: View,
-    layout: Layout,
+    pub(crate) view: View,
+    pub(crate) layout: Layout,
     history: Range<u64>,
-    meta: SnapshotMeta,
+    pub(crate) meta: SnapshotMeta,
 }
 
 impl SnapshotWriter {
@@ -82,20 +81,6 @@ impl SnapshotWriter {
     pub fn write_hashed<W: Write>(&self, sink: W) -> Result<(W, [u8; 32]), Error> {
         let Hashing { sink, hash } = self.write(Hashing { sink, hash: Sha256::new() })?;
         Ok((sink, hash.finalize().into()))
-    }
-
-    /// Like [`SnapshotWriter::write`], but also tells `sink` whether the bytes may hold a secret. That is true for the
-    /// pages with a key that has one of the prefixes, and for all pages outside the history, which have the passwords.
-    #[doc(hidden)]
-    pub fn write_marking_secrets(
-        &self,
-        secret_prefixes: &[Vec<u8>],
-        sink: impl FnMut(&[u8], bool) -> io::Result<()>,
-    ) -> Result<(), Error> {
-        let page = OpenPage::default();
-        let mut pass = Marking::begin(sink, self.layout, &page, secret_prefixes)?;
-        emit_buckets(&self.view, &self.meta, &mut pass)?;
-        Ok(pass.finish()?)
     }
 }
 
@@ -156,7 +141,7 @@ impl<W: Write> Pass for Writer<W> {
 }
 
 /// Passes all buckets to `pass`, ordered by name.
-fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
     pass.bucket("alarm")?;
     emit_as_stored(view, SystemBucket::Alarm, pass)?;
     pass.bucket("auth")?;

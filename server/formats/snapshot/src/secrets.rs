@@ -5,7 +5,8 @@ use std::io::{self, Write};
 
 use bolt::{Layout, Writer};
 
-use crate::save::{HISTORY, Pass};
+use crate::Error;
+use crate::save::{HISTORY, Pass, SnapshotWriter, emit_buckets};
 
 /// The tag of the key, which is the first field of a `mvccpb.KeyValue`.
 const KEY_TAG: u8 = 0x0a;
@@ -20,9 +21,25 @@ pub fn is_secret_record(record: &[u8], secret_prefixes: &[Vec<u8>]) -> bool {
     key.is_none_or(|key| secret_prefixes.iter().any(|prefix| key.starts_with(prefix)))
 }
 
+impl SnapshotWriter {
+    /// Like [`SnapshotWriter::write`], but also tells `sink` whether the bytes may hold a secret. That is true for the
+    /// pages with a key that has one of the prefixes, and for all pages outside the history, which have the passwords.
+    #[doc(hidden)]
+    pub fn write_marking_secrets(
+        &self,
+        secret_prefixes: &[Vec<u8>],
+        sink: impl FnMut(&[u8], bool) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let page = OpenPage::default();
+        let mut pass = Marking::begin(sink, self.layout, &page, secret_prefixes)?;
+        emit_buckets(&self.view, &self.meta, &mut pass)?;
+        Ok(pass.finish()?)
+    }
+}
+
 /// The leaf that the writer holds. It is written when the next record does not fit, or its bucket ends.
 #[derive(Default)]
-pub(crate) struct OpenPage {
+struct OpenPage {
     has_secret: Cell<bool>,
     was_written: Cell<bool>,
 }
@@ -44,7 +61,7 @@ impl<F: FnMut(&[u8], bool) -> io::Result<()>> Write for MarkingSink<'_, F> {
 }
 
 /// The second pass, for a sink that needs to know which bytes may hold a secret.
-pub(crate) struct Marking<'a, F> {
+struct Marking<'a, F> {
     writer: Writer<MarkingSink<'a, F>>,
     page: &'a OpenPage,
     secret_prefixes: &'a [Vec<u8>],
@@ -52,7 +69,7 @@ pub(crate) struct Marking<'a, F> {
 }
 
 impl<'a, F: FnMut(&[u8], bool) -> io::Result<()>> Marking<'a, F> {
-    pub(crate) fn begin(
+    fn begin(
         sink: F,
         layout: Layout,
         page: &'a OpenPage,
@@ -62,7 +79,7 @@ impl<'a, F: FnMut(&[u8], bool) -> io::Result<()>> Marking<'a, F> {
         Ok(Marking { writer, page, secret_prefixes, is_in_history: false })
     }
 
-    pub(crate) fn finish(self) -> Result<(), bolt::Error> {
+    fn finish(self) -> Result<(), bolt::Error> {
         self.writer.finish().map(drop)
     }
 }
