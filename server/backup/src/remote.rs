@@ -1,5 +1,6 @@
 //! Blocking access to the directory or object store.
 
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,6 +32,8 @@ const DELETE_BATCH: usize = 1000;
 /// Seals the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
     pub(crate) location: Location,
+    /// The keys with these prefixes are not compressed.
+    pub(crate) secret_prefixes: Vec<Vec<u8>>,
     key: Option<Key>,
     settings: Settings,
     policy: Arc<RetryPolicy>,
@@ -77,6 +80,7 @@ impl Remote {
         };
         let remote = Remote {
             location,
+            secret_prefixes: Vec::new(),
             key,
             settings,
             policy: Arc::new(policy),
@@ -100,7 +104,17 @@ impl Remote {
 
     /// Returns the stored size. A retry does not write an object that an earlier attempt has stored.
     pub(crate) fn put(&self, name: &str, contents: &[u8]) -> Result<u64> {
-        let sealed = Bytes::from(object::seal(name, contents, self.key.as_ref())?);
+        self.put_with_secrets(name, contents, &[])
+    }
+
+    /// Like `put`. The `secrets`, which ascend, are the parts of `contents` that must not be compressed.
+    pub(crate) fn put_with_secrets(
+        &self,
+        name: &str,
+        contents: &[u8],
+        secrets: &[Range<usize>],
+    ) -> Result<u64> {
+        let sealed = Bytes::from(object::seal(name, contents, secrets, self.key.as_ref())?);
         let attempt = async |store: &dyn ObjectStore| {
             let is_retry = lock(&self.failed_write).replace(name.to_owned()).is_some_and(|last| last == name);
             if is_retry && if_found(store.get(&name.into()).await)?.is_some() {

@@ -13,15 +13,16 @@ use sha2::{Digest as _, Sha256};
 use crate::leases::{LeaseTimes, renewed};
 use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
+pub(crate) const HISTORY: &str = "key";
 /// The bucket that follows `key`.
 const AFTER_HISTORY: &str = "lease";
 
 /// A view prepared for saving. It prevents the reuse of the view's pages until it is dropped.
 pub struct SnapshotWriter {
-    view: View,
-    layout: Layout,
+    pub(crate) view: View,
+    pub(crate) layout: Layout,
     history: Range<u64>,
-    meta: SnapshotMeta,
+    pub(crate) meta: SnapshotMeta,
 }
 
 impl SnapshotWriter {
@@ -101,7 +102,7 @@ impl<W: Write> Write for Hashing<W> {
 }
 
 /// One of the two passes.
-trait Pass {
+pub(crate) trait Pass {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error>;
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error>;
 }
@@ -140,7 +141,7 @@ impl<W: Write> Pass for Writer<W> {
 }
 
 /// Passes all buckets to `pass`, ordered by name.
-fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
     pass.bucket("alarm")?;
     emit_as_stored(view, SystemBucket::Alarm, pass)?;
     pass.bucket("auth")?;
@@ -156,7 +157,7 @@ fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Resul
     if let Some(downgrade) = view.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
-    pass.bucket("key")?;
+    pass.bucket(HISTORY)?;
     emit_history(view, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
