@@ -2,7 +2,8 @@
 //!
 //! etcd drops the entries after the stored commit index. Graven writes the commit index lazily, so those entries may
 //! have been acknowledged, and it keeps them. If they contain this member's own removal, an empty entry takes its
-//! place, and the entries after it are written again in the new term.
+//! place, and the entries after it are written again in the new term. That takes one write, because it truncates
+//! what may be their only copy.
 
 use std::collections::BTreeSet;
 

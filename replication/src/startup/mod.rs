@@ -306,8 +306,7 @@ impl Log {
             if let Some(changes) =
                 force_new_cluster::remove_other_members(identity.member_id, promotion, &mut restored)?
             {
-                storage.push(0, changes);
-                storage.flush()?;
+                storage.write_atomically(changes)?;
             }
             markers.clear(|marker| marker == Marker::Recovering)?;
         }

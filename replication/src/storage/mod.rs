@@ -92,6 +92,13 @@ impl Storage {
         self.batches.push(output, persist, self.append_bytes);
     }
 
+    /// Makes `persist` durable with one write of any size, so that a crash leaves all of it or nothing.
+    pub(crate) fn write_atomically(&mut self, persist: Persist) -> Result<(), Error> {
+        self.needs_seal = true;
+        self.batches.push(0, persist, usize::MAX);
+        self.flush()
+    }
+
     /// This output and all earlier ones are durable.
     pub(crate) fn durable_output(&self) -> u64 {
         self.batches.durable_output()

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use fake_disk::{Disk, Fault};
-use replication::SpaceEffect;
+use replication::{Bootstrap, Config, Entry, EntryKind, InitialMember, Message, SpaceEffect};
 
 use crate::member::Member;
+use crate::peers::{append, entry};
 use crate::support::{Callers, Recorder, fake_disk_config};
 
 /// Cuts the power, and checks that the log has every acknowledged proposal.
@@ -78,5 +80,40 @@ fn detects_a_disk_that_acknowledges_before_it_writes() {
         }
         let checked = check_nothing_lost(&disk, &proposals);
         assert_eq!(checked.is_err(), lies, "{checked:?}");
+    }
+}
+
+/// A forced cluster writes the entries after the member's own removal again. Here they exceed a segment.
+#[test]
+fn a_power_cut_during_a_forced_start_keeps_the_entries_after_the_own_removal() {
+    let mut config = fake_disk_config(1);
+    config.identity.member_id = 1;
+    config.bootstrap =
+        Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
+    let forced = Config { force_new_cluster: Some(Bytes::new()), ..config.clone() };
+    let open = |config, disk: &Disk| Member::try_open(config, Arc::new(disk.clone()), Recorder::default());
+
+    let before = Disk::default();
+    let mut member = open(&config, &before).unwrap();
+    // etcd's `ConfChange` with the ID 9, which removes member 1.
+    let data = Bytes::from_static(&[8, 9, 16, 1, 24, 1]);
+    let removal = Entry { index: 4, term: 2, kind: EntryKind::Membership, data };
+    member.step_with([Message { entries: vec![removal], ..append(4) }]);
+    let proposals: Vec<_> = (0..5).map(|number| Bytes::from(vec![number + 1; 70 << 10])).collect();
+    for (index, data) in (5..).zip(&proposals) {
+        member.step_with([Message { entries: entry(index, 2, data.clone()), ..append(index) }]);
+    }
+    drop(member);
+
+    for operation in 0.. {
+        let disk = Disk::new(before.durable_image());
+        disk.stop_at(operation, Fault::Eio);
+        let error = open(&forced, &disk).err();
+        let applied = open(&forced, &disk.power_cut(operation)).unwrap().proposals();
+        assert!(applied == proposals, "operation {operation}: {} proposals are left", applied.len());
+        if disk.failed().is_none() {
+            assert!(error.is_none() && operation > 2, "operation {operation}: {error:?}");
+            break;
+        }
     }
 }
