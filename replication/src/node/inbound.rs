@@ -91,12 +91,7 @@ impl Node {
         at: Position,
         membership: Membership,
     ) -> Result<(), DropReason> {
-        let (index, committed_in) = self.raw.raft.raft_log.commit_info();
-        let commit = Position { index, term: committed_in };
-        validate_snapshot((from, term), at, &membership, commit, &self.view_for(from))?;
-        if self.recovery.as_ref().is_some_and(|recovery| !recovery.trusts(term)) {
-            return Err(DropReason::OutOfPlace);
-        }
+        self.validate_snapshot(from, term, at, &membership)?;
         let stepped = self.raw.step(snapshot_to_raft((from, term), self.id, at, &membership));
         if term == self.term() {
             self.loss = None;
@@ -106,6 +101,22 @@ impl Node {
         }
         self.after_input();
         stepped.map_err(|_| DropReason::OutOfPlace)
+    }
+
+    pub(crate) fn validate_snapshot(
+        &self,
+        from: u64,
+        term: u64,
+        at: Position,
+        membership: &Membership,
+    ) -> Result<(), DropReason> {
+        let (index, committed_in) = self.raw.raft.raft_log.commit_info();
+        let commit = Position { index, term: committed_in };
+        validate_snapshot((from, term), at, membership, commit, &self.view_for(from))?;
+        if self.recovery.as_ref().is_some_and(|recovery| !recovery.trusts(term)) {
+            return Err(DropReason::OutOfPlace);
+        }
+        Ok(())
     }
 
     pub(crate) fn validate(&self, message: &Message) -> Result<(), DropReason> {

@@ -74,10 +74,14 @@ impl<R: Send + 'static> PeerInbox<R> {
         });
     }
 
-    /// Reports that a snapshot from `leader` contradicts this member's state at `index`. The member then stops.
+    /// Reports that a snapshot from the leader of `term` contradicts this member's state at `index`. The member stops,
+    /// unless raft would drop that snapshot as invalid or stale.
     #[doc(hidden)]
-    pub fn snapshot_diverged(&self, leader: u64, index: u64) {
-        self.sink.fill(Wake::Worker, &mut |inbox| inbox.divergence = Some((leader, index)));
+    pub fn snapshot_diverged(&self, from: u64, term: u64, snapshot: Snapshot<R>, index: u64) {
+        let Snapshot { at, conf_state, .. } = snapshot;
+        let mut divergence =
+            Some(ReceivedSnapshot { from, term, snapshot: Snapshot { at, conf_state, state: index } });
+        self.sink.fill(Wake::Worker, &mut |inbox| inbox.divergence = divergence.take());
     }
 }
 
@@ -110,8 +114,8 @@ pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
     /// A snapshot was put into the [`SnapshotSlot`].
     pub(crate) has_snapshot: bool,
-    /// The arguments of [`PeerInbox::snapshot_diverged`].
-    pub(crate) divergence: Option<(u64, u64)>,
+    /// From [`PeerInbox::snapshot_diverged`]. The index of the difference takes the place of the state.
+    pub(crate) divergence: Option<ReceivedSnapshot<u64>>,
 }
 
 impl Inbox {

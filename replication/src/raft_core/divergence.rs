@@ -19,7 +19,9 @@ use mutants::fault;
 use super::RaftCore;
 use crate::entry::{EntryKind, Position};
 use crate::error::Error;
+use crate::membership::Membership;
 use crate::node::validate::DropReason;
+use crate::queue::peer_inbox::ReceivedSnapshot;
 use crate::state_machine::ReplicatedState;
 use crate::transport::{Message, MessageKind};
 
@@ -61,6 +63,22 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             Ok(())
         }
+    }
+
+    /// A snapshot that raft would drop replaces nothing, so its keys are no reason to stop.
+    pub(super) fn on_snapshot_diverged(&mut self, report: ReceivedSnapshot<u64>) -> Result<(), Error> {
+        let ReceivedSnapshot { from, term, snapshot } = report;
+        self.compare_snapshot(from, term, snapshot.at)?;
+        let validated = match Membership::decode(&snapshot.conf_state) {
+            Ok(membership) => self.node.validate_snapshot(from, term, snapshot.at, &membership),
+            Err(_) => Err(DropReason::Membership),
+        };
+        match validated {
+            Ok(()) if term >= self.node.term() => return self.on_divergence(from, snapshot.state),
+            Ok(()) => self.record_dropped(from, DropReason::OutOfPlace),
+            Err(why) => self.record_dropped(from, why),
+        }
+        Ok(())
     }
 
     fn find_difference(&self, message: &Message) -> Option<u64> {
@@ -108,7 +126,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Some(id & FINGERPRINT_MASK).filter(|fingerprint| *fingerprint != 0)
     }
 
-    pub(super) fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {
+    fn on_divergence(&self, leader: u64, index: u64) -> Result<(), Error> {
         // The only voter has no other leader.
         if self.node.is_sole_voter() {
             return Ok(());

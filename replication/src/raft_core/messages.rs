@@ -22,8 +22,8 @@ const MAX_HELD_MESSAGES: usize = 1024;
 
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
-        if let Some((leader, index)) = inbox.divergence.take() {
-            self.on_divergence(leader, index)?;
+        if let Some(report) = inbox.divergence.take() {
+            self.on_snapshot_diverged(report)?;
         }
         if mem::take(&mut inbox.has_snapshot) {
             self.snapshot_to_install =

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use replication::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse};
-use replication::{Config, Error, Message, Position, ReadGate, Snapshot};
+use replication::{Config, Error, Membership, Message, Position, ReadGate, Snapshot};
 
 use crate::member::Member;
 use crate::peers::{append, config, entry, message};
@@ -90,6 +90,25 @@ fn a_read_index_is_compared_with_what_was_committed_before_its_request() {
         member.step_with([commit()]);
         let response = Message { index: 8, entries: request.entries, ..message(ReadResponse) };
         assert_eq!(difference(&mut member, vec![response]), expected);
+    }
+}
+
+#[test]
+fn other_keys_stop_a_follower_only_in_a_valid_snapshot_of_a_current_leader() {
+    let members = |voters: &[u64]| Membership { voters: voters.to_vec(), learners: Vec::new() }.encode();
+    for (from, term, at_term, conf_state, expected) in [
+        (2, 2, 2, members(&[1, 2, 3]), None),
+        (2, 3, 4, members(&[1, 2, 3]), None),
+        (0, 3, 3, members(&[1, 2, 3]), None),
+        (2, 3, 3, members(&[2, 3]), None),
+        (2, 3, 3, members(&[1, 2, 3]), Some(8)),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = follower(dir.path());
+        member.step_with([Message { term: 3, ..message(Heartbeat) }]);
+        let snapshot = Snapshot { at: Position { index: 20, term: at_term }, conf_state, state: Vec::new() };
+        member.stepper.peers.snapshot_diverged(from, term, snapshot, 8);
+        assert_eq!(difference(&mut member, Vec::new()), expected, "{from} {term} {at_term}");
     }
 }
 

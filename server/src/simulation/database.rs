@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use engine::{Reader, Store, View};
+use engine::{Store, View};
 use peers::SnapshotHeader;
 use replication::Snapshot;
 use state::apply::Received;
@@ -40,6 +40,6 @@ pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Result<Sent> {
     Ok(Sent { head, database: saving.write(Vec::new())? })
 }
 
-pub(super) fn receive(staging: &StagingDir, sent: &Sent, own: &Reader) -> Result<Snapshot<Received>> {
-    Ok(transport::receive(staging, &sent.head, &mut &sent.database[..], own)?)
+pub(super) fn receive(staging: &StagingDir, sent: &Sent) -> Result<Snapshot<Received>> {
+    Ok(transport::receive(staging, &sent.head, &mut &sent.database[..])?)
 }

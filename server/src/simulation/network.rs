@@ -113,7 +113,7 @@ impl World {
         if let Some(host) = self.hosts.get_mut(&to).filter(|host| host.process.is_some() && !is_cut) {
             let process = host.process.as_mut().unwrap();
             let own = process.stepper.state().machine.store().reader();
-            match database::receive(&process.staging, snapshot, &own) {
+            match database::receive(&process.staging, snapshot) {
                 Ok(snapshot) => {
                     process.has_new_snapshot = true;
                     host.arm_sync_failure();

@@ -106,7 +106,7 @@ impl peers::Raft for RaftTransport {
         events::snapshot::receiving(head.from, head.at.index);
         // The limit is never reached; it counts the bytes.
         let (began, mut database) = (Instant::now(), database.take(u64::MAX));
-        let snapshot = receive(&self.0.staging, &head, &mut database, own)
+        let snapshot = receive(&self.0.staging, &head, &mut database)
             .inspect_err(|error| events::snapshot::receiving_failed(head.from, head.at.index, error))
             .map_err(io::Error::other)?;
         let took = began.elapsed();

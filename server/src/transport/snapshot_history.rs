@@ -13,7 +13,7 @@ use state::apply::Received;
 /// values would cost a read of the whole database.
 const COMPARED_REVISIONS: i64 = 1000;
 
-/// Passes a snapshot to raft. If it is from another history than `own`, drops it and makes the member stop.
+/// Passes a snapshot to raft. If it is from another history than `own`, drops it and reports that instead.
 pub(crate) fn deliver(
     raft: &PeerInbox<Received>,
     (leader, term): (u64, u64),
@@ -27,16 +27,19 @@ pub(crate) fn deliver(
     fault!(OperatorFault::IgnoresOtherKeys, let differs = false);
     drop((own, received));
     match differs {
-        true => raft.snapshot_diverged(leader, index),
+        true => raft.snapshot_diverged(leader, term, snapshot, index),
         false => raft.snapshot_received(leader, term, snapshot),
     }
 }
 
 /// Whether `later` cannot have come from `own` by further writes and compactions.
-fn contradicts(later: &View, own: &View) -> Result<bool, engine::Error> {
+pub(super) fn contradicts(later: &View, own: &View) -> Result<bool, engine::Error> {
     let (revision, all) = (own.revision(), KeyRange::all());
     if revision <= 1 {
         return Ok(false);
+    }
+    if later.revision() < revision {
+        return Ok(true);
     }
     let at = revision.max(later.compact_revision());
     if at == revision && later.count(&all, at)? != own.count(&all, at)? {

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use api::graven::MemberRecord;
-use engine::{Applied, Reader};
+use engine::Applied;
 use peers::SnapshotHeader;
 use replication::Snapshot;
 use snapshot::{Error, Membership, restore_stream};
@@ -13,12 +13,10 @@ use state::cluster;
 
 use super::snapshot_staging::StagingDir;
 
-/// `own` is the state that the snapshot will replace.
 pub(crate) fn receive(
     staging: &StagingDir,
     head: &SnapshotHeader,
     database: &mut dyn Read,
-    own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
     let mut state = staging.empty_state()?;
     // A sender times out if the receiver pauses, as a slow disk makes it do for a checkpoint. So after an
@@ -27,7 +25,7 @@ pub(crate) fn receive(
     let stored = restore_stream(database, history.clone(), staging.unlinked_file()?, &mut state.store);
     let stream_broke = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
     staging.was_interrupted.store(stream_broke && !history.is_empty(), Ordering::Relaxed);
-    complete(state, stored?, head, own)
+    complete(state, stored?, head)
 }
 
 /// Adds the membership and the applied index to a received store, and makes it durable.
@@ -35,16 +33,8 @@ fn complete(
     mut state: Received,
     stored: Membership,
     head: &SnapshotHeader,
-    own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
     let (membership, at, conf_state) = (resolve_members(stored, head)?, head.at, head.membership.encode());
-    let (own, revision) = (own.view(), state.store.revision());
-    if at.index > own.applied().index && revision < own.revision() {
-        return Err(Error::Foreign(format!(
-            "it ends at revision {revision}, before this member's {}",
-            own.revision()
-        )));
-    }
     membership.put_into(&mut state.store)?;
     cluster::store_conf_state(&mut state.store, &conf_state)?;
     state.store.set_applied(Applied { index: at.index, term: at.term });

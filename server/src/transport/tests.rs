@@ -83,10 +83,10 @@ fn a_snapshot_is_installed_in_the_moved_directory() {
 fn a_restart_finds_the_old_state_until_the_rename() {
     let dir = tempfile::tempdir().unwrap();
     let database = dir.path().join("db");
-    let (leader, own) = (store(&dir.path().join("leader"), 9), store(&database, 3));
+    let (leader, _own) = (store(&dir.path().join("leader"), 9), store(&database, 3));
     let (staging, (head, file)) = (staging_in(dir.path()), sent(&leader));
     let membership = |store: &Store| Membership::load(store.contents()).unwrap();
-    let received = |head| receive(&staging, &head, &mut &file[..], &own.reader()).unwrap().state;
+    let received = |head| receive(&staging, &head, &mut &file[..]).unwrap().state;
 
     let without_v2 = received(SnapshotHeader { data: "".into(), ..head.clone() });
     assert_eq!(membership(&without_v2.store), membership(&leader));
@@ -117,7 +117,7 @@ fn install_with_power_cuts() -> Result<usize, String> {
     let own = filled(open(&before).unwrap(), 3);
     let (disk, (head, file)) = (Disk::recording(before.image()), sent(&leader));
 
-    let received = receive(&staging(&disk), &head, &mut &file[..], &own.reader()).unwrap().state;
+    let received = receive(&staging(&disk), &head, &mut &file[..]).unwrap().state;
     disk.fail_at(u64::MAX, fake_disk::Fault::Eio);
     disk.note(Note::Begun(1));
     (received.keep)().unwrap();
@@ -159,21 +159,32 @@ fn a_power_cut_leaves_the_old_state_or_the_installed_one() {
 #[test]
 fn rejects_an_invalid_snapshot_and_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
-    let own = store(&dir.path().join("db"), 5);
     let staging = staging_in(dir.path());
-    let [(head, file), (_, older)] =
-        [9, 2].map(|puts| sent(&store(&dir.path().join(puts.to_string()), puts)));
+    let (head, file) = sent(&store(&dir.path().join("sent"), 9));
     let unknown_members = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
     for (head, mut file, why) in [
         (head.clone(), &b""[..], ""),
         (head.clone(), &file[..file.len() - 4096], ""),
-        (head.clone(), &older, "before this member's 6"),
         (SnapshotHeader { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "has applied 9"),
         (SnapshotHeader { membership: unknown_members, ..head }, &file, "does not describe member 3"),
     ] {
-        let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        let message = receive(&staging, &head, &mut file).map(drop).unwrap_err().to_string();
         assert!(message.contains(why), "{message}");
         assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn a_snapshot_that_ends_before_the_members_revision_is_from_another_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store(&dir.path().join("db"), 5);
+    let staging = staging_in(dir.path());
+    for (puts, expected) in [(2, true), (9, false)] {
+        let (head, file) = sent(&store(&dir.path().join(puts.to_string()), puts));
+        let head = SnapshotHeader { at: Position { index: 9, ..head.at }, ..head };
+        let snapshot = receive(&staging, &head, &mut &file[..]).unwrap();
+        let (received, own) = (snapshot.state.store.reader().view(), own.reader().view());
+        assert_eq!(super::snapshot_history::contradicts(&received, &own).unwrap(), expected, "{puts} puts");
     }
 }
 
@@ -196,7 +207,6 @@ fn history_streams_into_the_store_without_spooling() {
 #[test]
 fn rejects_truncated_or_misplaced_history() {
     let dir = tempfile::tempdir().unwrap();
-    let own = store(&dir.path().join("db"), 5);
     let staging = staging_in(dir.path());
     let (head, file) = sent(&store(&dir.path().join("leader"), 300));
     let (start, end) = (head.history.start, head.history.end);
@@ -211,10 +221,10 @@ fn rejects_truncated_or_misplaced_history() {
         (start..end, &file[..start as usize + 5000], "read at byte"),
     ] {
         let head = SnapshotHeader { history, ..head.clone() };
-        let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        let message = receive(&staging, &head, &mut file).map(drop).unwrap_err().to_string();
         assert!(message.contains(why), "{message}");
         assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
     }
     // After an interrupted transfer the next one is spooled, regardless of its history range.
-    receive(&staging, &SnapshotHeader { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
+    receive(&staging, &SnapshotHeader { history: 0..end, ..head }, &mut &file[..]).unwrap();
 }

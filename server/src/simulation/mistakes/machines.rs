@@ -203,7 +203,7 @@ impl Site {
         let (leader, mut delivery) = (self.machines[from].host.id, SnapshotDelivery::Failed);
         if let Some(process) = self.route(from, to).and_then(|to| self.machines[to].host.process.as_ref()) {
             let own = &process.member.reader;
-            match database::receive(&process.staging, sent, own) {
+            match database::receive(&process.staging, sent) {
                 Ok(snapshot) => {
                     transport::deliver(&process.stepper.peers, (leader, term), snapshot, own);
                     delivery = SnapshotDelivery::Arrived;
