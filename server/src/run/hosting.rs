@@ -78,7 +78,7 @@ impl Hosting {
         self.embedded().is_some_and(|state| state.has_failed())
     }
 
-    /// Call this in every wait of a start that has no timeout.
+    /// Call this in every long wait of a start.
     pub(super) fn check(&self) -> Result<(), Interrupted> {
         self.embedded().and_then(|state| state.must_stop.get()).map_or(Ok(()), |()| Err(Interrupted))
     }

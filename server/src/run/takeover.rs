@@ -73,7 +73,7 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
     let others = takeover.state().members.iter().filter(|member| member.id != identity.member_id);
     let mut urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
     if takeover.is_joining() {
-        let first = peers_of_joiner(config, client, identity, urls)?;
+        let first = peers_of_joiner(config, client, identity, urls, hosting)?;
         urls = first.peer_urls_of_others();
         takeover = takeover.with_first_peers(first.encode()?);
     }
@@ -132,6 +132,7 @@ fn peers_of_joiner(
     client: &peers::Client,
     identity: Identity,
     mut urls: Vec<String>,
+    hosting: &Hosting,
 ) -> Result<InitialPeers> {
     if let MemberSource::Listed(Ok(listed)) = &config.cluster.bootstrap.source {
         let others = listed.0.iter().filter(|member| member.name != config.name);
@@ -143,6 +144,7 @@ fn peers_of_joiner(
     info!(?urls, "this member has not finished joining; asking its peers for the member list");
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
+        hosting.check()?;
         let replies = peer_queries::remotes(client, &urls, 2 * config.cluster.election);
         let mut remotes = replies.into_iter().filter_map(|reply| reply.response.ok());
         if let Some(remote) =
@@ -211,5 +213,29 @@ pub(super) fn keep_version(config: &Config, data_dir: &DataDir) {
         && error.kind() != io::ErrorKind::NotFound
     {
         warn!(%error, path = %file.display(), "cannot record the reported version");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Flags, Parsed};
+    use crate::run::hosting::{EmbeddedState, Interrupted};
+    use crate::run::peer_links;
+
+    #[test]
+    fn a_stop_ends_the_wait_for_the_peers_of_a_joining_member() {
+        let Ok(Parsed::Run(flags)) = Flags::parse(["--name=joiner".to_owned()], []) else {
+            panic!("rejected")
+        };
+        let config = Config::from_flags(&flags).unwrap();
+        let (client, dir) = (peer_links::client(&config).unwrap(), tempfile::tempdir().unwrap());
+        let urls = vec![format!("unix://{}/absent", dir.path().display())];
+        let state = Arc::<EmbeddedState>::default();
+        state.request_stop();
+        let identity = Identity { cluster_id: 7, member_id: 1 };
+        let error =
+            peers_of_joiner(&config, &client, identity, urls, &Hosting::Embedded(state)).err().unwrap();
+        assert!(error.is::<Interrupted>(), "{error:#}");
     }
 }
