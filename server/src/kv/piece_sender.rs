@@ -59,6 +59,8 @@ struct Channel {
 struct State {
     pieces: VecDeque<(Bytes, Reservation)>,
     taken: u64,
+    /// The consecutive checks at which a piece waited, and none had been taken.
+    idle_checks: u32,
     /// Either side has ended the call.
     ended: Option<Status>,
     connection: Option<Waker>,
@@ -196,16 +198,16 @@ impl Channel {
     /// Resolves when the client has left, or has stopped reading while memory is short. The writer cannot check that itself, because it may be
     /// waiting for the memory that such clients hold.
     async fn stalled(&self, timeout: Duration) -> Status {
-        let (mut taken, mut idle_checks) = (0, 0_u32);
+        let mut taken = 0;
         loop {
             tokio::time::sleep(timeout / CHECKS).await;
-            let state = self.lock();
+            let mut state = self.lock();
             if let Some(status) = &state.ended {
                 return status.clone();
             }
             let is_idle = std::mem::replace(&mut taken, state.taken) == taken && !state.pieces.is_empty();
-            idle_checks = if is_idle { idle_checks.saturating_add(1) } else { 0 };
-            if idle_checks >= CHECKS && self.budget.waiting() > 0 {
+            state.idle_checks = if is_idle { state.idle_checks.saturating_add(1) } else { 0 };
+            if state.idle_checks >= CHECKS && self.budget.waiting() > 0 {
                 tracing::warn!("ending a read whose client does not read the response");
                 return NOT_READ;
             }
@@ -264,9 +266,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_may_pause_for_any_time_while_no_request_waits() {
-        let (sending, frame) = send(&Arc::default(), Duration::from_millis(10));
+        let (sender, frame) = PieceSender::new(&Arc::default(), PieceMemory::Claimed, LENGTH);
+        let (channel, timeout) = (Arc::clone(&sender.channel), Duration::from_millis(10));
+        let sending = sender.run(timeout, || false, async |sender| sender.write(&vec![7; LENGTH]).await);
+        let is_within_timeout = |state: &State| state.idle_checks <= CHECKS && state.ended.is_none();
         let read_late = async {
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            while is_within_timeout(&channel.lock()) {
+                tokio::task::yield_now().await;
+            }
             frame.collect().await
         };
         assert_eq!(tokio::join!(sending, read_late).1.unwrap(), vec![7; LENGTH]);
