@@ -81,15 +81,20 @@ impl Site {
             self.acknowledged.insert(number as u64);
             return self.count("acknowledged writes");
         }
-        let leader = self.machines[machine].host.status().and_then(|status| self.process_of(status.leader()));
+        let Some(status) = self.machines[machine].host.status() else { return };
+        let (leader, applied) = (self.process_of(status.leader()), status.applied());
+        // A sole member asks nobody, so its copy is another cluster.
+        let is_sole = self.members_at(machine).is_some_and(|members| members.len() == 1);
+        if is_sole && status.is_leader() && leader != Some(machine) {
+            return self.count("reads at a sole member's copy");
+        }
         let leader = leader.and_then(|leader| self.machines[leader].host.process.as_ref());
         let Some(leader) = leader.filter(|leader| leader.stepper.status.is_leader()) else { return };
         let view = leader.member.reader.view();
         // A follower may apply an entry of the leader's log before the leader does.
-        let applied = self.machines[machine].host.status().map_or(0, |status| status.applied());
-        let is_in_leaders_log = applied <= leader.stepper.status.last_index();
+        let is_ahead = (view.applied().index + 1..=leader.stepper.status.last_index()).contains(&applied);
         for kv in RangeResponse::decode(response.message()).unwrap().kvs {
-            if is_in_leaders_log && kv.mod_revision > view.revision() {
+            if is_ahead && kv.mod_revision > view.revision() {
                 continue;
             }
             let at_leader = view.get(&kv.key, view.revision()).unwrap().map(|item| item.head.modified);

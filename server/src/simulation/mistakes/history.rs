@@ -19,6 +19,7 @@ enum Mistake {
     Restore,
     /// Restores all machines but one from the same moment. That one is down meanwhile, and keeps its later data.
     RestoreOthers,
+    /// To one machine, or to both others.
     CopyFromNeighbor,
     Swap,
     Move,
@@ -98,7 +99,7 @@ impl Site {
         let rng = &mut self.world.rng;
         let (mistake, mut order) = (*ALL.choose(rng).unwrap(), [0, 1, 2]);
         order.shuffle(rng);
-        let ([one, other, _], some) = (order, &order[..rng.random_range(1..=MACHINES)]);
+        let ([one, other, third], some) = (order, &order[..rng.random_range(1..=MACHINES)]);
         let (moment, seed) = (backups.choose(rng).unwrap(), rng.random());
         let [one_dir, other_dir] = [one, other].map(|machine| self.machines[machine].data_dir.clone());
         self.world.trace_line(format_args!("{mistake:?} with the machines {some:?} of {order:?}"));
@@ -120,7 +121,12 @@ impl Site {
             }
             Mistake::CopyFromNeighbor => {
                 self.stop_for_a_while(one);
-                self.volumes.restore(&self.volumes.back_up(&other_dir, seed), &one_dir);
+                let copy = self.volumes.back_up(&other_dir, seed);
+                self.volumes.restore(&copy, &one_dir);
+                if some.contains(&third) {
+                    self.kill(third, 0);
+                    self.volumes.restore(&copy, &self.machines[third].data_dir);
+                }
             }
             Mistake::Swap | Mistake::Move => {
                 [one, other].into_iter().for_each(|machine| self.stop_for_a_while(machine));

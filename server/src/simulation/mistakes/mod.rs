@@ -4,7 +4,7 @@
 //! whose writes land late (`history.rs`). Such a cluster has several histories, and two processes may have one id. So
 //! these runs use the simulation's members and disks, but not its oracle or network. They check that:
 //!
-//! 1. A linearizable read returns only keys that the member's leader has.
+//! 1. A linearizable read returns only keys that the member's leader has. The copy of a sole member is its own leader.
 //! 2. No step of a member deletes the last copy of an acknowledged write (`copies.rs`).
 //! 3. No process starts with the id of a member that runs and responds.
 //! 4. A member stops only with a reason that a mistake explains.
@@ -74,6 +74,11 @@ fn members_survive_the_mistakes_of_operators() {
     assert!(failures.is_empty(), "{failures:#?}");
     let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
     assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
+}
+
+#[test]
+fn the_copy_of_a_sole_member_is_another_cluster() {
+    assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
 }
 
 #[test]
