@@ -15,9 +15,10 @@ use super::failures::io_error;
 use super::progress::{LastStep, Progress};
 use super::shared::{Memory, NoSpaceCause, Shared};
 use super::ticket::{Outcome, Ticket};
-use super::{Error, Options, Response};
+use super::{Error, Options, Response, directory};
 use crate::apply::{self, ApplyResult, Caller, StateMachine};
 use crate::cluster;
+use crate::data_dir::DataDir;
 use crate::kv::{Failure, Operation, Proposal, StoreSizes};
 use crate::lease::Lessor;
 use crate::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts};
@@ -38,6 +39,7 @@ impl Machine {
         identity: Identity,
         lessor: Arc<Lessor>,
         shared: Arc<Shared>,
+        data_dir: &DataDir,
         options: &Options,
     ) -> Result<Machine, Error> {
         let (paths, sizes, last_step) =
@@ -70,8 +72,9 @@ impl Machine {
         let state = Some(StateMachine::new(store, parts).map_err(|error| paths.of_engine(error))?);
         let progress = Progress::new(last_step, options.observer.clone(), *shared.status());
         let limits = files::learner_limits(&paths.dir);
+        let locked = data_dir.locked(&limits).map_err(|error| directory::error(paths, error))?;
         let mut machine = Machine { state, shared, progress, responses: Vec::new() };
-        machine.state_mut().open_learner_limits(limits.clone()).map_err(io_error(&limits))?;
+        machine.state_mut().open_learner_limits(locked).map_err(io_error(&limits))?;
         Ok(machine)
     }
 

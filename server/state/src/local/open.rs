@@ -60,7 +60,8 @@ pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> 
     let failing = Arc::clone(&shared);
     config.fail_stop = Arc::new(move |error| _ = failing.poison(failing.paths.of_failed_log(error)));
     let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
-    let machine = Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), options)?;
+    let machine =
+        Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
     let driver = start(config, opener, machine, &shared, &data_dir, &options.compression)?;
     wait_until_leader(&driver, &shared)?;
 
