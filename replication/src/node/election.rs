@@ -2,7 +2,7 @@
 //!
 //! | rule | what it says |
 //! |---|---|
-//! | lost-leader | A follower has lost its leader when the transport reports it gone, or after an election timeout of silence. The leader's next message ends that. |
+//! | lost-leader | A follower has lost its leader when it has a notice from it and the transport reports it gone, or after an election timeout of silence. The leader's next message ends that. |
 //! | early-pre-vote | A voter that has lost the leader asks for pre-votes at once, and again every tick. |
 //! | vote-only-if-lost | A voter that still has the leader ignores the request. |
 //! | best-log-first | A voter with a better log, or an equal log and a lower ID, responds with its own request. A voter that grants a request waits for that candidate. |
@@ -42,7 +42,9 @@ pub(super) struct LeaderLoss {
 impl Node {
     /// Reports that the process of `member` has ended, as far as the transport can tell.
     pub(crate) fn gone(&mut self, member: u64) {
-        if member == self.leadership.leader {
+        // A leader without notices may be etcd, which renews leases without a quorum for up to two election timeouts
+        // if only its links have failed. The timeout and the new leader's extension of the leases cover that together.
+        if member == self.leadership.leader && self.has_notice {
             self.lose_leader();
         }
         self.unreachable(member);

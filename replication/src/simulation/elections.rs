@@ -149,6 +149,26 @@ fn a_voter_that_hears_the_leader_grants_nothing() {
     assert!(bad_links_change_the_leader());
 }
 
+/// Such a leader may be a living etcd that still renews leases.
+#[test]
+fn a_leader_that_sends_no_notices_is_replaced_only_after_the_timeout() {
+    let mut cluster = Cluster::stable(1, 3);
+    let (term, survivors) = cluster.kill_leader().unwrap();
+    let etcd = cluster.node(survivors[0]).leadership().leader;
+    for &at in &survivors {
+        let (to, term) = (at as u64 + 1, term + 1);
+        let heartbeat = Message { from: etcd, to, term, ..Message::empty(MessageKind::Heartbeat) };
+        cluster.deliver_message(heartbeat).unwrap();
+        cluster.flush(at).unwrap();
+        cluster.report_gone(at);
+    }
+    cluster.exchange(usize::MAX).unwrap();
+    assert_eq!(cluster.leader(), None);
+    survivors.iter().for_each(|at| (0..4).for_each(|_| cluster.tick(*at)));
+    cluster.exchange(usize::MAX).unwrap();
+    assert_eq!(cluster.leader(), Some(survivors[0]));
+}
+
 /// etcd's requests have no mark, and its candidate gives way to nobody.
 #[test]
 fn a_voter_that_has_lost_the_leader_grants_ordinary_requests_whatever_their_rank() {
