@@ -1,4 +1,4 @@
-"""Sets up several kinds of storage and runs the tools that measure them. Shared by `predictions` and `planted`."""
+"""Sets up several kinds of storage and runs the tools that measure them. Shared by the scripts beside it."""
 
 import contextlib
 import json

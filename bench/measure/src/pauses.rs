@@ -21,6 +21,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MIN_SHARE: f64 = 0.01;
 /// A single pause of etcd's heartbeat interval matters in a run of any length.
 const LONG_PAUSE_MS: f64 = 100.0;
+/// Less steal time than this, relative to the paused time, does not explain the pauses. Idle CPUs have no steal time.
+const MIN_STEAL_PER_PAUSE: f64 = 0.2;
 const MAX_RECENT_PAUSES: usize = 1024;
 
 /// The pauses during a measurement.
@@ -50,7 +52,7 @@ impl Pauses {
                 "a cgroup's CPU limit throttled it for {}: raise the limit",
                 micros(self.throttled_ms * 1e3)
             )
-        } else if self.steal_share >= MIN_SHARE {
+        } else if self.steal_share >= MIN_SHARE.max(self.share * MIN_STEAL_PER_PAUSE) {
             format!("the host took {} of the CPU time (steal): use dedicated CPUs", percent(self.steal_share))
         } else {
             "the likely cause is a CPU quota of the host, or busy CPUs".to_owned()
@@ -244,6 +246,8 @@ mod tests {
         let frequent = Pauses { share: 0.17, ..rare };
         assert!(frequent.warning().unwrap().contains("CPU quota of the host"));
         assert!(Pauses { steal_share: 0.2, ..frequent }.warning().unwrap().contains("(steal)"));
+        let busy = Pauses { share: 0.75, steal_share: 0.03, ..frequent };
+        assert!(busy.warning().unwrap().contains("busy CPUs"));
         assert!(Pauses { throttled_ms: 900.0, ..frequent }.warning().unwrap().contains("raise the limit"));
     }
 }

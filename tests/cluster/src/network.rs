@@ -25,6 +25,8 @@ struct Shared {
 struct State {
     /// Pairs of sender and receiver.
     cuts: BTreeSet<(usize, usize)>,
+    /// Pairs of caller and callee.
+    refusals: BTreeSet<(usize, usize)>,
     pids: BTreeMap<usize, u32>,
     listeners: BTreeMap<usize, TcpListener>,
     links: Vec<Weak<Link>>,
@@ -32,7 +34,7 @@ struct State {
 
 #[derive(Debug)]
 struct Link {
-    /// Looked up at the first cut. `None` if the caller is not a member or has disconnected.
+    /// Looked up at the first cut or refusal. `None` if the caller is not a member or has disconnected.
     caller: OnceLock<Option<usize>>,
     callee: usize,
     accepted: TcpStream,
@@ -65,8 +67,17 @@ impl Network {
         self.0.healed.notify_all();
     }
 
-    /// Removes all cuts. The delayed bytes are delivered.
+    /// Closes the connections that `caller` has dialed to `callee`, and each new one at once, like a proxy without its
+    /// backend.
+    pub fn refuse(&self, caller: usize, callee: usize) {
+        self.0.state().refusals.insert((caller, callee));
+        let links: Vec<_> = self.0.state().links.iter().filter_map(Weak::upgrade).collect();
+        links.iter().for_each(|link| self.0.close_if_refused(link));
+    }
+
+    /// Removes all cuts and refusals. The delayed bytes are delivered.
     pub fn heal(&self) {
+        self.0.state().refusals.clear();
         self.0.state().cuts.clear();
         self.0.healed.notify_all();
     }
@@ -116,6 +127,7 @@ impl Shared {
     fn open(self: &Arc<Self>, link: Link) {
         let link = Arc::new(link);
         self.state().links.push(Arc::downgrade(&link));
+        self.close_if_refused(&link);
         for direction in [Direction::Request, Direction::Response] {
             let (shared, link) = (self.clone(), link.clone());
             thread::spawn(move || {
@@ -123,6 +135,18 @@ impl Shared {
                     link.close();
                 }
             });
+        }
+    }
+
+    fn close_if_refused(&self, link: &Link) {
+        let state = self.state();
+        if state.refusals.iter().any(|(_, callee)| *callee == link.callee) {
+            let (refusals, pids) = (state.refusals.clone(), state.pids.clone());
+            drop(state);
+            let caller = link.caller.get_or_init(|| link.find_caller(&pids));
+            if caller.is_some_and(|caller| refusals.contains(&(caller, link.callee))) {
+                link.close();
+            }
         }
     }
 

@@ -54,6 +54,8 @@ enum Trial {
     Upgrade(upgrade::Options),
     /// Kills the leader repeatedly, and measures how long writes are unavailable
     Failover(drills::failover::Options),
+    /// One flapping link, reset connections and busy cores under checked traffic, which must not change the leader
+    Flapping(drills::flapping::Options),
     /// Pauses the leader for longer than a lease TTL, under checked traffic
     Pause(drills::pause::Options),
     /// Corrupts the files of leader, follower and learner, which must repair themselves
@@ -83,6 +85,7 @@ impl Trial {
             Self::TakeoverSpeed(options) => takeover::speed::run(options, rng).await,
             Self::Upgrade(options) => upgrade::run(options, rng).await,
             Self::Failover(options) => drills::failover::run(options).await,
+            Self::Flapping(options) => drills::flapping::run(options, rng).await,
             Self::Pause(options) => drills::pause::run(options, rng).await,
             Self::Damage(options) => drills::corruption::run(options, rng).await,
             Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,

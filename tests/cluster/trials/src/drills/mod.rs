@@ -5,6 +5,7 @@ pub(crate) mod catch_up;
 pub(crate) mod corruption;
 pub(crate) mod expiry;
 pub(crate) mod failover;
+pub(crate) mod flapping;
 pub(crate) mod pause;
 
 use api::etcdserverpb::request_op::Request;
