@@ -57,6 +57,10 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
+    /// The free space of the file's file system, if it is known.
+    fn available_bytes(&self) -> Option<u64> {
+        None
+    }
     /// The file's name in errors: its path, if it has one.
     fn describe(&self) -> String {
         "the database".into()
@@ -236,6 +240,12 @@ impl File for OsFile {
             }
         }
         self.file.set_len(bytes)
+    }
+
+    fn available_bytes(&self) -> Option<u64> {
+        // Some FUSE file systems report no sizes.
+        let disk = rustix::fs::fstatvfs(&self.file).ok().filter(|disk| disk.f_blocks > 0)?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     fn map(&self, reserve: u64) -> io::Result<Map> {

@@ -16,15 +16,13 @@ use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
 
 use super::edit::{put_u32, put_u64, seal, set_child, set_run};
+use super::locked_file::LockedFile;
 use super::meta::{Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
 use super::read::ReadTxn;
 use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
 use super::space::{Space, map_pages, write_map};
-
-/// Upper bound of the proportional growth step of the file: 64 MiB.
-const MAX_GROWTH_PAGES: u64 = (64 << 20) / PAGE_BYTES as u64;
 
 /// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
@@ -216,6 +214,7 @@ impl<'a> PageWriter<'a> {
     ) -> Result<PageWriter<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         let (allocated, placed) = (Vec::new(), Vec::new());
+        shared.growth.set_disk_bytes(file.available_bytes());
         Ok(PageWriter {
             file,
             shared,
@@ -255,7 +254,7 @@ impl<'a> PageWriter<'a> {
             return Err(e);
         }
         if sync_first {
-            self.file.sync().map_err(|e| Error::io("sync", 0, e))?;
+            self.file().sync().map_err(|e| Error::io("sync", 0, e))?;
         }
         let placed = std::mem::take(&mut self.placed);
         self.read_back(&placed)?;
@@ -359,29 +358,10 @@ impl<'a> PageWriter<'a> {
     /// Adds at least `pages` free pages at the end.
     fn grow(&mut self, pages: u32) -> Result<(), Error> {
         let old = self.space.pages();
-        let end = self.lengthen(old, pages)?;
+        let end = self.file().lengthen(old, pages.into(), self.grow_pages)?;
         self.space.extend(end);
         self.space.free(old as u32, (end - old) as u32);
         Ok(())
-    }
-
-    /// Makes the file at least `pages` pages longer than `old`. Returns the end of the pages to use.
-    fn lengthen(&self, old: u64, pages: u32) -> Result<u64, Error> {
-        let limit = self.shared.max_pages();
-        let min = old + u64::from(pages);
-        if min > limit {
-            return Err(Error::Limit { what: "pages of the database", found: min, limit });
-        }
-        let step = u64::from(pages).max(self.grow_pages).max((old / 16).min(MAX_GROWTH_PAGES));
-        let wanted = (old + step).min(limit);
-        if min <= self.shared.file_pages() {
-            return Ok(wanted.min(self.shared.file_pages()));
-        }
-        match self.extend_file(wanted) {
-            // A nearly full file system may still have space for the minimum.
-            Err(Error::NoSpace { .. }) if wanted > min => self.extend_file(min),
-            result => result,
-        }
     }
 
     /// Lengthens the file for the changes that have arrived during this write. A later write adds the new pages to the
@@ -392,23 +372,15 @@ impl<'a> PageWriter<'a> {
         if missing == 0 || growth.shortage() != Shortage::None {
             return Ok(());
         }
-        match self.lengthen(current, u32::try_from(missing).unwrap_or(u32::MAX)) {
+        match self.file().lengthen(current, missing, self.grow_pages) {
             Err(error) if error.is_lack_of_space() => growth.set_shortage(Shortage::Margin),
             result => _ = result?,
         }
         Ok(())
     }
 
-    fn extend_file(&self, end: u64) -> Result<u64, Error> {
-        let current = self.shared.file_pages();
-        if end > current {
-            let bytes = end * PAGE_BYTES as u64;
-            let wanted = (end - current) * PAGE_BYTES as u64;
-            let to_error = |e| Error::growing(self.shared.name(), bytes, wanted, e);
-            self.file.set_len(bytes).map_err(to_error)?;
-            self.shared.set_file_pages(end);
-        }
-        Ok(end)
+    fn file(&self) -> LockedFile<'a> {
+        LockedFile::new(self.file, self.shared)
     }
 
     /// Verifies the written pages through the memory map before anything relies on them. This detects a lost or
@@ -477,9 +449,7 @@ impl<'a> PageWriter<'a> {
         while current > pages {
             let next = pages.max(current.saturating_sub((TRUNCATE_BYTES / PAGE_BYTES) as u64));
             // The truncated pages are free in both meta pages and in memory, so no state or view refers to them.
-            self.shared.set_file_pages(next);
-            let bytes = next * PAGE_BYTES as u64;
-            self.file.set_len(bytes).map_err(|e| Error::io("set length", bytes, e))?;
+            self.file().truncate(next)?;
             (self.pace)((current - next) * PAGE_BYTES as u64);
             current = next;
         }
@@ -488,12 +458,12 @@ impl<'a> PageWriter<'a> {
 
     fn sync_pages(&self) -> Result<(), Error> {
         fault!(EngineFault::MetaBeforeData, return Ok(()));
-        self.file.sync().map_err(|e| Error::io("sync", 0, e))
+        self.file().sync().map_err(|e| Error::io("sync", 0, e))
     }
 
     fn sync_meta(&self, meta: &Meta) -> Result<(), Error> {
         fault!(EngineFault::NoMetaSync, return Ok(()));
-        self.file.sync().map_err(|e| Error::io("sync", u64::from(meta.slot()) * PAGE_BYTES as u64, e))
+        self.file().sync().map_err(|e| Error::io("sync", u64::from(meta.slot()) * PAGE_BYTES as u64, e))
     }
 
     fn put(&mut self, page: u32, bytes: &PageBytes) -> Result<(), Error> {
@@ -527,7 +497,7 @@ impl<'a> PageWriter<'a> {
         let at = u64::from(self.buffer_at) * PAGE_BYTES as u64;
         // A copy-on-write file system, or one without preallocation, may report a full disk only now.
         let to_error = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
-        self.file.write_at(at, bytes).map_err(to_error)?;
+        self.file().write_at(at, bytes).map_err(to_error)?;
         if self.overlap_read_back {
             self.shared.prefetch_written(at, bytes.len());
         }

@@ -168,6 +168,7 @@ mod early_values;
 mod edit;
 mod epochs;
 mod interleaved_search;
+mod locked_file;
 mod meta;
 mod page;
 mod publication;

@@ -199,16 +199,14 @@ impl Tree {
         (self.pages.dirty() as u64 + self.pages.checkpoint_slots()) * PAGE_BYTES as u64
     }
 
-    /// Expires the oldest views until the others pin at most `max_bytes` of memory. If the file lacks its reserve, they
-    /// may also pin only that much of the file.
+    /// Expires the oldest views until the others pin at most `max_bytes` of memory, and no more of the file than its disk
+    /// can spare.
     pub(crate) fn expire_views(&self, max_bytes: u64) {
-        let max_slots = max_bytes / PAGE_BYTES as u64;
-        let max_file_pages = match self.room_on_full_disk() {
-            Some(0) if self.reserve_pages() > 0 => self.reserve_pages(),
-            _ if self.pages.slots_in_use() <= max_slots => return,
-            _ => u64::MAX,
-        };
-        self.pages.expire_views(max_slots, max_file_pages);
+        let (max_slots, max_file_pages) = (max_bytes / PAGE_BYTES as u64, self.max_pinned_pages());
+        let retired_pages = self.pages.allocated_pages() - self.pages.pages_in_use();
+        if self.pages.slots_in_use() > max_slots || retired_pages > max_file_pages {
+            self.pages.expire_views(max_slots, max_file_pages);
+        }
     }
 
     /// The address space that is reserved for pages in memory.

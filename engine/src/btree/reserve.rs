@@ -5,19 +5,30 @@
 //! changes that add data. The reserve is then left for the pages that deletions and a compaction change. It is part of
 //! the file, so no other program can take it.
 //!
-//! Only the thread of the background writes changes the file's length. It grows the file in an early write, which may
-//! have no values, and between the chunks of any write, because changes keep arriving during a long checkpoint.
+//! The thread of the background writes grows the file in an early write, which may have no values, and between the
+//! chunks of any write, because changes keep arriving during a long checkpoint. But that thread also compresses, and has
+//! a low priority. Until it tries, nobody knows that the disk is full, and changes are accepted. So once they have used
+//! a quarter of the reserve, the tree's own thread grows the file ([`Tree::secure_reserve`]).
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
 use super::Tree;
-use super::checkpoint::PageWriter;
+use super::checkpoint::{PageWriter, run_poisoning};
+use super::locked_file::LockedFile;
+use super::shared::Shared;
 use super::space::Space;
 
 const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
+
+/// [`Growth::spare_pages`] is a multiple of this, so that it changes rarely.
+const SPARE_STEP_PAGES: u64 = 16;
+
+/// A number of pages that is not known.
+const UNKNOWN: u64 = u64::MAX;
 
 /// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB,
 /// which is two requests of the default size limit. A very small one has none, because it has nothing to free.
@@ -38,15 +49,38 @@ pub(crate) enum Shortage {
     Reserve,
 }
 
-/// The state of the file's growth, shared by the writer and the background writes. Both values change rarely.
-#[derive(Debug, Default)]
+/// The state of the file's growth, shared by the writer, the background writes and the views. It changes rarely.
+#[derive(Debug)]
 pub(crate) struct Growth {
     /// The length in pages that the file should reach, or 0.
     wanted_pages: AtomicU64,
     shortage: AtomicU8,
+    /// The free pages beyond the dirty ones, including the reserve. Unknown if there is no reserve, or if the dirty pages
+    /// already exceed a file that cannot grow.
+    spare_pages: AtomicU64,
+    /// The free space of the file system when the last background write began.
+    disk_pages: AtomicU64,
+    /// See [`LockedFile`].
+    pub(super) file_lock: Mutex<()>,
+}
+
+impl Default for Growth {
+    fn default() -> Growth {
+        Growth {
+            wanted_pages: AtomicU64::new(0),
+            shortage: AtomicU8::new(Shortage::None as u8),
+            spare_pages: AtomicU64::new(UNKNOWN),
+            disk_pages: AtomicU64::new(UNKNOWN),
+            file_lock: Mutex::new(()),
+        }
+    }
 }
 
 impl Growth {
+    pub(super) fn set_disk_bytes(&self, bytes: Option<u64>) {
+        self.disk_pages.store(bytes.map_or(UNKNOWN, |bytes| bytes / PAGE_BYTES as u64), Ordering::Relaxed);
+    }
+
     pub(super) fn wanted_pages(&self) -> u64 {
         self.wanted_pages.load(Ordering::Relaxed)
     }
@@ -111,6 +145,25 @@ pub(super) fn missing_in_holes(space: &Space, pages: u64, hole: u32) -> u64 {
     missing
 }
 
+/// Readers use the same cache line.
+fn store_if_changed(cell: &AtomicU64, value: u64) {
+    if cell.load(Ordering::Relaxed) != value {
+        cell.store(value, Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// See [`View::room_below`](crate::View::room_below).
+    pub(crate) fn room_below(&self, bytes: u64) -> Option<u64> {
+        let spare = self.growth.spare_pages.load(Ordering::Relaxed).saturating_mul(PAGE_BYTES as u64);
+        if spare >= bytes {
+            return None;
+        }
+        let on_disk = if self.growth.shortage() == Shortage::None { self.available_bytes()? } else { 0 };
+        Some(spare.saturating_add(on_disk)).filter(|room| *room < bytes)
+    }
+}
+
 impl Tree {
     /// From now on, the file has a reserve. A tree that only a tool writes needs none.
     pub(crate) fn keep_reserve(&mut self) {
@@ -156,16 +209,69 @@ impl Tree {
         self.pages.is_reclaiming()
     }
 
+    /// Whether three quarters of the reserve are free after `more_pages` further dirty pages. If not, grows the file on
+    /// this thread, and records a failure. It does not wait for a background write that is using the file: that write
+    /// grows the file next, and its disk may hang.
+    pub(crate) fn secure_reserve(&self, more_pages: u64) -> Result<bool, Error> {
+        let (reserve, shared) = (self.reserve_pages(), &*self.shared);
+        let used = self.pages.allocated_pages() + self.pages.dirty() as u64 + more_pages;
+        if reserve == 0 || used + reserve - reserve / 4 <= shared.file_pages() {
+            return Ok(true);
+        }
+        if self.shortage() == Shortage::Reserve {
+            return Ok(false);
+        }
+        let Some(file) = LockedFile::try_new(&*self.file, shared) else { return Ok(false) };
+        let current = shared.file_pages();
+        let grow = || file.lengthen(current, (used + reserve).saturating_sub(current), self.grow_pages());
+        match run_poisoning(shared, grow) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_lack_of_space() => {
+                // The caller does without the further pages.
+                shared.growth.set_shortage(match used - more_pages + reserve <= current {
+                    true => Shortage::Margin,
+                    false => Shortage::Reserve,
+                });
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tells the views how many pages further changes may take. Not during a swap, in which pages count twice.
+    pub(crate) fn publish_spare_pages(&self) {
+        let spare = (self.room_bytes() / PAGE_BYTES as u64).checked_sub(self.pages.dirty() as u64);
+        let is_short = self.shortage() != Shortage::None;
+        let spare = match spare {
+            _ if self.reserve_pages() == 0 => UNKNOWN,
+            None if is_short => UNKNOWN,
+            spare => spare.unwrap_or(0) / SPARE_STEP_PAGES * SPARE_STEP_PAGES,
+        };
+        store_if_changed(&self.shared.growth.spare_pages, spare);
+    }
+
+    /// How many pages of the file older views may pin: as many as are still free in the file and on its disk. So they
+    /// end before writes are rejected.
+    pub(super) fn max_pinned_pages(&self) -> u64 {
+        let (reserve, growth) = (self.reserve_pages(), &self.shared.growth);
+        match self.shortage() {
+            _ if reserve == 0 => u64::MAX,
+            Shortage::None => {
+                let spare = growth.spare_pages.load(Ordering::Relaxed);
+                spare.saturating_add(growth.disk_pages.load(Ordering::Relaxed)).max(reserve)
+            }
+            Shortage::Margin | Shortage::Reserve => {
+                reserve.max(self.room_on_full_disk().unwrap_or(0) / PAGE_BYTES as u64)
+            }
+        }
+    }
+
     /// Tells the background write in progress how long the file should be.
     pub(crate) fn request_growth(&self) {
         let reserve = self.reserve_pages();
         let needed = self.pages.allocated_pages() + self.pages.dirty() as u64 + reserve;
         let is_needed = reserve > 0 && self.pages.space().is_none() && needed > self.shared.file_pages();
-        let wanted = if is_needed { needed } else { 0 };
-        // Readers use the same cache line.
-        if self.shared.growth.wanted_pages() != wanted {
-            self.shared.growth.wanted_pages.store(wanted, Ordering::Relaxed);
-        }
+        store_if_changed(&self.shared.growth.wanted_pages, if is_needed { needed } else { 0 });
     }
 
     /// While the file cannot grow: the bytes that changes may add without using the reserve.

@@ -97,6 +97,11 @@ impl Shared {
         Error::corrupt(page, reason).with_file_name(&self.name)
     }
 
+    /// See [`File::available_bytes`].
+    pub(super) fn available_bytes(&self) -> Option<u64> {
+        self.device.as_ref()?.0.available_bytes()
+    }
+
     pub(crate) fn file_pages(&self) -> u64 {
         self.file_pages.load(Ordering::Acquire)
     }

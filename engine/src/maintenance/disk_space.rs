@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::btree::Shortage;
+use crate::error::Error;
 use crate::mvcc::{ExtentWrite, Store};
 
 /// The time between two attempts to grow a file that found no space.
@@ -51,10 +52,25 @@ impl GrowthSchedule {
         Some(write)
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// Call it for each finished write. If that write only grew the file, returns the shortage at its start.
     pub(super) fn end(&mut self) -> Option<Shortage> {
         self.running.take()
     }
+}
+
+/// Grows the file on this thread if the background writer has fallen behind. `is_growing` means that the background
+/// writer was idle, and has just been asked to do so.
+pub(super) fn keep_reserve(store: &Store, is_growing: bool) -> Result<(), Error> {
+    let tree = &store.tree;
+    if !is_growing && !tree.is_reclaiming() && tree.shortage() == Shortage::None {
+        tree.secure_reserve(0)?;
+    }
+    tree.publish_spare_pages();
+    Ok(())
 }
 
 /// Whether the file cannot grow, and the dirty pages fill half of its free pages. Further changes might not fit.

@@ -213,6 +213,11 @@ impl Maintainer {
         output.read = self.next_read_ahead(store);
         output.write = self.begin_writing(store, now, wants_checkpoint);
         store.tree.request_growth();
+        // Pages count twice during a swap.
+        if !self.swapping {
+            let is_growing = output.write.is_some() && self.growth.is_running();
+            disk_space::keep_reserve(store, is_growing)?;
+        }
         Ok(output)
     }
 

@@ -13,7 +13,7 @@ use super::contents::{Contents, inconsistent, parse_record};
 use super::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, REPACKED};
 use super::{Revision, Store, records};
 use crate::error::Error;
-use crate::limits::EXTENT_MIN_BYTES;
+use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::schema;
 
 /// An extent that follows a sparse one is repacked with it if more than this percentage was dropped.
@@ -171,6 +171,19 @@ impl Store {
             removed += self.replace(group)?;
         }
         Ok((next, removed))
+    }
+
+    /// Whether the file keeps its reserve if the group is adopted together with `more_bytes`. Old extents in the file
+    /// stay there until the next checkpoint, so only those in memory make up for the new ones.
+    pub(super) fn has_room_for(&self, group: &Group, more_bytes: usize) -> Result<bool, Error> {
+        let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES) as u64;
+        let mut added = pages(more_bytes) + group.new.iter().map(|(_, new)| pages(new.len())).sum::<u64>();
+        for (first, _) in &group.old {
+            let old = self.tree.bucket(schema::REVISIONS).run(&first.to_key())?;
+            let in_memory = old.filter(|run| run.page.slot().is_some()).map_or(0, |run| run.pages());
+            added = added.saturating_sub(in_memory.into());
+        }
+        Ok(added == 0 || self.tree.secure_reserve(added)?)
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.

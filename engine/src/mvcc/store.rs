@@ -375,8 +375,8 @@ impl Store {
         self.tree.held_bytes()
     }
 
-    /// Marks the oldest views as expired, until the others pin at most `max_bytes` of memory, and on a full disk little
-    /// of the file. An expired view stays valid, but a reader that waits for a client should drop it.
+    /// Marks the oldest views as expired, until the others pin at most `max_bytes` of memory, and no more of the file
+    /// than is free on its disk. An expired view stays valid, but a reader that waits for a client should drop it.
     #[doc(hidden)]
     pub fn expire_views(&self, max_bytes: u64) {
         self.tree.expire_views(max_bytes);

@@ -71,6 +71,14 @@ impl View {
         self.published.txn.view.is_expired.load(Ordering::Relaxed)
     }
 
+    /// The bytes that changes can take in the file, including its reserve, and on its disk, if they are fewer than
+    /// `bytes`. `None` also if that is unknown, or if the changes so far already exceed them. It asks the file system only
+    /// if the file alone is too small.
+    #[doc(hidden)]
+    pub fn room_below(&self, bytes: u64) -> Option<u64> {
+        self.published.txn.view.shared.room_below(bytes)
+    }
+
     /// How far the log had been applied.
     pub fn applied(&self) -> Applied {
         self.published.state.applied

@@ -6,7 +6,7 @@ use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutReq
 use front::grpc::{self, Call, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
-use state::kv::{Canonical, Operation, Txn, check_kept_keys};
+use state::kv::{Canonical, Deletions, Operation, Txn, check_kept_keys};
 
 use super::admission::Admitted;
 use super::tracing_spans;
@@ -36,6 +36,9 @@ pub(super) fn delete_range(
 ) -> Outcome {
     tracing_spans::begin(call.metadata, "delete_range", || tracing_spans::delete_range(&admitted.request));
     let Admitted { request, bytes, caller } = admitted;
+    if let Err(failure) = request.check_room(|| member.reader.view()) {
+        return member.status_of(failure).into();
+    }
     let (operation, bytes) = (Operation::DeleteRange, request.canonical(&bytes));
     member.propose_within_budget(call, caller, (operation, operation.space_effect()), request, &bytes)
 }
@@ -55,6 +58,9 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
             && member.members.may_have_outdated_etcd()
         {
             return grpc::NO_SPACE.into();
+        }
+        if let Err(failure) = request.check_room(|| member.reader.view()) {
+            return member.status_of(failure).into();
         }
         let bytes = request.canonical(&bytes);
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };

@@ -4,7 +4,6 @@
 #![expect(deprecated, reason = "the member is built from released items, as another program would build it")]
 
 mod admin_permissions;
-mod all_limits;
 mod auth_quirks;
 mod availability;
 mod compaction;

@@ -13,7 +13,7 @@ use crate::member::{Running, Setup, get, put, run};
 const VALUE_BYTES: usize = 500_000;
 
 /// Starts a call on a connection of its own, and waits for the first bytes of the response.
-pub(crate) async fn start_call(member: &Running, method: &str, request: &impl Message) -> h2::RecvStream {
+async fn start_call(member: &Running, method: &str, request: &impl Message) -> h2::RecvStream {
     let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
     let (client, connection) = h2::client::handshake(socket).await.unwrap();
     tokio::spawn(connection);
@@ -37,7 +37,7 @@ async fn succeeds(mut response: h2::RecvStream) -> bool {
 }
 
 /// Checkpoints may fall behind on a busy machine, but not for long.
-pub(crate) async fn write(kv: &KvClient<Channel>, request: PutRequest) {
+async fn write(kv: &KvClient<Channel>, request: PutRequest) {
     until("a put succeeds", async || Ok(kv.clone().put(request.clone()).await.is_ok())).await.unwrap();
 }
 

@@ -172,6 +172,10 @@ impl engine::File for FailingFile {
         self.file.set_len(bytes)
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        Some(self.max_bytes.load(Ordering::SeqCst).saturating_sub(self.file.len().ok()?))
+    }
+
     fn map(&self, reserve: u64) -> io::Result<Map> {
         self.file.map(reserve)
     }

@@ -27,7 +27,7 @@ mod wait;
 pub use binary::{binary, is_graven, server_binary};
 pub use conditions::{Storage, Timers, memory_dir};
 pub use metrics::MetricsPage;
-pub use noise::incompressible;
+pub use noise::{half_compressible, incompressible};
 pub use own_process::{assert_process_unchanged, child_argument, child_command};
 pub use port::Port;
 pub use process::{Process, Signal};

@@ -19,3 +19,10 @@ pub fn incompressible(bytes: usize) -> Vec<u8> {
     value.truncate(bytes);
     value
 }
+
+/// Like [`incompressible`], but every part of it compresses to about a half.
+pub fn half_compressible(bytes: usize) -> Vec<u8> {
+    let mut value = incompressible(bytes);
+    value.chunks_mut(256).step_by(2).for_each(|part| part.fill(0));
+    value
+}

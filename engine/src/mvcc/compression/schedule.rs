@@ -150,9 +150,10 @@ impl Store {
         Ok((keys, bytes))
     }
 
-    /// The new extents, if they are enough for a job.
+    /// The new extents, if they are enough for a job. They wait while the file lacks its reserve.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let min_bytes = self.compressor.settings.as_ref()?.min_batch_bytes.max(1);
+        let has_reserve = self.tree.shortage() != Shortage::Reserve;
+        let min_bytes = self.compressor.settings.as_ref().filter(|_| has_reserve)?.min_batch_bytes.max(1);
         let (keys, bytes) =
             self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
         (bytes >= min_bytes).then_some(keys)
@@ -221,6 +222,9 @@ impl Store {
             let stored = self.contents().trusting().dictionary(dictionary.id)?.map(<[u8]>::len);
             let is_needed = group.uses_dictionary && stored != Some(dictionary.content.len());
             fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
+            if !self.has_room_for(&group, if is_needed { dictionary.content.len() } else { 0 })? {
+                break;
+            }
             if is_needed {
                 self.put_dictionary(dictionary.id, &dictionary.content)?;
             }

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use engine::{
-    BackgroundWriteOutcome, CheckpointPolicy, Error, Maintainer, MaintenanceInput, Options, READ_AHEAD_BYTES,
-    Store,
+    BackgroundWriteOutcome, CheckpointPolicy, Compression, Error, Maintainer, MaintenanceInput, Options,
+    READ_AHEAD_BYTES, Store,
 };
 
 use fake_disk::FailingFile;
+use rand::{Rng, SeedableRng};
 
 const KEYS: usize = 16 << 10;
 
@@ -20,6 +21,31 @@ struct Driver {
 }
 
 impl Driver {
+    fn new() -> Driver {
+        let now = Instant::now();
+        let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
+        Driver { maintainer: Maintainer::new(policy, None, now), input: MaintenanceInput::default(), now }
+    }
+
+    /// Runs one step. Returns its background write, which has not run.
+    fn step(&mut self, store: &mut Store) -> Option<engine::BackgroundWrite> {
+        self.maintainer.step(store, std::mem::take(&mut self.input), &mut || self.now).unwrap().write
+    }
+
+    /// Runs steps and their writes, until there is none left.
+    fn write_all(&mut self, store: &mut Store) {
+        for _ in 0..1000 {
+            self.now += Duration::from_millis(10);
+            self.input.wants_checkpoint = !store.is_rewriting_values();
+            self.input.written = self.step(store).map(|write| write.run(&mut |_| ()));
+            assert!(!matches!(self.input.written, Some(Err(_))), "a checkpoint does not fit");
+            if self.input.written.is_none() && store.is_checkpointed() {
+                return;
+            }
+        }
+        panic!("the writes do not end");
+    }
+
     /// Simulates the slowest possible disk: compaction repacks as much as it may before each write completes. Returns
     /// how often a checkpoint ran out of space.
     fn compact(&mut self, store: &mut Store) -> Result<u32, Error> {
@@ -55,13 +81,7 @@ fn a_compaction_leaves_space_for_its_final_checkpoint() {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
         let mut store = Store::open(file.clone(), Options::default()).unwrap();
-        let now = Instant::now();
-        let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
-        let mut driver = Driver {
-            maintainer: Maintainer::new(policy, None, now),
-            input: MaintenanceInput::default(),
-            now,
-        };
+        let mut driver = Driver::new();
         for key in 0..KEYS {
             let mut write = store.begin();
             write.put(format!("{key:05}").as_bytes(), &[b'v'; 4 << 10], 0).unwrap();
@@ -124,5 +144,74 @@ fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
         checkpoint.run(&mut |_| ()).unwrap();
         assert_eq!(store.room_on_full_disk(), is_full.then_some(0));
         assert_eq!(store.sizes().file_bytes > 12 << 20, !is_full);
+    }
+}
+
+/// Puts a value that compresses to about 60 %.
+fn put(store: &mut Store, key: u64, bytes: usize) {
+    let mut value = vec![0; bytes];
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(store.revision() as u64);
+    value.chunks_exact_mut(250).for_each(|part| rng.fill_bytes(&mut part[..150]));
+    let mut write = store.begin();
+    write.put(&key.to_be_bytes(), &value, 0).unwrap();
+    write.finish().unwrap();
+    store.publish();
+}
+
+/// A store with 12 MiB of plain values and its reserve of 3 MiB. Its file can grow by `free_bytes`.
+fn with_reserve(dir: &tempfile::TempDir, free_bytes: u64) -> (Store, Driver) {
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    for key in 0..48 {
+        put(&mut store, key, 256 << 10);
+        driver.write_all(&mut store);
+    }
+    file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
+    (store, driver)
+}
+
+/// After a start, the writer thread first looks for values to compress.
+#[test]
+fn a_full_disk_is_noticed_while_the_writer_thread_is_busy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, mut driver) = with_reserve(&dir, 0);
+    store.set_compression(Some(Compression::except([""])));
+    let job = driver.step(&mut store).unwrap();
+    let mut keys = 100..200;
+    while store.room_on_full_disk().is_none() {
+        put(&mut store, keys.next().expect("puts are accepted that the file cannot hold"), 256 << 10);
+        assert!(driver.step(&mut store).is_none());
+    }
+    driver.input.written = Some(job.run(&mut |_| ()));
+    driver.write_all(&mut store);
+}
+
+/// Compressed copies of written extents need pages before the old ones are free.
+#[test]
+fn compression_leaves_the_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, mut driver) = with_reserve(&dir, 0);
+    store.set_compression(Some(Compression::except(["secret"])));
+    while store.is_rewriting_values() {
+        driver.input.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
+        let backlog = store.checkpoint_backlog();
+        assert!(backlog.dirty_bytes as u64 + (2 << 20) <= backlog.room_bytes, "{backlog:?}");
+    }
+    driver.write_all(&mut store);
+}
+
+#[test]
+fn views_expire_before_they_fill_the_disk() {
+    for (free_bytes, expires) in [(16 << 20, true), (64 << 20, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut store, mut driver) = with_reserve(&dir, free_bytes);
+        let view = store.reader().view();
+        (0..48).for_each(|key| put(&mut store, key, 256 << 10));
+        store.compact(store.revision()).unwrap();
+        store.publish();
+        driver.compact(&mut store).unwrap();
+        store.publish();
+        store.expire_views(u64::MAX);
+        assert_eq!((view.is_expired(), store.room_on_full_disk()), (expires, None));
     }
 }

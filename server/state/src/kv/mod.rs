@@ -3,6 +3,7 @@
 pub mod allowance;
 mod canonical;
 mod compare;
+mod deletion_room;
 mod describe;
 mod failure;
 mod flat_txn;
@@ -27,6 +28,8 @@ mod tests;
 
 pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
+#[doc(hidden)]
+pub use deletion_room::Deletions;
 pub use describe::{Describe, describe};
 pub use failure::Failure;
 pub use flat_txn::Op;

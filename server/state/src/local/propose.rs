@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use api::etcdserverpb::DeleteRangeRequest;
 use bytes::Buf;
-use replication::{Proposer, RejectReason, Rejected};
+use prost::Message;
+use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
 
 use super::request::EncodedRequest;
 use super::shared::Shared;
 use super::ticket::{Outcome, Ticket};
 use super::{Error, Response};
-use crate::kv::{Header, Proposal, RequestIds};
+use crate::kv::{Deletions, Failure, Header, Operation, Proposal, RequestIds, Txn};
 use crate::status;
 
 /// How often a caller that waits for maintenance gives it a step. Without requests it would get one per tick.
@@ -88,6 +90,10 @@ impl Proposals {
 
     /// Waits while memory or the queue is full.
     fn enqueue(&self, request: EncodedRequest<'_>, mut ticket: Ticket, runner: Runner) -> Result<(), Error> {
+        if let Err(error) = self.check_room(request) {
+            ticket.discard();
+            return Err(error);
+        }
         loop {
             let Err(rejected) = self.try_enqueue(request, ticket, runner) else { return Ok(()) };
             ticket = rejected.ticket;
@@ -105,6 +111,27 @@ impl Proposals {
             ticket.discard();
             return Err(error);
         }
+    }
+
+    /// Rejects a deletion that is too large for the disk. On a full disk, a transaction with puts is rejected anyway.
+    fn check_room(&self, request: EncodedRequest<'_>) -> Result<(), Error> {
+        let view = || self.shared.reader.view();
+        let checked = match (request.operation, request.space_effect) {
+            (Operation::DeleteRange, _) => {
+                DeleteRangeRequest::decode(request.body).map_or(Ok(()), |delete| delete.check_room(view))
+            }
+            (Operation::Txn, SpaceEffect::Frees) => {
+                Txn::decode_request(request.body.to_vec().into()).map_or(Ok(()), |txn| txn.check_room(view))
+            }
+            _ => Ok(()),
+        };
+        checked.or_else(|failure| {
+            self.shared.check()?;
+            Err(match failure {
+                Failure::Rejected(status) => Error::Rejected(status.message.to_string()),
+                Failure::Storage(error) => self.shared.read_failed(error),
+            })
+        })
     }
 
     fn try_enqueue(

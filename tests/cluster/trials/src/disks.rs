@@ -1,5 +1,6 @@
 //! A separate file system for each member, which a trial can fill.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use anyhow::{Context, ensure};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use cluster_tests::{Member, eventually};
+use rustix::fs::FallocateFlags;
 use tokio::time::timeout;
 
 /// The size of each tmpfs. Memory is allocated only as it is used.
@@ -25,6 +27,19 @@ impl Disks {
     pub(crate) fn mount(&mut self, member: &Member) -> anyhow::Result<()> {
         mount(member, SIZE)
             .context("a disk of its own needs a mount namespace: unshare --map-root-user --mount")?;
+        self.0.push(member.dir());
+        Ok(())
+    }
+
+    /// Like [`Disks::mount`], but ext4 on a loop device, which needs root. The files of a tmpfs would count against the
+    /// member's memory cgroup.
+    pub(crate) fn mount_ext4(&mut self, member: &Member, bytes: u64) -> anyhow::Result<()> {
+        self.mount(member)?;
+        let image = member.dir().join("image");
+        // This process allocates the memory of the image.
+        rustix::fs::fallocate(File::create(&image)?, FallocateFlags::empty(), 0, bytes)?;
+        run(Command::new("mkfs.ext4").args(["-q", "-m0", "-b4096", "-N1024", "-Enodiscard"]).arg(&image))?;
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(member.dir()))?;
         self.0.push(member.dir());
         Ok(())
     }
@@ -65,8 +80,11 @@ impl Disks {
 }
 
 fn mount(member: &Member, options: &str) -> anyhow::Result<()> {
-    let done =
-        Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(member.dir()).output()?;
+    run(Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(member.dir()))
+}
+
+fn run(command: &mut Command) -> anyhow::Result<()> {
+    let done = command.output().with_context(|| command.get_program().display().to_string())?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     Ok(())
 }

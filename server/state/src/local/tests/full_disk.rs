@@ -1,37 +1,41 @@
 //! Another program fills the database's disk. Deleting old keys and compacting must make room.
 
-use api::etcdserverpb::DeleteRangeRequest;
+use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::{DeleteRangeRequest, RequestOp, TxnRequest};
 use fake_disk::FailingFile;
+use test_support::half_compressible;
 
 use super::*;
 
 const OLD_BYTES: usize = 12 << 20;
 
-/// A member with old keys in its database, and a file that can never grow again.
-fn on_full_disk(
-    dir: &Path,
-    value_bytes: usize,
-    compresses: bool,
-    prepare: fn(&LocalMember),
-) -> (LocalMember, Options) {
+/// Makes a value of a given length.
+type Values = fn(usize) -> Vec<u8>;
+
+/// A member whose file can never grow again after `prepare`.
+fn on_full_disk(dir: &Path, compresses: bool, prepare: impl FnOnce(&LocalMember)) -> (LocalMember, Options) {
     let file = Arc::new(FailingFile::open(&dir.join("db")));
     let mut options = Options { database: Some(file.clone()), auto_defragment: false, ..options() };
     options.wal.segment_bytes = 8 << 20;
     options.compression = options.compression.enabled(compresses);
     let member = try_open(&dir.join("data"), options.clone()).unwrap();
-    for key in 0..OLD_BYTES / value_bytes {
-        put(&member, &format!("old/{key}"), &incompressible(value_bytes)).unwrap();
-    }
-    member.checkpoint().unwrap();
     prepare(&member);
+    member.checkpoint().unwrap();
     file.max_bytes.store(0, Ordering::SeqCst);
     (member, options)
 }
 
-/// Returns the number of puts that were accepted.
-fn put_until_rejected(member: &LocalMember, value_bytes: usize) -> usize {
+fn put_keys(member: &LocalMember, prefix: &str, values: Values, value_bytes: usize) {
     for key in 0..OLD_BYTES / value_bytes {
-        match put(member, &format!("new/{key}"), &incompressible(value_bytes)) {
+        put(member, &format!("{prefix}/{key}"), &values(value_bytes)).unwrap();
+    }
+    member.checkpoint().unwrap();
+}
+
+/// Returns the number of puts that were accepted.
+fn put_until_rejected(member: &LocalMember, values: Values, value_bytes: usize) -> usize {
+    for key in 0..2 * OLD_BYTES / value_bytes {
+        match put(member, &format!("new/{key}"), &values(value_bytes)) {
             Ok(_) => {}
             Err(Error::NoSpace { path }) if path.ends_with("member/db") => return key,
             Err(error) => panic!("{error}"),
@@ -42,14 +46,16 @@ fn put_until_rejected(member: &LocalMember, value_bytes: usize) -> usize {
     panic!("puts are accepted that the file cannot hold");
 }
 
-fn delete_and_compact(member: &LocalMember, prefix: &str) {
-    let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
-    let request = DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
-    member.compact(member.propose(Request::DeleteRange(&request)).unwrap().revision()).unwrap();
+fn range(key: &str, range_end: &str) -> DeleteRangeRequest {
+    DeleteRangeRequest { key: key.to_owned().into(), range_end: range_end.to_owned().into(), prev_kv: false }
+}
+
+fn delete_and_compact(member: &LocalMember, request: &DeleteRangeRequest) -> Result<(), Error> {
+    member.compact(member.propose(Request::DeleteRange(&request.encode_to_vec()))?.revision())
 }
 
 fn assert_has_room_again(member: &LocalMember, accepted: usize) {
-    delete_and_compact(member, "old");
+    delete_and_compact(member, &range("old/", "old0")).unwrap();
     for key in 0..4 {
         wait_until("a put succeeds", || {
             put(member, &format!("later/{key}"), &incompressible(1 << 20)).is_ok()
@@ -63,22 +69,74 @@ fn assert_has_room_again(member: &LocalMember, accepted: usize) {
 fn deleting_old_keys_makes_room() {
     for value_bytes in [100_000, 500_000] {
         let dir = tempfile::tempdir().unwrap();
-        let (member, _) = on_full_disk(dir.path(), value_bytes, true, |_| {});
-        let accepted = put_until_rejected(&member, value_bytes);
+        let (member, _) =
+            on_full_disk(dir.path(), true, |member| put_keys(member, "old", incompressible, value_bytes));
+        let accepted = put_until_rejected(&member, incompressible, value_bytes);
         assert_has_room_again(&member, accepted);
     }
 }
 
 #[test]
-fn without_compression_the_reserve_outlasts_a_defragmentation_and_a_restart() {
+fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
+    let cases: [(bool, Values); 3] =
+        [(false, incompressible), (true, incompressible), (true, half_compressible)];
+    for (case, (compresses, values)) in cases.into_iter().enumerate() {
+        println!("case {case}");
+        let dir = tempfile::tempdir().unwrap();
+        let (member, options) = on_full_disk(dir.path(), compresses, |member| {
+            put_keys(member, "old", values, 200_000);
+            put_keys(member, "hole", values, 200_000);
+            delete_and_compact(member, &range("hole/", "hole0")).unwrap();
+            member.wait_for_compaction().unwrap();
+            member.defragment().unwrap();
+        });
+        let accepted = put_until_rejected(&member, values, 200_000);
+        kill(member);
+        assert_has_room_again(&try_open(&dir.path().join("data"), options).unwrap(), accepted);
+    }
+}
+
+/// The number of keys that the rejection of a deletion allows.
+fn allowed_keys(error: &Error) -> usize {
+    let message = error.to_string();
+    let (_, rest) = message.split_once("delete a range of at most ").unwrap_or_else(|| panic!("{message}"));
+    rest.strip_suffix(" keys, compact, and repeat").unwrap().parse().unwrap()
+}
+
+/// The deletions of these keys take as much space as the keys, and so twice the reserve.
+#[test]
+fn a_deletion_beyond_the_reserve_is_rejected_and_succeeds_in_parts() {
+    const KEYS: usize = 10_000;
+    let name = |key: usize| format!("old/{key:05}/{}", "n".repeat(190));
     let dir = tempfile::tempdir().unwrap();
-    let (member, options) = on_full_disk(dir.path(), 200_000, false, |member| {
-        (0..60).for_each(|key| _ = put(member, &format!("hole/{key}"), &incompressible(200_000)).unwrap());
-        delete_and_compact(member, "hole");
-        member.wait_for_compaction().unwrap();
-        member.defragment().unwrap();
+    let (member, _) = on_full_disk(dir.path(), true, |member| {
+        for first in (0..KEYS).step_by(500) {
+            let put = |key| RequestOp { request: Some(Op::RequestPut(put_request(&name(key), b"v", 0))) };
+            let txn =
+                TxnRequest { success: (first..first + 500).map(put).collect(), ..TxnRequest::default() };
+            member.propose(Request::Txn(&txn.encode_to_vec())).unwrap();
+        }
     });
-    let accepted = put_until_rejected(&member, 200_000);
-    kill(member);
-    assert_has_room_again(&try_open(&dir.path().join("data"), options).unwrap(), accepted);
+    // The member has not tried to grow its file yet.
+    let success = vec![RequestOp { request: Some(Op::RequestDeleteRange(range("old/", "old0"))) }];
+    let txn = TxnRequest { success, ..TxnRequest::default() }.encode_to_vec();
+    assert!(allowed_keys(&member.propose(Request::TxnWithoutPuts(&txn)).unwrap_err()) < KEYS);
+
+    let accepted = put_until_rejected(&member, incompressible, 100_000);
+    let (mut deleted, mut parts) = (0, 0);
+    while let Err(error) = delete_and_compact(&member, &range("old/", "old0")) {
+        assert!(get(&member, &name(deleted)).is_some());
+        let end = deleted + allowed_keys(&error);
+        // The room may have changed meanwhile.
+        if delete_and_compact(&member, &range("old/", &name(end))).is_ok() {
+            (deleted, parts) = (end, parts + 1);
+        }
+        member.wait_for_compaction().unwrap();
+        member.checkpoint().unwrap();
+        assert!(parts < 20, "{deleted} keys in {parts} parts");
+    }
+    assert!(parts > 0 && get(&member, &name(KEYS - 1)).is_none());
+    wait_until("a put succeeds", || put(&member, "later", &incompressible(100_000)).is_ok());
+    member.checkpoint().unwrap();
+    assert!((0..accepted).all(|key| get(&member, &format!("new/{key}")).is_some()));
 }

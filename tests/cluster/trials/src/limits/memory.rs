@@ -1,4 +1,5 @@
-//! A memory limit that needs no privileges: the member reads it as its cgroup's, and the trial checks its peak.
+//! The member's memory limit: a cgroup, or without privileges a file that looks like one. The trial checks the peak in
+//! both cases.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,18 +12,55 @@ use anyhow::Context;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Writes a script into `dir` that runs `program` in a mount namespace whose only cgroup has this limit.
-pub(super) fn limited_program(dir: &Path, program: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
+/// A memory cgroup below that of this process. It is removed on drop, so its processes must have ended by then.
+pub(super) struct Cgroup(PathBuf);
+
+impl Cgroup {
+    /// Needs root and cgroup v1. In v2, a cgroup with processes cannot have children with limits.
+    pub(super) fn create(bytes: u64) -> anyhow::Result<Cgroup> {
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let (_, own) = groups.lines().find_map(|line| line.split_once(":memory:")).context("no cgroup v1")?;
+        let dir = PathBuf::from(format!("/sys/fs/cgroup/memory{own}/graven-limits-{}", std::process::id()));
+        fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        let cgroup = Cgroup(dir);
+        fs::write(cgroup.0.join("memory.limit_in_bytes"), bytes.to_string())?;
+        fs::write(cgroup.0.join("memory.swappiness"), "0")?;
+        Ok(cgroup)
+    }
+
+    /// Writes a script into `dir` that runs `program` in this cgroup.
+    pub(super) fn program(&self, dir: &Path, program: &Path) -> anyhow::Result<PathBuf> {
+        script(dir, program, &format!("echo $$ >'{}/cgroup.procs'\nexec", self.0.display()))
+    }
+
+    pub(super) fn has_killed(&self) -> bool {
+        let is_kill = |line: &str| line.strip_prefix("oom_kill ").is_some_and(|count| count != "0");
+        fs::read_to_string(self.0.join("memory.oom_control")).is_ok_and(|text| text.lines().any(is_kill))
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir(&self.0) {
+            println!("cannot remove {}: {error}", self.0.display());
+        }
+    }
+}
+
+/// Writes a script into `dir` that runs `program` in a mount namespace whose only cgroup file shows this limit.
+pub(super) fn program_with_shown_limit(dir: &Path, program: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
+    let launcher = format!(
+        r#"exec unshare --mount sh -ec 'mount -t tmpfs tmpfs /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory
+echo {bytes} | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes
+exec "$@"' sh"#
+    );
+    script(dir, program, &launcher)
+}
+
+fn script(dir: &Path, program: &Path, launcher: &str) -> anyhow::Result<PathBuf> {
     let script = dir.join("limited");
     std::os::unix::fs::symlink(fs::canonicalize(program)?, dir.join("limited.program"))?;
-    let text = format!(
-        r#"#!/bin/sh
-exec unshare --mount sh -ec 'mount -t tmpfs tmpfs /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory
-echo {bytes} | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes
-exec "$@"' sh "$0.program" "$@"
-"#
-    );
-    fs::write(&script, text)?;
+    fs::write(&script, format!("#!/bin/sh -e\n{launcher} \"$0.program\" \"$@\"\n"))?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     Ok(script)
 }

@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
@@ -20,14 +20,14 @@ use bytes::Bytes;
 use cluster_tests::{Client, Cluster, Plan, eventually};
 use futures_util::future::join_all;
 use prost::Message;
-use test_support::{MetricsPage, Proxy, http};
+use test_support::{MetricsPage, Proxy, half_compressible, http, incompressible};
 use tests::SeededRng;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use crate::disks::Disks;
 use crate::program::{Program, close_checked};
-use memory::Peak;
+use memory::{Cgroup, Peak};
 
 const DISK_BYTES: u64 = 640 << 20;
 const VALUE_BYTES: usize = 1_000_000;
@@ -65,17 +65,56 @@ struct Trial {
     routes: [Client; 3],
     unread_calls: JoinSet<()>,
     stalled_sockets: Vec<http::Connection>,
-    value: Bytes,
 }
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
+    let cgroup = Cgroup::create(options.memory << 20);
+    let result = run_steps(options, cgroup.as_ref(), rng).await;
+    match cgroup.is_ok_and(|cgroup| cgroup.has_killed()) {
+        true => {
+            result.and(Err(anyhow!("no step has failed"))).context("the member was killed for its memory")
+        }
+        false => result,
+    }
+}
+
+/// Gives the member its disk and its memory limit, in a cgroup if the machine allows it.
+fn confine(
+    cluster: &mut Cluster,
+    cgroup: Result<&Cgroup, &anyhow::Error>,
+    limit: u64,
+) -> anyhow::Result<Disks> {
+    let enforced = cgroup.map_err(|error| anyhow!("{error:#}")).and_then(|cgroup| {
+        let mut disks = Disks::default();
+        disks.mount_ext4(&cluster[0], DISK_BYTES)?;
+        Ok((cgroup, disks))
+    });
+    let (program, disks) = match enforced {
+        Ok((cgroup, disks)) => {
+            println!("a cgroup enforces the memory limit, and the disk is ext4");
+            (cgroup.program(cluster.dir(), &cluster[0].program)?, disks)
+        }
+        Err(error) => {
+            println!("the memory limit is only sampled, and the disk is a tmpfs: {error:#}");
+            let mut disks = Disks::default();
+            disks.mount(&cluster[0])?;
+            disks.leave_free(&cluster[0], DISK_BYTES)?;
+            (memory::program_with_shown_limit(cluster.dir(), &cluster[0].program, limit)?, disks)
+        }
+    };
+    cluster[0].program = program;
+    Ok(disks)
+}
+
+async fn run_steps(
+    options: &Options,
+    cgroup: Result<&Cgroup, &anyhow::Error>,
+    rng: &mut SeededRng,
+) -> anyhow::Result<()> {
     use Step::*;
     let limit = options.memory << 20;
     let mut cluster = Plan::mix(&[&options.program.path]).prepare()?;
-    cluster[0].program = memory::limited_program(cluster.dir(), &options.program.path, limit)?;
-    let mut disks = Disks::default();
-    disks.mount(&cluster[0])?;
-    disks.leave_free(&cluster[0], DISK_BYTES)?;
+    let disks = confine(&mut cluster, cgroup, limit)?;
     let peak = Peak::start();
     start(&mut cluster, &peak).await?;
     let budget = MetricsPage::get(cluster[0].endpoint())?.value("graven_response_memory_limit_bytes");
@@ -90,7 +129,6 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         peak,
         unread_calls: JoinSet::new(),
         stalled_sockets: Vec::new(),
-        value: rng.bytes(VALUE_BYTES).into(),
     };
     trial.write_large_keys(LARGE_KEYS).await?;
     for number in 0..options.steps {
@@ -101,7 +139,9 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         trial.take(step, rng).await.with_context(context)?;
         trial.small_requests().await.with_context(context)?;
         let peak = trial.peak.take();
-        println!("{}: at most {} MiB", context(), peak >> 20);
+        let database = trial.routes[0].status().await?.db_size;
+        println!("{}: at most {} MiB, a database of {} MiB", context(), peak >> 20, database >> 20);
+        ensure!(database as usize >= LARGE_KEYS * VALUE_BYTES / 2, "the values compress too well");
         ensure!((1..=limit).contains(&peak), "the member's memory is not within its limit");
     }
     drop(disks);
@@ -169,10 +209,11 @@ impl Trial {
         Ok(())
     }
 
-    /// Returns the revision.
+    /// Returns the revision. No two values are alike, and every second one does not compress at all.
     async fn large_put(&self, route: usize, number: usize) -> Result<i64, Status> {
         let key = format!("k{:02}", number % LARGE_KEYS).into();
-        let put = PutRequest { key, value: self.value.clone(), ..Default::default() };
+        let value = if number.is_multiple_of(2) { incompressible } else { half_compressible }(VALUE_BYTES);
+        let put = PutRequest { key, value: value.into(), ..Default::default() };
         Ok(self.routes[route].kv().put(put).await?.into_inner().header.unwrap_or_default().revision)
     }
 
@@ -210,7 +251,8 @@ impl Trial {
     async fn fill_disk(&mut self, rng: &mut SeededRng) -> anyhow::Result<()> {
         let path = self.cluster[0].dir().join("neighbor");
         let mut neighbor = File::create(&path)?;
-        while neighbor.write_all(&self.value).is_ok() {}
+        let filler = vec![1; VALUE_BYTES];
+        while neighbor.write_all(&filler).is_ok() {}
         self.write_until_rejected().await?;
         if rng.one_in(3) {
             self.restart(rng).await?;

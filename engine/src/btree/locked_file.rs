@@ -1,0 +1,76 @@
+//! Exclusive use of the file, for one write, sync or change of its length.
+//!
+//! Two threads can grow the file (see `reserve`). The lock also tells the tree's thread that the other one is waiting
+//! for the disk.
+
+use std::ops::Deref;
+use std::sync::{MutexGuard, PoisonError};
+
+use crate::error::Error;
+use crate::file::File;
+use crate::limits::PAGE_BYTES;
+
+use super::shared::Shared;
+
+/// Upper bound of the proportional growth step of the file: 64 MiB.
+const MAX_GROWTH_PAGES: u64 = (64 << 20) / PAGE_BYTES as u64;
+
+pub(super) struct LockedFile<'a> {
+    file: &'a dyn File,
+    shared: &'a Shared,
+    _guard: MutexGuard<'a, ()>,
+}
+
+impl<'a> LockedFile<'a> {
+    pub(super) fn new(file: &'a dyn File, shared: &'a Shared) -> LockedFile<'a> {
+        let _guard = shared.growth.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        LockedFile { file, shared, _guard }
+    }
+
+    pub(super) fn try_new(file: &'a dyn File, shared: &'a Shared) -> Option<LockedFile<'a>> {
+        Some(LockedFile { file, shared, _guard: shared.growth.file_lock.try_lock().ok()? })
+    }
+
+    /// Makes the file at least `pages` pages longer than `old`, and if possible `min_step` pages. Returns the end of the
+    /// pages to use.
+    pub(super) fn lengthen(&self, old: u64, pages: u64, min_step: u64) -> Result<u64, Error> {
+        let limit = self.shared.max_pages();
+        let min = old + pages;
+        if min > limit {
+            return Err(Error::Limit { what: "pages of the database", found: min, limit });
+        }
+        let step = pages.max(min_step).max((old / 16).min(MAX_GROWTH_PAGES));
+        let wanted = (old + step).min(limit);
+        if min <= self.shared.file_pages() {
+            return Ok(wanted.min(self.shared.file_pages()));
+        }
+        match self.extend(wanted) {
+            // A nearly full file system may still have space for the minimum.
+            Err(Error::NoSpace { .. }) if wanted > min => self.extend(min),
+            result => result,
+        }
+    }
+
+    fn extend(&self, end: u64) -> Result<u64, Error> {
+        let bytes = end * PAGE_BYTES as u64;
+        let wanted = (end - self.shared.file_pages()) * PAGE_BYTES as u64;
+        self.file.set_len(bytes).map_err(|e| Error::growing(self.shared.name(), bytes, wanted, e))?;
+        self.shared.set_file_pages(end);
+        Ok(end)
+    }
+
+    /// No state or view may refer to the pages from `end` on.
+    pub(super) fn truncate(&self, end: u64) -> Result<(), Error> {
+        self.shared.set_file_pages(end);
+        let bytes = end * PAGE_BYTES as u64;
+        self.file.set_len(bytes).map_err(|e| Error::io("set length", bytes, e))
+    }
+}
+
+impl<'a> Deref for LockedFile<'a> {
+    type Target = dyn File + 'a;
+
+    fn deref(&self) -> &Self::Target {
+        self.file
+    }
+}
