@@ -191,8 +191,10 @@ impl Flags {
         }
         self.given.insert(flag.name, source);
         let before = self.values.remove(flag.name);
+        // A prefix that a later flag replaced would have its secrets compressed.
+        let accumulates = flag.kind == Kind::Gates || flag.name == "uncompressed-prefixes";
         let value = match before {
-            Some(before) if flag.kind == Kind::Gates => format!("{before},{value}"),
+            Some(before) if accumulates => format!("{before},{value}"),
             _ => value,
         };
         self.values.insert(flag.name, value);
@@ -374,6 +376,12 @@ mod tests {
         assert!(parse("--socket-reuse-port", &[]).unwrap().bool("socket-reuse-port"));
         assert!(!parse("--socket-reuse-port=F", &[]).unwrap().bool("socket-reuse-port"));
         assert_eq!(parse("--name=", &[]).unwrap().text("name"), "");
+    }
+
+    #[test]
+    fn repeated_prefixes_add_up() {
+        let flags = parse("--uncompressed-prefixes=/a/,/b/ --name=x --uncompressed-prefixes /c/ --name=y", &[]).unwrap();
+        assert_eq!((flags.text("uncompressed-prefixes"), flags.text("name")), ("/a/,/b/,/c/", "y"));
     }
 
     #[test]

@@ -296,7 +296,7 @@ impl Store {
             let stored = self.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
             let is_needed = group.uses_dictionary && stored != Some(content.len());
             fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
-            if !self.has_room_for(&group, if is_needed { dictionary.content.len() } else { 0 })? {
+            if !self.has_room_for(&group, if is_needed { content.len() } else { 0 })? {
                 break;
             }
             if is_needed {
