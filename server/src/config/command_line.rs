@@ -380,7 +380,9 @@ mod tests {
 
     #[test]
     fn repeated_prefixes_add_up() {
-        let flags = parse("--uncompressed-prefixes=/a/,/b/ --name=x --uncompressed-prefixes /c/ --name=y", &[]).unwrap();
+        let flags =
+            parse("--uncompressed-prefixes=/a/,/b/ --name=x --uncompressed-prefixes /c/ --name=y", &[])
+                .unwrap();
         assert_eq!((flags.text("uncompressed-prefixes"), flags.text("name")), ("/a/,/b/,/c/", "y"));
     }
 

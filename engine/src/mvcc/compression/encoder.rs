@@ -1,8 +1,8 @@
 //! Finding the copies in a value, and choosing the sample values of a dictionary.
 //!
 //! The encoder counts fingerprints of the bytes for which it finds no copy. A value joins the dictionary once that
-//! would have saved about its own length in earlier values. So a unique value never joins, and a dictionary costs about
-//! as much as its absence has cost before. Whole values give longer copies than single fragments, and so decode faster.
+//! would have saved half of its own length in earlier values. So a unique value never joins, and a dictionary costs at
+//! most twice what its absence has cost before. Whole values give longer copies than fragments, and so decode faster.
 
 use super::MAX_DICTIONARY_BYTES;
 use super::sequences::{MAX_COPY_BYTES, Source, Writer};
@@ -10,12 +10,12 @@ use super::sequences::{MAX_COPY_BYTES, Source, Writer};
 /// Only this much of a value is a sample. A longer value mostly finds its copies in itself.
 const MAX_SAMPLE_BYTES: usize = 64 << 10;
 /// A sample must have been able to save this percentage of its own length.
-const MIN_GAIN_PERCENT: usize = 75;
+const MIN_GAIN_PERCENT: usize = 50;
 
 /// The bytes that are hashed.
 const WORD_BYTES: usize = 8;
 /// The index lists one of this many offsets of the dictionary. A copy that is found late is extended backward.
-const INDEX_STEP: usize = 4;
+const INDEX_STEP: usize = 2;
 const INDEX_BITS: u32 = 16;
 /// An entry of the index has an offset, and above it more bits of the hash.
 const OFFSET_MASK: u32 = MAX_DICTIONARY_BYTES as u32 - 1;
@@ -27,10 +27,11 @@ const FINGERPRINT_EVERY: u64 = 8;
 /// A copy must save as many bytes as one of this length from an absolute offset.
 const MIN_SCORE: usize = 8;
 /// An aligned copy of this length ends the search.
-const GOOD_COPY_BYTES: usize = 32;
+const GOOD_COPY_BYTES: usize = 16;
 /// The search takes longer steps after each of this many literals, so random bytes cost little.
 const LITERALS_PER_STEP: usize = 64;
-/// It is odd, so that the search reaches the offsets that the index lists.
+/// Steps are odd, so that the search reaches the offsets that the index lists.
+const MIN_STEP: usize = 3;
 const MAX_STEP: usize = 17;
 
 const _: () = assert!(MAX_DICTIONARY_BYTES.is_power_of_two() && MAX_DICTIONARY_BYTES <= 1 << 24);
@@ -142,7 +143,7 @@ impl Encoder {
                 at = writer.done();
                 continue;
             }
-            let step = (1 + (at - writer.done()) / LITERALS_PER_STEP).min(MAX_STEP);
+            let step = (MIN_STEP + (at - writer.done()) / LITERALS_PER_STEP * 2).min(MAX_STEP);
             if (hash >> 29).is_multiple_of(FINGERPRINT_EVERY) && at - start < MAX_SAMPLE_BYTES {
                 self.misses.push((hash, step * FINGERPRINT_EVERY as usize));
             }
@@ -155,15 +156,8 @@ impl Encoder {
     #[inline(always)]
     fn best_match(&mut self, text: &[u8], at: usize, hash: u64, writer: &Writer<'_>) -> Match {
         let (dictionary, aligned) = (&self.dictionary[..], writer.aligned(at));
-        // How far `bytes` at `offset` equal the text before and from `at`. Most candidates fail in the first bytes.
-        let compare = |bytes: &[u8], offset: usize| {
-            let (before, after) = bytes.split_at_checked(offset)?;
-            (after.first_chunk::<4>() == text[at..].first_chunk()).then(|| {
-                let ahead = common_prefix(after, &text[at..text.len().min(at + MAX_COPY_BYTES)]);
-                let back = common_suffix(before, &text[writer.done()..at]).min(MAX_COPY_BYTES - ahead);
-                (back, back + ahead)
-            })
-        };
+        let (literals, rest) = (&text[writer.done()..at], &text[at..text.len().min(at + MAX_COPY_BYTES)]);
+        let compare = |bytes, offset| compare(bytes, offset, literals, rest);
         let mut best = Match { at, len: 0, source: Source::Back(0), score: 0 };
         if let Some((back, len)) = compare(dictionary, aligned) {
             best = Match { at: at - back, len, source: Source::Dictionary(aligned - back), score: len + 3 };
@@ -190,6 +184,19 @@ impl Encoder {
         }
         best
     }
+}
+
+/// How far `bytes` equal the end of `literals` before `offset`, and the length of the whole match with `rest`. Most
+/// candidates fail in the first bytes.
+#[inline(always)]
+fn compare(bytes: &[u8], offset: usize, literals: &[u8], rest: &[u8]) -> Option<(usize, usize)> {
+    let (before, after) = bytes.split_at_checked(offset)?;
+    if after.first_chunk::<4>() != rest.first_chunk() {
+        return None;
+    }
+    let ahead = common_prefix(after, rest);
+    let back = common_suffix(before, literals).min(MAX_COPY_BYTES - ahead);
+    Some((back, back + ahead))
 }
 
 /// The high bits depend on all bytes.

@@ -121,7 +121,7 @@ fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
     assert_eq!(driver.compact(&mut store).unwrap(), 0);
 }
 
-/// The writer thread is busy, so the checkpoint itself must grow the file, or report that it cannot.
+/// The writer thread is busy, but the file must grow, or the store must report that it cannot.
 #[test]
 fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
     for is_full in [false, true] {
@@ -139,8 +139,8 @@ fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
             maintainer.step(store, input, &mut || now).unwrap().write
         };
         let checkpoint = put_and_step(&mut store, 1 << 20).unwrap();
-        assert!(put_and_step(&mut store, 8 << 20).is_none());
         file.max_bytes.store(if is_full { 4 << 20 } else { u64::MAX }, Ordering::Relaxed);
+        assert!(put_and_step(&mut store, 8 << 20).is_none());
         checkpoint.run(&mut |_| ()).unwrap();
         assert_eq!(store.room_on_full_disk(), is_full.then_some(0));
         assert_eq!(store.sizes().file_bytes > 12 << 20, !is_full);
