@@ -77,6 +77,8 @@ pub(crate) mod remedy {
     pub(crate) const NOTHING: &str = "nothing to do";
     pub(crate) const REPLACE: &str = "do not start the member on it: with other members running, remove this one and add it again \
          with an empty directory; alone, restore it from a backup";
+    pub(crate) const KEEP_AND_REPLACE: &str = "keep a copy, and decide which history counts: if it is the cluster's, remove this member \
+         and add it again with an empty directory";
     pub(crate) const REPAIR: &str = "where the other members are a quorum, start it: it repairs itself; otherwise restore it from a backup";
     pub(crate) const REBUILD: &str = "the log still begins with the first entry: move the file away, and the member makes it anew from the log";
     pub(crate) const REUNITE: &str =

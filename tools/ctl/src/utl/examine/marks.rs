@@ -17,7 +17,12 @@ pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Marker> {
     if names.iter().any(|name| name == DIVERGED_MARKER) {
         let reason =
             "the member has another history than its cluster, and may have the only copy of some writes";
-        findings.push(Finding::new(Severity::Rejection, &dir.join(DIVERGED_MARKER), reason, remedy::REPLACE));
+        findings.push(Finding::new(
+            Severity::Rejection,
+            &dir.join(DIVERGED_MARKER),
+            reason,
+            remedy::KEEP_AND_REPLACE,
+        ));
     }
     marks
 }
