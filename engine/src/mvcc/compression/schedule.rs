@@ -19,7 +19,7 @@ use crate::mvcc::{Revision, Store};
 use crate::schema;
 
 /// The maximum of plain bytes in a job, plus one extent.
-const MAX_BATCH_BYTES: usize = 4 << 20;
+pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
 /// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
 const MAX_RETRIES: u32 = 3;
 
@@ -283,8 +283,8 @@ impl Store {
             self.compressor.probes =
                 self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
         }
-        let (content, mut is_complete) =
-            (encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary()), true);
+        let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
+        let (mut is_complete, mut has_room) = (true, true);
         for group in groups {
             let is_stale = running.changed.iter().any(|first| group.removes(*first));
             fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
@@ -297,6 +297,7 @@ impl Store {
             let is_needed = group.uses_dictionary && stored != Some(content.len());
             fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
             if !self.has_room_for(&group, if is_needed { content.len() } else { 0 })? {
+                has_room = false;
                 break;
             }
             if is_needed {
@@ -307,7 +308,9 @@ impl Store {
         let compressor = &mut self.compressor;
         compressor.encoder = encoder;
         compressor.retries += 1;
-        if is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite {
+        if running.is_rewrite && !has_room {
+            compressor.suspended = compressor.rewrite.take().map(|range| range.start);
+        } else if is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite {
             compressor.retries = 0;
             let next = Revision::new(last.main, last.sub + 1);
             match (&mut self.compressor.rewrite, running.is_rewrite) {

@@ -121,7 +121,7 @@ fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
     assert_eq!(driver.compact(&mut store).unwrap(), 0);
 }
 
-/// The writer thread is busy, so the checkpoint itself must grow the file, or report that it cannot.
+/// The writer thread is busy, so no early write can grow the file, or report that it cannot.
 #[test]
 fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
     for is_full in [false, true] {
@@ -139,8 +139,8 @@ fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
             maintainer.step(store, input, &mut || now).unwrap().write
         };
         let checkpoint = put_and_step(&mut store, 1 << 20).unwrap();
-        assert!(put_and_step(&mut store, 8 << 20).is_none());
         file.max_bytes.store(if is_full { 4 << 20 } else { u64::MAX }, Ordering::Relaxed);
+        assert!(put_and_step(&mut store, 8 << 20).is_none());
         checkpoint.run(&mut |_| ()).unwrap();
         assert_eq!(store.room_on_full_disk(), is_full.then_some(0));
         assert_eq!(store.sizes().file_bytes > 12 << 20, !is_full);
@@ -198,6 +198,38 @@ fn compression_leaves_the_reserve() {
         assert!(backlog.dirty_bytes as u64 + (2 << 20) <= backlog.room_bytes, "{backlog:?}");
     }
     driver.write_all(&mut store);
+}
+
+/// Plain copies of compressed extents need more pages than the disk has.
+#[test]
+fn a_rewrite_that_fills_the_disk_skips_no_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |settings| {
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let mut store = Store::open(file.clone(), Options::default()).unwrap();
+        store.set_compression(settings);
+        (file, store, Driver::new())
+    };
+    let (_, mut store, mut driver) = open(Some(Compression::except(["secret"])));
+    for key in 0..64 {
+        put(&mut store, key, 256 << 10);
+        if let Some(extents) = store.begin_extents(usize::MAX) {
+            store.end_extents(extents.run(&mut |_| ()).unwrap()).unwrap();
+        }
+    }
+    store.publish();
+    driver.write_all(&mut store);
+    drop(store);
+    for is_full in [true, false] {
+        let (file, mut store, mut driver) = open(None);
+        if is_full {
+            file.max_bytes.store(store.sizes().file_bytes, Ordering::Relaxed);
+            store.rewrite_values().unwrap();
+            store.publish();
+        }
+        driver.write_all(&mut store);
+        assert_eq!(store.saved_bytes() > 0, is_full);
+    }
 }
 
 #[test]
