@@ -26,6 +26,9 @@ pub use maintenance::{
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
 pub use mmap::{ForkDetector, Map};
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use mvcc::testing;
 pub use mvcc::{
     Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, ChangeRef, Changes, Checkpoint,
     CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord,

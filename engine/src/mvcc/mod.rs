@@ -113,6 +113,8 @@ pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, Ex
 pub use changes::{ChangeRef, Changes, StoredChange};
 pub use check::{History, check};
 pub use compaction::{CompactError, Slice};
+#[cfg(feature = "testing")]
+pub use compression::testing;
 pub use compression::{Compression, StoredRecord};
 pub use contents::{Contents, Item, RevisionError};
 pub use defragment::Defragment;

@@ -8,7 +8,7 @@
 use mutants::fault;
 
 use super::compaction::Slice;
-use super::compression::Usage;
+use super::compression::{MAX_BATCH_BYTES, Usage};
 use super::contents::{Contents, inconsistent, parse_record};
 use super::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, REPACKED};
 use super::{Revision, Store, records};
@@ -81,9 +81,7 @@ impl Group {
         extent: &Extent<'_>,
         dropped: Option<&Dropped>,
     ) -> Result<(), Error> {
-        for index in (0..extent.len()).filter(|index| dropped.is_none_or(|dropped| !dropped.has(*index))) {
-            self.saved_bytes -= records::record_in(extent, index)?.as_stored().saved_bytes()? as i64;
-        }
+        self.saved_bytes -= saved_bytes_of(extent, dropped)? as i64;
         self.usage.count_extent(extent, -1)
     }
 
@@ -127,6 +125,12 @@ impl Group {
             self.new.push((first, self.builder.take()));
         }
     }
+}
+
+/// The bytes that compression saves in the remaining records of an extent.
+fn saved_bytes_of(extent: &Extent<'_>, dropped: Option<&Dropped>) -> Result<usize, Error> {
+    let remaining = (0..extent.len()).filter(|index| dropped.is_none_or(|dropped| !dropped.has(*index)));
+    remaining.map(|index| records::record_in(extent, index)?.as_stored().saved_bytes()).sum()
 }
 
 impl Store {
@@ -234,7 +238,7 @@ impl Contents<'_> {
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
     pub(super) fn gather(&self, first: Revision) -> Result<Group, Error> {
         let open = self.open_extent();
-        let mut group = Group::default();
+        let (mut group, mut saved_bytes) = (Group::default(), 0);
         let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
         while found && group.old.len() < MAX_GROUP_EXTENTS {
@@ -254,7 +258,11 @@ impl Contents<'_> {
                 cursor.load()?;
                 records::parse_extent(at, cursor.value())?
             };
-            if !group.take(&extent, dropped)? {
+            // Decompressing an extent holds all its values in memory, so they must stay about one batch.
+            if self.has_compressed_values() {
+                saved_bytes += saved_bytes_of(&extent, dropped.as_ref())?;
+            }
+            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(&extent, dropped)? {
                 break;
             }
             found = cursor.next()?;

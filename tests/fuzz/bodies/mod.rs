@@ -67,6 +67,12 @@ pub const ALL: &[Target] = &[
     Target { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
     Target { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
     Target { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
+    Target {
+        name: "compressed_value",
+        feed: engine::testing::fuzz_compressed_value,
+        examples: engine::testing::compressed_events,
+        rounds: 20_000,
+    },
     Target { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
     Target { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
     Target { name: "lean_client", feed: client::frames, examples: client::responses, rounds: 100_000 },

@@ -22,6 +22,8 @@ mod job;
 mod retained;
 mod schedule;
 mod sequences;
+#[cfg(feature = "testing")]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -33,7 +35,7 @@ use mutants::fault;
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
-pub(crate) use schedule::{Compressor, Progress};
+pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, Progress};
 pub use value::StoredRecord;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.

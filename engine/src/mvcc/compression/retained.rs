@@ -40,6 +40,8 @@ impl Retained {
         }
         let mut record = Vec::new();
         decompress(&mut record)?;
+        #[cfg(feature = "testing")]
+        super::testing::RETAINED_RECORDS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Ok(slot.get_or_init(|| record))
     }
 

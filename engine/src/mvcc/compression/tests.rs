@@ -197,6 +197,45 @@ fn a_full_dictionary_is_followed_by_a_new_one() {
     assert!(fixture.store.saved_bytes() * 10 > fixture.store.data_bytes() * 9);
 }
 
+/// Each round replaces another tenth of the shared bytes, so none of the first sample remains.
+#[test]
+fn the_dictionary_follows_values_that_drift() {
+    let (mut fixture, mut shared) = (Fixture::new(settings()), random(1, VALUE_BYTES));
+    for (round, at) in (0..VALUE_BYTES).step_by(VALUE_BYTES / 10).enumerate() {
+        shared[at..][..VALUE_BYTES / 10].copy_from_slice(&random(2 + round as u64, VALUE_BYTES / 10));
+        let before = fixture.store.saved_bytes();
+        fixture.put_all("pod/", |number| [&shared[..], &random(!number, 40)].concat());
+        fixture.settle();
+        let percent = (fixture.store.saved_bytes() - before) * 100 / (KEYS * VALUE_BYTES as u64);
+        assert!(round == 0 || percent >= 90, "round {round} saves {percent} %");
+    }
+    assert!(fixture.dictionaries().concat().len() <= 11 * VALUE_BYTES);
+}
+
+#[test]
+fn repacking_merges_no_more_than_a_batch_of_compressed_values() {
+    let mut fixture = Fixture::new(settings());
+    for round in 0..6 {
+        fixture.put_all(&format!("{round}/"), |_| vec![0; 20_000]);
+        fixture.settle();
+    }
+    let mut write = fixture.store.begin();
+    for (round, number) in (0..6).flat_map(|round| (0..KEYS * 3 / 5).map(move |number| (round, number))) {
+        write.delete(format!("{round}/{number:03}").as_bytes()).unwrap();
+    }
+    write.finish().unwrap();
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    fixture.settle();
+    let contents = fixture.store.contents();
+    let (mut records, mut bytes_by_extent) = (contents.changes(0), std::collections::BTreeMap::new());
+    while let Some(change) = records.try_next().unwrap() {
+        let first = contents.extent_of(change.revision).unwrap().unwrap().first;
+        *bytes_by_extent.entry(first).or_insert(0) += change.record.saved_bytes().unwrap();
+    }
+    let largest = bytes_by_extent.into_values().max().unwrap();
+    assert!((MAX_BATCH_BYTES / 2..=MAX_BATCH_BYTES).contains(&largest), "{largest}");
+}
+
 #[test]
 fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
     let mut fixture = Fixture::new(None);

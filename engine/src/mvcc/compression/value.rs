@@ -27,7 +27,7 @@ use crate::mvcc::record::{COMPRESSED_VALUE, VALUE, split_at_value};
 use crate::mvcc::{Revision, varint};
 
 /// The maximum length of a value for each byte of its payload.
-const MAX_RATIO: usize = 32 << 10;
+pub(super) const MAX_RATIO: usize = 32 << 10;
 /// Sequences are at most this much longer than their value.
 const MAX_EXCESS_BYTES: usize = 16;
 /// zstd takes microseconds to decompress even a short frame. So it is for values that would otherwise stay plain, and
@@ -90,7 +90,7 @@ impl<'v> CompressedEvent<'v> {
     }
 
     /// Replaces `out` with the plain event. The error says what is wrong.
-    fn decompress(&self, dictionary: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
+    pub(super) fn decompress(&self, dictionary: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
         // Only the bytes that a reused buffer lacks are cleared.
         out.reserve_exact(self.plain_len().saturating_sub(out.len()));
         out.resize(self.plain_len(), 0);
@@ -198,6 +198,11 @@ impl<'v> StoredRecord<'v> {
         Ok(CompressedEvent::of(*self)?.map_or(self.event.len(), |event| event.plain_len()))
     }
 
+    /// The encoded `mvccpb.KeyValue` up to its value: the key, the revisions and the version. This does not decompress.
+    pub fn fields_before_value(&self) -> &'v [u8] {
+        split_at_value(self.event).map_or(self.event, |(before, _)| before)
+    }
+
     pub(crate) fn saved_bytes(&self) -> Result<usize, Error> {
         Ok(self.plain_len()?.saturating_sub(self.event.len()))
     }
@@ -223,7 +228,7 @@ impl<'v> Contents<'v> {
 
     /// Like [`Contents::read_record`], but a decompressed copy stays in memory as long as the view.
     #[inline]
-    pub fn retain_record(&self, record: StoredRecord<'v>) -> Result<&'v [u8], Error> {
+    pub(crate) fn retain_record(&self, record: StoredRecord<'v>) -> Result<&'v [u8], Error> {
         let Some(event) = CompressedEvent::of(record)? else { return Ok(record.event) };
         self.retained().get_or_insert(record.revision, |copy| self.decompress(record.revision, &event, copy))
     }
@@ -234,14 +239,19 @@ impl<'v> Contents<'v> {
         event: &CompressedEvent<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let dictionary = self.trusting().dictionary(event.dictionary)?.ok_or("its dictionary is missing");
-        dictionary.and_then(|dictionary| event.decompress(dictionary, out)).or_else(|what| {
+        let result = self.trusting().dictionary(event.dictionary).and_then(|dictionary| {
+            let dictionary = dictionary.ok_or("its dictionary is missing");
+            dictionary
+                .and_then(|dictionary| event.decompress(dictionary, out))
+                .map_err(|what| invalid(revision, what))
+        });
+        result.or_else(|error| {
             out.clear();
             // If a page has changed since it was verified, report that page.
             let contents = self.verifying();
             contents.dictionary(event.dictionary)?;
             contents.extent_of(revision)?;
-            Err(invalid(revision, what))
+            Err(error)
         })
     }
 }

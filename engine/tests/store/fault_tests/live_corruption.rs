@@ -251,6 +251,27 @@ fn a_flipped_bit_is_never_copied_hashed_or_written_again() {
     assert!(reported >= scaled(1500), "{reported}");
 }
 
+/// A dictionary is looked up without a new verification, even by the writer.
+#[test]
+fn a_flipped_bit_in_the_leaf_of_the_dictionaries_is_reported() {
+    const DICTIONARIES: u8 = 14;
+    let image = sample(&[Batch(20, Large), Extents(0)], 0);
+    let Targets { bytes, tree_pages, .. } = Targets::of(&image);
+    let leaf = tree_pages.iter().map(|page| page * PAGE).find(|at| bytes[at + 5] == DICTIONARIES).unwrap();
+    let mut trial = Trial::new(&image, (0, 0));
+    let (mut expected, mut reported) = (Vec::new(), 0);
+    trial.run(Use::CopyValues, &mut expected).unwrap();
+    for offset in (leaf..leaf + 48).chain(leaf + PAGE - 64..leaf + PAGE) {
+        let (mut trial, mut results) = (Trial::new(&image, (offset, 0x80)), Vec::new());
+        match trial.run(Use::CopyValues, &mut results) {
+            Ok(()) => assert_eq!(results, expected),
+            Err(_) if trial.runner.store.check_corruption().is_err() => reported += 1,
+            Err(error) => panic!("offset {offset}: the store continues after: {error}"),
+        }
+    }
+    assert!(reported > 0);
+}
+
 #[test]
 fn a_read_that_relies_on_an_earlier_verification_does_not_panic() {
     // The last file has so many extents that ranges use interleaved searches.
