@@ -303,7 +303,11 @@ impl Store {
             self.close_tail().inspect_err(|_| self.tree.poison()).ok()?;
             self.publish();
         }
-        let tree = self.tree.begin_checkpoint()?;
+        let mut dictionary = None;
+        fault!(EngineFault::DictionaryNotDurable, dictionary = self.truncate_newest_dictionary());
+        let tree = self.tree.begin_checkpoint();
+        fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
+        let tree = tree?;
         Some(Checkpoint { tree, applied: self.published.applied, appended: self.appended })
     }
 

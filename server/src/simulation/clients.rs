@@ -8,8 +8,9 @@ use api::etcdserverpb::CompactionResponse;
 use bytes::Bytes;
 use front::grpc::CallId;
 use prost::Message as _;
-use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use replication::{ReadGate, RejectReason};
 
 use super::event_loop::is_rpc;
@@ -64,7 +65,13 @@ impl World {
     fn act(&mut self, member: u64) {
         let (key, model) = (self.rng.random_range(KEYS), &self.oracle.model);
         let length = if self.rng.random_ratio(1, 8) { 400 } else { 1 };
-        let value = Bytes::from(format!("{:7}", self.oracle.next_id()).repeat(length));
+        let mut value = format!("{:7}", self.oracle.next_id()).repeat(length).into_bytes();
+        if self.settings.shares_text && length == 1 && self.rng.random_ratio(1, 3) {
+            let mut text = [0; 1500];
+            ChaCha8Rng::seed_from_u64(self.now / 20_000).fill(&mut text[..]);
+            value.extend(text);
+        }
+        let value = Bytes::from(value);
         let leases = model.leases.iter().filter(|(_, ttl)| **ttl < MEDIUM_TTL);
         let lease = leases.map(|(id, _)| *id).nth(self.rng.random_range(0..2)).unwrap_or(-1);
         let request = match self.rng.random_range(0..100) {

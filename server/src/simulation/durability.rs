@@ -112,6 +112,7 @@ impl World {
         let host = self.host(member);
         let stepper = &mut host.process.as_mut().unwrap().stepper;
         let engine::Applied { index, term } = stepper.state().machine.store().durable_applied();
+        let is_compressed = stepper.state().machine.store().saved_bytes() > 0;
         let before = mem::replace(&mut host.durable.stored_index, index);
         assert!(index >= before, "the stored state of member {member} is back at {index} after {before}");
         // An idle member has written all its entries.
@@ -119,6 +120,9 @@ impl World {
             let is_logged = self.has_durably(&self.hosts[&member], Position { index, term });
             assert!(is_logged, "the checkpoint of member {member} at {index} is ahead of its log");
             self.count("checkpoints checked");
+        }
+        if index > before && is_compressed {
+            self.count("checkpoints with compressed values");
         }
     }
 

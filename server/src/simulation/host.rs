@@ -148,8 +148,12 @@ impl World {
         match (Process::start(host, &self.settings, self.rng.random(), self.now), host.corrupted) {
             (Ok(mut process), _) => {
                 process.shared.watcher.watch_from(host.watched);
+                let is_compressed = process.stepper.state().machine.store().saved_bytes() > 0;
                 host.process = Some(process);
                 self.count("starts");
+                if is_compressed {
+                    self.count("starts with compressed values");
+                }
                 self.step_raft(id, false);
             }
             (Err(_), Some(ending)) if !host.has_disk_fault() => {

@@ -72,6 +72,8 @@ const SITUATIONS: &[&str] = &[
     "writes truncated before they complete",
     "responses before the member's own write",
     "checkpoints checked",
+    "checkpoints with compressed values",
+    "starts with compressed values",
     "votes checked",
     "durable indexes announced",
     "peers reported gone",
@@ -182,6 +184,17 @@ fn historical_faults_are_found() {
         assert!(seed < SEEDS || run(Case::of(seed, None)).is_ok(), "seed {seed} fails without the mutant");
     }
     assert_eq!(missed, []);
+}
+
+/// The long values of the usual seeds repeat themselves, so they compress with an empty dictionary.
+#[test]
+fn dictionaries_survive_the_faults() {
+    let case = Case::of(plan::FIRST_SHARED_TEXT_SEED, None);
+    let counts = run(case).unwrap().counts;
+    assert!(counts.contains_key("starts with compressed values"));
+    let mut world = World::new(case);
+    mutants::plant_fault(Some(mutants::EngineFault::DictionaryNotDurable.into()));
+    assert!(catch_unwind(AssertUnwindSafe(|| world.simulate())).is_err(), "the planted fault is not found");
 }
 
 #[test]

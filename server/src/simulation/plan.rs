@@ -14,6 +14,8 @@ pub(super) const ELECTION: Millis = 10 * TICK;
 pub(super) const FAULTS_START: Millis = 5_000;
 /// All faults have ended by this time.
 pub(super) const FAULTS_END: Millis = 110_000;
+/// From this seed to the next constant, every other run has [`Settings::shares_text`].
+pub(super) const FIRST_SHARED_TEXT_SEED: u64 = 100;
 /// From this seed on, most faults are [`Kind::LiveBitFlip`]. It needs a stable cluster, which other faults make rare.
 pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
 
@@ -152,6 +154,8 @@ pub(super) struct Settings {
     pub(super) hash_check_interval: Millis,
     /// A member that reports an older version until its first restart; 0 for none.
     pub(super) outdated_member: u64,
+    /// Many values share a text that only a dictionary of the database compresses.
+    pub(super) shares_text: bool,
     /// Selects the scenarios after convergence.
     pub(super) scenario: u64,
 }
@@ -178,6 +182,8 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         memory_bytes: None,
         retention: Some(one_of(&[0, 1000, 4000])).filter(|retention| *retention > 0),
         hash_check_interval: if case.seed % 3 == 2 { 7000 } else { 0 },
+        shares_text: (FIRST_SHARED_TEXT_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
+            && case.seed.is_multiple_of(2),
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };

@@ -21,6 +21,8 @@ pub enum EngineFault {
     DictionaryFreedEarly,
     /// What a dictionary has learned is not stored with the records that need it.
     DictionaryNotStored,
+    /// A checkpoint lacks the end of the newest dictionary, which the running store has.
+    DictionaryNotDurable,
     /// Values under the uncompressed prefixes are sampled and compressed.
     SecretSampled,
     /// Compressed extents replace ones that have changed since they were read.

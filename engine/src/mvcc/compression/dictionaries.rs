@@ -135,6 +135,21 @@ impl Store {
         self.tree.put(schema::DICTIONARIES, &key(id, CONTENT), content, Weight::Live)
     }
 
+    /// For a planted fault. Returns the id and the whole content.
+    pub(crate) fn truncate_newest_dictionary(&mut self) -> Option<(u64, Vec<u8>)> {
+        let id = self.contents().newest_dictionary().ok()?;
+        let content = self.contents().dictionary(id).ok()??.to_vec();
+        self.restore_dictionary(Some((id, content[..content.len() / 2].to_vec())));
+        Some((id, content))
+    }
+
+    /// For a planted fault.
+    pub(crate) fn restore_dictionary(&mut self, dictionary: Option<(u64, Vec<u8>)>) {
+        if dictionary.is_some_and(|(id, content)| self.put_dictionary(id, &content).is_ok()) {
+            self.publish();
+        }
+    }
+
     /// Changes the reference counts, and deletes the dictionaries that no record names any longer.
     pub(crate) fn update_references(&mut self, usage: &Usage) -> Result<(), Error> {
         for (&id, &change) in usage.0.iter().filter(|(_, change)| **change != 0) {

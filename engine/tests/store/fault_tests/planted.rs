@@ -24,6 +24,7 @@ fn every_planted_fault_is_found() {
         (EngineFault::OpensUnsynced, "restarts, then power cuts", RESTARTS),
         (EngineFault::OpensFromCache, "restarts, then power cuts", RESTARTS),
         (EngineFault::DictionaryFreedEarly, "power cuts", POWER_CUTS),
+        (EngineFault::DictionaryNotDurable, "power cuts", POWER_CUTS),
         (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
         (EngineFault::TrustsAfterFailure, "disk failures", DISK_FAILURES),
         (EngineFault::FreesInFlightValue, "power cuts", POWER_CUTS),

@@ -86,7 +86,11 @@ fn value(random: &mut ChaCha8Rng, values: Values) -> Vec<u8> {
         _ => random.random_range(0..120),
     };
     let byte: u8 = random.random();
-    (0..len).map(|at: usize| (at as u8).wrapping_mul(7) ^ byte).collect()
+    let mut value: Vec<u8> = (0..len).map(|at: usize| (at as u8).wrapping_mul(7) ^ byte).collect();
+    // A third comes from one of a few random texts, which only a dictionary compresses.
+    let mut text = ChaCha8Rng::seed_from_u64(u64::from(byte % 3));
+    value.chunks_mut(256).skip(1).step_by(3).for_each(|part| text.fill(part));
+    value
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

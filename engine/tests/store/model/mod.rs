@@ -31,9 +31,12 @@ fn random_histories_agree_with_the_model() {
         };
         let mut run = Run::new(seed, shape);
         run.operations(length).map_err(|error| format!("{shape:?}: {error}"))?;
-        Ok(run.operations)
+        Ok((run.operations, run.compressed_views))
     })
     .unwrap();
+    let (done, compressed): (Vec<u64>, Vec<u64>) = done.into_iter().unzip();
     println!("{} seeds, {} operations", done.len(), done.iter().sum::<u64>());
+    println!("views with compressed values, by seed: {compressed:?}");
+    assert!(compressed.iter().sum::<u64>() > 0);
     assert!(done.len() as u64 == scaled(SEEDS) && done.iter().all(|operations| *operations >= length));
 }

@@ -68,6 +68,8 @@ pub(crate) struct Run {
     rng: ChaCha8Rng,
     /// The number of store calls that changed something or were compared with the model.
     pub(crate) operations: u64,
+    /// The number of published views that had compressed values.
+    pub(crate) compressed_views: u64,
 }
 
 fn text(error: Error) -> String {
@@ -96,6 +98,7 @@ impl Run {
             shape,
             rng,
             operations: 0,
+            compressed_views: 0,
         }
     }
 
@@ -304,6 +307,7 @@ impl Run {
         agree!(view.revision(), self.model.revision, "published revision");
         agree!(view.compact_revision(), self.model.compact, "published compact revision");
         agree!(view.applied().index, self.log.len() as u64, "published applied index");
+        self.compressed_views += u64::from(self.store.saved_bytes() > 0);
         let pinned = Pinned { view, pending: self.store.compaction_pending() };
         if self.pinned.len() < 5 {
             self.pinned.push(pinned);
