@@ -198,14 +198,9 @@ pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>> {
     if revision <= view.compact_revision() {
         return Ok(None);
     }
-    let first = view
-        .contents()
-        .verifying()
-        .changes(revision)
-        .next()
-        .transpose()?
-        .filter(|change| change.revision.main == revision);
-    Ok(first
-        .and_then(|change| digest(&SHA256, change.record).as_ref().first_chunk().copied())
-        .map(u64::from_be_bytes))
+    let contents = view.contents().verifying();
+    let first = contents.changes(revision).try_next()?.filter(|change| change.revision.main == revision);
+    let Some(change) = first else { return Ok(None) };
+    let hash = digest(&SHA256, contents.read_record(change.record, &mut Vec::new())?);
+    Ok(hash.as_ref().first_chunk().copied().map(u64::from_be_bytes))
 }

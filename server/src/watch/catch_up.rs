@@ -110,7 +110,7 @@ pub(super) fn slice(
         // The second copy exists only briefly, so it is counted without waiting.
         reservation.resize(COPIES * selection.bytes);
     }
-    send(hub, &selection, is_oversized, current, stream, out);
+    send(hub, &selection, is_oversized, &view, stream, out)?;
     // From here on the connection counts the responses as unsent.
     drop(reservation);
     stream.unsynced.retain(|watch_id| {
@@ -172,7 +172,7 @@ fn select<'v>(
             let found = &mut found[usize::from(watcher.previous)];
             if found.is_none() {
                 selection.events.push(match watcher.previous {
-                    false => StoredEvent::new(&change, view)?,
+                    false => StoredEvent::new(&change, None)?,
                     true => StoredEvent::with_previous(&change, view)?,
                 });
             }
@@ -208,10 +208,12 @@ fn send(
     hub: &Hub,
     selection: &Selection<'_>,
     is_oversized: bool,
-    current: i64,
+    view: &View,
     stream: &mut StreamState,
     out: &mut StreamOut<'_>,
-) {
+) -> Result<(), engine::Error> {
+    let (current, mut buffers) = (view.revision(), Default::default());
+    let mut encode = |at: &usize| selection.events[*at].encode(view, &mut buffers);
     let header = (hub.header)(current);
     let mut encoded: Vec<Option<Bytes>> = vec![None; selection.events.len()];
     for Receiver { watch_id, events, bytes } in &selection.receivers {
@@ -219,12 +221,13 @@ fn send(
         if !events.is_empty() {
             let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
             let parts: Vec<Bytes> = if is_oversized {
-                let events = events.iter().map(|at| selection.events[*at].encode());
-                response::join(&header, *watch_id, events, *bytes, limit)
+                response::join(&header, *watch_id, events.iter().map(&mut encode), *bytes, limit)?
             } else {
-                let encode =
-                    |at: &usize| encoded[*at].get_or_insert_with(|| selection.events[*at].encode()).clone();
-                events.iter().map(encode).collect()
+                let encode_once = |at: &usize| match &mut encoded[*at] {
+                    Some(event) => Ok(event.clone()),
+                    empty => encode(at).map(|event| empty.insert(event).clone()),
+                };
+                events.iter().map(encode_once).collect::<Result<_, _>>()?
             };
             stream.sent_revision = stream.sent_revision.max(current);
             send_events(&header, *watch_id, &parts, limit, out);
@@ -233,6 +236,7 @@ fn send(
         }
         watcher.next = watcher.next.max(selection.reached + 1);
     }
+    Ok(())
 }
 
 /// Cancels the watchers whose next revision is compacted, because they would miss events.

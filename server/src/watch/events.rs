@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use api::mvccpb::KeyValue;
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::{Change, ChangeKind, ChangeRef, View};
+use engine::{Change, ChangeKind, ChangeRef, StoredRecord, View};
 use prost::Message;
 use state::wire;
 
@@ -122,12 +122,13 @@ impl WatchEvent {
     }
 }
 
-/// An event in the history, which is not copied before it is encoded. The view of its slice keeps a decompressed one.
+/// An event in the history, which is neither copied nor decompressed before it is encoded.
 #[derive(Clone, Copy)]
 pub(super) struct StoredEvent<'v> {
     delete: bool,
-    record: &'v [u8],
-    previous: Option<&'v [u8]>,
+    record: StoredRecord<'v>,
+    previous: Option<StoredRecord<'v>>,
+    encoded_len: usize,
 }
 
 /// The fields of `mvccpb.KeyValue` that tell whether it starts a generation.
@@ -140,38 +141,49 @@ struct Generation {
 }
 
 impl<'v> StoredEvent<'v> {
-    pub(super) fn new(change: &ChangeRef<'v>, view: &'v View) -> Result<Self, engine::Error> {
-        let record = view.contents().retain_record(change.record)?;
-        Ok(StoredEvent { delete: change.kind == ChangeKind::Delete, record, previous: None })
+    /// With the previous key-value if that is given.
+    pub(super) fn new(
+        change: &ChangeRef<'v>,
+        previous: Option<StoredRecord<'v>>,
+    ) -> Result<Self, engine::Error> {
+        let (delete, record) = (change.kind == ChangeKind::Delete, change.record);
+        let previous_len = previous.as_ref().map(StoredRecord::plain_len).transpose()?;
+        let encoded_len = wire::bytes_len(event_length(delete, record.plain_len()?, previous_len));
+        Ok(StoredEvent { delete, record, previous, encoded_len })
     }
 
     /// With the previous key-value, unless that is compacted. As in etcd, an event that starts a generation has none,
     /// even if the same transaction deleted the key first.
     pub(super) fn with_previous(change: &ChangeRef<'v>, view: &'v View) -> Result<Self, engine::Error> {
-        let (mut event, revision) = (StoredEvent::new(change, view)?, change.revision.main);
+        let (revision, mut previous) = (change.revision.main, None);
         let starts = |kv: Generation| kv.version == 1 || kv.create_revision == revision;
-        if revision > view.compact_revision() && !Generation::decode(event.record).is_ok_and(starts) {
-            event.previous = view.get(change.key, revision - 1)?.map(|item| item.record()).transpose()?;
+        if revision > view.compact_revision()
+            && !Generation::decode(change.record.fields_before_value()).is_ok_and(starts)
+        {
+            previous = view.get(change.key, revision - 1)?.map(|item| item.stored_record()).transpose()?;
         }
-        Ok(event)
+        StoredEvent::new(change, previous)
     }
 
     pub(super) fn encoded_len(&self) -> usize {
-        wire::bytes_len(event_length(self.delete, self.record, self.previous))
+        self.encoded_len
     }
 
-    pub(super) fn encode(&self) -> Bytes {
-        encode(self.delete, self.record, self.previous)
+    /// `buffers` are for decompressing.
+    pub(super) fn encode(&self, view: &View, buffers: &mut [Vec<u8>; 2]) -> Result<Bytes, engine::Error> {
+        let (contents, [one, other]) = (view.contents(), buffers);
+        let previous = self.previous.map(|previous| contents.read_record(previous, other)).transpose()?;
+        Ok(encode(self.delete, contents.read_record(self.record, one)?, previous))
     }
 }
 
-fn event_length(delete: bool, record: &[u8], previous: Option<&[u8]>) -> usize {
+fn event_length(delete: bool, record_len: usize, previous_len: Option<usize>) -> usize {
     let kind = if delete { 2 } else { 0 };
-    kind + wire::bytes_len(record.len()) + previous.map_or(0, |previous| wire::bytes_len(previous.len()))
+    kind + wire::bytes_len(record_len) + previous_len.map_or(0, wire::bytes_len)
 }
 
 fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
-    let length = event_length(delete, record, previous);
+    let length = event_length(delete, record.len(), previous.map(<[u8]>::len));
     let mut out = BytesMut::with_capacity(wire::bytes_len(length));
     out.put_u8(EVENTS_TAG);
     put_varint(&mut out, length);

@@ -55,14 +55,15 @@ pub(super) fn with_events(
 pub(super) fn join(
     header: &ResponseHeader,
     watch_id: i64,
-    events: impl Iterator<Item = Bytes>,
+    events: impl Iterator<Item = Result<Bytes, engine::Error>>,
     mut total: usize,
     limit: Option<usize>,
-) -> Vec<Bytes> {
+) -> Result<Vec<Bytes>, engine::Error> {
     let head = WatchResponse { header: Some(*header), watch_id, fragment: true, ..WatchResponse::default() };
     let room = limit.unwrap_or(usize::MAX).saturating_sub(head.encoded_len());
     let mut parts: Vec<Vec<u8>> = Vec::new();
     for event in events {
+        let event = event?;
         match parts.last_mut() {
             Some(part) if part.len() + event.len() < room => part.extend_from_slice(&event),
             full => {
@@ -74,7 +75,7 @@ pub(super) fn join(
         }
         total = total.saturating_sub(event.len());
     }
-    parts.into_iter().map(Bytes::from).collect()
+    Ok(parts.into_iter().map(Bytes::from).collect())
 }
 
 fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffer: &mut BytesMut) -> Frame {
@@ -128,7 +129,9 @@ mod tests {
         for limit in [1, 120, 250, 300, 600, 900, 5000] {
             let responses = collect(&encoded, Some(limit));
             let header = responses[0].header.unwrap();
-            let parts = join(&header, responses[0].watch_id, encoded.iter().cloned(), 1000, Some(limit));
+            let parts =
+                join(&header, responses[0].watch_id, encoded.iter().cloned().map(Ok), 1000, Some(limit))
+                    .unwrap();
             assert_eq!(collect(&parts, Some(limit)), responses, "limit {limit}");
             let joined: Vec<_> = responses.iter().flat_map(|r| r.events.clone()).collect();
             assert_eq!(joined, parsed, "limit {limit}");

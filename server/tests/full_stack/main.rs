@@ -7,6 +7,7 @@ mod admin_permissions;
 mod auth_quirks;
 mod availability;
 mod compaction;
+mod compression;
 mod forwarded_renewals;
 mod gateway;
 mod gateway_permissions;

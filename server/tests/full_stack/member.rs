@@ -44,6 +44,7 @@ pub(crate) struct Setup {
     pub(crate) auth: Auth,
     pub(crate) quota_bytes: i64,
     pub(crate) auto_compaction: AutoCompaction,
+    pub(crate) compression: Option<engine::Compression>,
 }
 
 impl Default for Setup {
@@ -68,6 +69,7 @@ impl Default for Setup {
             auth: Auth { bcrypt_cost: 4, ..Auth::default() },
             quota_bytes: QUOTA_BYTES,
             auto_compaction: AutoCompaction::Off,
+            compression: None,
         }
     }
 }
@@ -91,7 +93,8 @@ impl Running {
 
     pub(crate) fn start_with(dir: &Path, setup: Setup) -> Running {
         let file = setup.file.unwrap_or_else(|| Arc::new(engine::OsFile::open(&dir.join("db")).unwrap()));
-        let store = engine::Store::open(file, engine::Options::default()).unwrap();
+        let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
+        store.set_compression(setup.compression);
         let reader = store.reader();
         let peer_urls = vec!["http://localhost:2380".to_string()];
         let id = member_id(&peer_urls, "etcd-cluster", None);

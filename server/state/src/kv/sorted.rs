@@ -24,17 +24,46 @@ pub struct Row<'v> {
     pub record: &'v [u8],
     value: &'v [u8],
     /// Stands for `record` after [`Collector::without_decompressing`].
-    compressed: Option<Box<StoredRecord<'v>>>,
+    compressed: Option<Box<Compressed<'v>>>,
 }
 
-impl Row<'_> {
+struct Compressed<'v> {
+    record: StoredRecord<'v>,
+    /// Empty unless the rows are sorted by value. The view keeps no copy, so the memory is freed with the row.
+    value: Vec<u8>,
+}
+
+impl<'v> Row<'v> {
     /// The record, which is decompressed into `buffer` if the collector has not done that.
     pub fn read_record<'b>(
         &'b self,
         view: Contents<'_>,
         buffer: &'b mut Vec<u8>,
     ) -> Result<&'b [u8], engine::Error> {
-        self.compressed.as_ref().map_or(Ok(self.record), |record| view.read_record(**record, buffer))
+        self.compressed
+            .as_ref()
+            .map_or(Ok(self.record), |compressed| view.read_record(compressed.record, buffer))
+    }
+
+    /// Refers to the record as it is stored. A compressed value is decompressed only to sort by it.
+    fn read(&mut self, item: &Item<'_, 'v>, sorts_by_value: bool) -> Result<(), engine::Error> {
+        let record = item.stored_record()?;
+        match record.plain() {
+            Some(plain) if sorts_by_value => (self.record, self.value) = (plain, item.value()?),
+            Some(plain) => self.record = plain,
+            None => {
+                let value = match sorts_by_value {
+                    true => item.read_key_value(&mut Vec::new())?.value.to_vec(),
+                    false => Vec::new(),
+                };
+                self.compressed = Some(Box::new(Compressed { record, value }));
+            }
+        }
+        Ok(())
+    }
+
+    fn value(&self) -> &[u8] {
+        self.compressed.as_ref().map_or(self.value, |compressed| &compressed.value)
     }
 
     /// The memory that a compressed value adds to its row. To sort by value, all values are decompressed at once.
@@ -117,21 +146,20 @@ impl<'r, 'v> Collector<'r, 'v> {
         if passes_filters(self.request, &item.head) {
             let key = if self.projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
             let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
-            let (record, compressed) =
-                if self.decompresses || sorts_by_value || self.projection == Projection::Key {
-                    (self.projection.record_of(&item)?, None)
-                } else {
-                    let stored = item.stored_record()?;
-                    stored.plain().map_or_else(|| (&[][..], Some(Box::new(stored))), |record| (record, None))
-                };
-            let value = if sorts_by_value { item.value()? } else { &[] };
+            let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
+            if self.decompresses {
+                row.record = self.projection.record_of(&item)?;
+                row.value = if sorts_by_value { item.value()? } else { &[] };
+            } else if sorts_by_value || self.projection != Projection::Key {
+                row.read(&item, sorts_by_value)?;
+            }
             if self.rows.len() == rows_to_keep(self.request)
                 && let Some(dropped) = self.rows.pop_front()
             {
                 self.bytes -= Row::bytes(self.projection, &dropped.key);
             }
             self.bytes += Row::bytes(self.projection, item.key) + Row::compressed_bytes(self.request, &item)?;
-            self.rows.push_back(Row { key, head: item.head, record, value, compressed });
+            self.rows.push_back(row);
         }
         Ok(true)
     }
@@ -206,6 +234,6 @@ fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
         Ok(SortTarget::Version) => by(|a, b| a.head.version.cmp(&b.head.version), rows),
         Ok(SortTarget::Create) => by(|a, b| a.head.create.cmp(&b.head.create), rows),
         Ok(SortTarget::Mod) => by(|a, b| a.head.modified.cmp(&b.head.modified), rows),
-        Ok(SortTarget::Value) => by(|a, b| a.value.cmp(b.value), rows),
+        Ok(SortTarget::Value) => by(|a, b| a.value().cmp(b.value()), rows),
     }
 }
