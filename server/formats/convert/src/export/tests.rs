@@ -142,6 +142,48 @@ fn the_data_must_fit_the_quota_of_the_last_start_or_the_given_one() {
     assert!(member.0.path().join("member/snap/db").metadata().unwrap().len() < needed);
 }
 
+/// Puts with leases, deletions and a compaction, whose values are then stored by the settings.
+fn write_history(store: &mut Store, settings: Option<engine::Compression>) {
+    let is_compressed = settings.is_some();
+    store.set_compression(settings);
+    for number in 0..300_u32 {
+        let (key, mut write) = ((number % 41).to_be_bytes(), store.begin());
+        let value = format!("status of pod {number}; ").repeat(number as usize % 200);
+        match number % 7 {
+            0 => _ = write.delete(&key).unwrap(),
+            _ => _ = write.put(&key, value.as_bytes(), i64::from(number % 2)).unwrap(),
+        }
+        write.finish().unwrap();
+    }
+    store.rewrite_values().unwrap();
+    store.publish();
+    while store.is_rewriting_values() {
+        let done = store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+        store.end_extents(done).unwrap();
+        store.publish();
+    }
+    store.compact(100).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    assert_eq!(store.saved_bytes() * 2 > store.data_bytes(), is_compressed);
+}
+
+#[test]
+fn compression_changes_no_hash_snapshot_or_export() {
+    let [plain, compressed] = [None, Some(engine::Compression::except(["secret"]))].map(|settings| {
+        let member = Stopped::new(5, &[OWN], |store| write_history(store, settings), &[]);
+        let view = member.export().checkpoint().unwrap().unwrap();
+        let hashes = [100, 200, 0].map(|revision| view.hash_kv(revision).unwrap());
+        let hash_all = view.hash_all().unwrap();
+        let snapshot = snapshot::SnapshotWriter::begin(view).unwrap().write(Vec::new()).unwrap();
+        let to = member.0.path().join("new");
+        member.export().create_directory(&to, Release::NEWEST, Cluster::AsIs).unwrap();
+        let quota_bytes = member.export().in_place(None).unwrap().min_quota_bytes;
+        let databases = [&to, member.0.path()].map(|dir| fs::read(dir.join("member/snap/db")).unwrap());
+        (hashes, hash_all, snapshot, quota_bytes, databases)
+    });
+    assert!(plain == compressed);
+}
+
 #[test]
 fn entries_in_the_log_count_against_the_quota() {
     let member = Stopped::new(5, &[OWN], |_| (), &vec![put(2100); 500]);
