@@ -281,6 +281,15 @@ def test_history_ends_at_a_compaction(tab, members):
     tab.wait(f"text('#lines') == 'second' && text('#undo code').endsWith('--to-revision {compacted}')")
 
 
+def test_both_sizes_of_a_compressed_database_are_shown(tab, members):
+    member = members[0]
+    for number in range(8):
+        put(member, {f"/compressed/{number}": "status: ready; " * 35_000})
+    member.request("maintenance/defragment")
+    tab.wait("/4\\.\\d+ MiB of 2\\.00 GiB, compressed to [\\d.]+ KiB/.test(text('#members'))")
+    member.request("kv/deleterange", **prefix_range("/compressed/"))
+
+
 def test_a_visitor_sees_what_its_user_may_read(tab, members):
     member = members[0]
     for name in ("root", MARKUP):
