@@ -121,7 +121,7 @@ fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
     assert_eq!(driver.compact(&mut store).unwrap(), 0);
 }
 
-/// The writer thread is busy, but the file must grow, or the store must report that it cannot.
+/// The writer thread is busy, so no early write can grow the file, or report that it cannot.
 #[test]
 fn the_file_grows_for_changes_that_arrive_during_a_checkpoint() {
     for is_full in [false, true] {
@@ -198,6 +198,38 @@ fn compression_leaves_the_reserve() {
         assert!(backlog.dirty_bytes as u64 + (2 << 20) <= backlog.room_bytes, "{backlog:?}");
     }
     driver.write_all(&mut store);
+}
+
+/// Plain copies of compressed extents need more pages than the disk has.
+#[test]
+fn a_rewrite_that_fills_the_disk_skips_no_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |settings| {
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let mut store = Store::open(file.clone(), Options::default()).unwrap();
+        store.set_compression(settings);
+        (file, store, Driver::new())
+    };
+    let (_, mut store, mut driver) = open(Some(Compression::except(["secret"])));
+    for key in 0..64 {
+        put(&mut store, key, 256 << 10);
+        if let Some(extents) = store.begin_extents(usize::MAX) {
+            store.end_extents(extents.run(&mut |_| ()).unwrap()).unwrap();
+        }
+    }
+    store.publish();
+    driver.write_all(&mut store);
+    drop(store);
+    for is_full in [true, false] {
+        let (file, mut store, mut driver) = open(None);
+        if is_full {
+            file.max_bytes.store(store.sizes().file_bytes, Ordering::Relaxed);
+            store.rewrite_values().unwrap();
+            store.publish();
+        }
+        driver.write_all(&mut store);
+        assert_eq!(store.saved_bytes() > 0, is_full);
+    }
 }
 
 #[test]
