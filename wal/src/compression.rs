@@ -15,6 +15,8 @@ const WINDOW_LOG: u32 = 20;
 /// Enough hash slots to find matches in the whole window.
 const HASH_LOG: u32 = 15;
 
+const MIN_OUTPUT_BYTES: usize = 64 << 10;
+
 /// After incompressible blocks, up to this multiple of a block's size is skipped, and at most `MAX_SKIPPED_BYTES`.
 const MAX_BACKOFF: usize = 128;
 const MAX_SKIPPED_BYTES: usize = 32 << 20;
@@ -88,10 +90,11 @@ impl Compressor {
         if begins_context {
             context.reset(ResetDirective::SessionOnly).ok()?;
         }
+        // The output of a burst is freed after the next block.
+        output.shrink_to(MIN_OUTPUT_BYTES.max(4 * output.len()));
         output.clear();
-        output.shrink_to(2 << WINDOW_LOG);
         let mut step = |input: &mut InBuffer<'_>, directive| {
-            output.reserve(16 << 10);
+            output.reserve(MIN_OUTPUT_BYTES / 4);
             let end = output.len();
             context.compress_stream2(&mut OutBuffer::around_pos(output, end), input, directive).ok()
         };

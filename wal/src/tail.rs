@@ -10,8 +10,10 @@ use crate::segment::payload::Payload;
 use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
 use crate::write::{Encoded, Finished, Timer, Write};
 
-/// The initial buffer size. A larger batch grows the buffer permanently.
-const BUFFER_BYTES: usize = 256 << 10;
+/// The initial buffer size. A larger batch grows the buffer.
+const BUFFER_BYTES: usize = 64 << 10;
+/// After this many frames, the buffers that none of them has filled to a quarter are freed.
+const FRAMES_PER_TRIM: u32 = 1024;
 /// Of the buffers for concurrent writes, larger ones are freed after use.
 const MAX_SPARE_BUFFER_BYTES: usize = 2 << 20;
 
@@ -27,6 +29,8 @@ pub(crate) struct Tail {
     /// Starts with the block that contains `end`. `None` while the newest frame's write has it.
     buffer: Option<AlignedBuffer>,
     spare_buffers: Vec<AlignedBuffer>,
+    /// The number of frames since the buffers were trimmed, and the most bytes that one of them needed.
+    recent_frames: (u32, usize),
     /// Position after the last frame, which may be in flight.
     pub(crate) end: u64,
     /// Lane bytes of the file.
@@ -45,6 +49,7 @@ impl Tail {
             files: vec![file],
             buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
             spare_buffers: Vec::new(),
+            recent_frames: (0, 0),
             end: 0,
             saved_bytes: 0,
             capacity: lane_bytes(file_bytes),
@@ -139,16 +144,32 @@ impl Tail {
         let position = frame::start_at(previous_end);
         self.end = position + header.frame_bytes();
         assert!(self.end <= self.capacity, "the caller checked that the frame fits");
+        let needed = (offset_of(self.end) - offset) as usize + SECTOR;
+        self.trim_buffers(needed);
         let buffer = self
             .buffer
             .get_or_insert_with(|| self.spare_buffers.pop().unwrap_or_else(|| AlignedBuffer::new(BLOCK)));
-        buffer.grow((offset_of(self.end) - offset) as usize + SECTOR);
+        buffer.grow(needed);
         let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, offset, previous_end);
         lanes.zero_until(position);
         let checksum = header.write(&mut lanes, position, payload);
         self.saved_bytes += payload.saved_bytes();
         let bytes = lanes.finish(previous_end);
         Encoded { offset, bytes, checksum, previous_end, end: self.end }
+    }
+
+    /// Frees the memory of an earlier burst. Call it for each frame, with the bytes that the frame needs.
+    fn trim_buffers(&mut self, needed: usize) {
+        let (frames, most) = &mut self.recent_frames;
+        (*frames, *most) = (*frames + 1, needed.max(*most));
+        if *frames == FRAMES_PER_TRIM {
+            let limit = BUFFER_BYTES.max(4 * *most);
+            self.recent_frames = (0, 0);
+            self.spare_buffers.retain(|buffer| buffer.len() <= limit);
+            if let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > limit) {
+                buffer.resize(limit);
+            }
+        }
     }
 
     /// Lends the buffer and an open file to the write of the frame that was just encoded.
@@ -181,4 +202,30 @@ impl Tail {
 /// The file offset of the block that contains a position.
 fn block_offset(position: u64) -> u64 {
     position / BLOCK_LANES * BLOCK as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::OsIo;
+
+    #[test]
+    fn the_buffers_of_a_burst_are_freed_and_the_last_block_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let file = OsIo::new().open(&path, Access::Create, Method::Fdatasync).unwrap();
+        let mut tail = Tail::new(1, path, file, 8 << 20);
+        tail.resume(100, 0, |buffer| {
+            buffer.grow(1 << 20);
+            buffer.as_mut()[..BLOCK].fill(7);
+        });
+        tail.spare_buffers = [BLOCK, 1 << 20].map(AlignedBuffer::new).into();
+        for (needed, kept, spares) in [(300 << 10, 1 << 20, 2), (BLOCK, BUFFER_BYTES, 1)] {
+            tail.trim_buffers(needed);
+            (1..FRAMES_PER_TRIM).for_each(|_| tail.trim_buffers(BLOCK));
+            let buffer = tail.buffer.as_ref().unwrap();
+            assert_eq!((buffer.len(), tail.spare_buffers.len()), (kept, spares));
+            assert!(buffer.as_ref()[..BLOCK] == [7; BLOCK]);
+        }
+    }
 }

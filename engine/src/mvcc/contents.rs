@@ -176,7 +176,8 @@ impl<'v> Contents<'v> {
     }
 
     /// Whether any extent has a compressed value.
-    pub(crate) fn has_compressed_values(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_compressed_values(&self) -> bool {
         self.state.compressed
     }
 

@@ -347,7 +347,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if mem::take(&mut self.needs_trim) {
             self.node.trim(&self.limits);
             if self.apply.committed.is_empty() {
-                self.apply.committed.shrink_to(4096);
+                self.apply.committed.shrink_to(1024);
             }
         }
     }

@@ -31,6 +31,8 @@ const LOOP_VALUE_BYTES: usize = 2 << 20;
 const PARKED_RESPONSE_BYTES: usize = 4 << 10;
 /// One pass takes a few milliseconds at most.
 const ONE_PASS_BYTES: usize = 4 << 20;
+/// The limit in a store with compressed values. With two passes, decompressing overlaps with sending.
+const DECOMPRESSING_PASS_BYTES: usize = 256 << 10;
 const ONE_PASS_KEYS: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -157,7 +159,9 @@ impl Member {
             return self.respond(&read, response, None, started);
         }
         let budget = &self.budget;
-        let bytes = ONE_PASS_BYTES.min(budget.limit() / 8);
+        let decompresses = self.reader.view().contents().has_compressed_values();
+        let bytes =
+            if decompresses { DECOMPRESSING_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
         let started = self.now();
         let response = match reservation {

@@ -26,10 +26,15 @@ impl AlignedBuffer {
     /// Grows to at least `bytes`, and keeps the first block.
     pub(crate) fn grow(&mut self, bytes: usize) {
         if bytes > self.len() {
-            let mut larger = Self::new(bytes);
-            larger.as_mut()[..BLOCK].copy_from_slice(&self.as_ref()[..BLOCK]);
-            *self = larger;
+            self.resize(bytes);
         }
+    }
+
+    /// Keeps only the first block.
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let mut new = Self::new(bytes);
+        new.as_mut()[..BLOCK].copy_from_slice(&self.as_ref()[..BLOCK]);
+        *self = new;
     }
 }
 

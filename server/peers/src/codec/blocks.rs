@@ -49,6 +49,11 @@ impl BlockEncoder {
         BlockEncoder { filter, compressor: Compressor::default(), pending: BytesMut::new() }
     }
 
+    /// Frees the buffer of a burst, and keeps the context.
+    pub(crate) fn release_memory(&mut self) {
+        self.pending = BytesMut::new();
+    }
+
     pub(crate) fn output<'a, O: Output>(&'a mut self, out: &'a mut O) -> BlockOutput<'a, O> {
         BlockOutput { encoder: self, out, frame_bytes: 0 }
     }
@@ -162,6 +167,7 @@ impl BlockDecoder {
         let length = check_size(block.get_u32().into(), MAX_BLOCK_BYTES)?;
         let decompressed = self.decompressor.decompress(block, kind == BEGINS, length);
         self.decompressed = decompressed.map_err(DecodeError::Contradiction)?;
+        self.partial.shrink_to(4 * self.partial.len());
         self.partial.clear();
         Ok(Some(&self.decompressed))
     }

@@ -160,6 +160,7 @@ impl StreamWriter {
                 unsent.push_chunk(|out| match blocks {
                     None => encoder.link_heartbeat(out.buffer()),
                     Some((blocks, _)) => {
+                        blocks.release_memory();
                         let mut output = blocks.output(out);
                         encoder.link_heartbeat(output.buffer());
                         output.finish();
