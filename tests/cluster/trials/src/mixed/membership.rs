@@ -86,7 +86,11 @@ impl Run<'_> {
         for id in [0, UNKNOWN_ID] {
             ensure!(client.member_remove(MemberRemoveRequest { id }).await.is_err(), "m{to} removed {id}");
         }
-        for (id, url) in [(0, &free), (UNKNOWN_ID, &free), (voter, &taken)] {
+        // When etcd 3.7 replays a rejected update after a restart, it applies it. So this one is for the learner, which is
+        // removed in the same round.
+        let listed = self.cluster[to].client().members().await?;
+        let learner = listed.iter().find(|member| member.is_learner).context("no learner is listed")?.id;
+        for (id, url) in [(0, &free), (UNKNOWN_ID, &free), (learner, &self.cluster[to].peer_url())] {
             let request = MemberUpdateRequest { id, peer_urls: vec![url.clone()] };
             ensure!(client.member_update(request).await.is_err(), "m{to} moved {id:x} to {url}");
         }
