@@ -4,6 +4,7 @@
 //! to the same device. The file is extended, with preallocated space, before it is written. If the file system is full,
 //! the checkpoint is aborted and has no effect.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -23,6 +24,11 @@ use super::read::ReadTxn;
 use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
 use super::space::{Space, map_pages, write_map};
+
+/// An early write of this size holds compressed values, and so needs only a part of the device's bandwidth. It uses
+/// small chunks, because on a device that is limited by bytes each commit waits for the chunk before it.
+const LIGHT_WRITE_BYTES: RangeInclusive<usize> = 128 << 10..=1 << 20;
+const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 
 /// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
@@ -201,6 +207,8 @@ pub(super) struct PageWriter<'a> {
     pace: PaceFn<'a>,
     /// Start reading each chunk back while later chunks are written.
     pub(super) overlap_read_back: bool,
+    /// For buffered I/O, where the chunks would otherwise reach the device together.
+    syncs_each_chunk: bool,
 }
 
 impl<'a> PageWriter<'a> {
@@ -227,6 +235,7 @@ impl<'a> PageWriter<'a> {
             placed,
             pace,
             overlap_read_back: false,
+            syncs_each_chunk: false,
         })
     }
 
@@ -245,6 +254,11 @@ impl<'a> PageWriter<'a> {
     /// Writes large values from the arena and reads them back. Returns their placements in the order of `runs`. A
     /// failed write frees their pages again. Set `sync_first` for buffered I/O, where a write can fail silently later.
     pub(super) fn write_runs(mut self, runs: &[RunRef], sync_first: bool) -> Result<Vec<Placement>, Error> {
+        if LIGHT_WRITE_BYTES.contains(&runs.iter().map(|run| run.pages() as usize * PAGE_BYTES).sum()) {
+            self.buffer =
+                PageBuffer::new(LIGHT_CHUNK_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
+            self.syncs_each_chunk = sync_first;
+        }
         let written = runs.iter().try_for_each(|run| {
             let slot = run.page.slot().expect("only values of the arena are written");
             self.write_run(slot, *run).map(drop)
@@ -253,7 +267,7 @@ impl<'a> PageWriter<'a> {
             self.free_allocated();
             return Err(e);
         }
-        if sync_first {
+        if sync_first && !self.syncs_each_chunk {
             self.file().sync().map_err(|e| Error::io("sync", 0, e))?;
         }
         let placed = std::mem::take(&mut self.placed);
@@ -498,6 +512,9 @@ impl<'a> PageWriter<'a> {
         // A copy-on-write file system, or one without preallocation, may report a full disk only now.
         let to_error = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
         self.file().write_at(at, bytes).map_err(to_error)?;
+        if self.syncs_each_chunk {
+            self.file().sync().map_err(|e| Error::io("sync", at, e))?;
+        }
         if self.overlap_read_back {
             self.shared.prefetch_written(at, bytes.len());
         }

@@ -1,9 +1,10 @@
 //! Costs in machine-independent units: pages read, and bytes per write.
 
+use std::io;
 use std::sync::Arc;
 
-use engine::{Defragment, File, KeyRange, Options, Store};
-use fake_disk::{Disk, Image, Op};
+use engine::{Defragment, File, KeyRange, Map, Options, Store};
+use fake_disk::{Disk, DiskFile, Image, Op};
 
 use super::memory_file;
 use super::read_ahead::verifying;
@@ -118,4 +119,49 @@ fn writes_and_truncates_in_small_paced_chunks() {
     assert!(written > 40 << 20 && truncations >= 3, "{written} bytes, {truncations} truncations");
     // Creating the file is not paced.
     assert!(paced + 64 * 1024 >= written, "{paced} of {written} bytes");
+}
+
+/// A file whose writes reach the device at its next sync.
+struct Buffered(DiskFile);
+
+impl File for Buffered {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_at(offset, bytes)
+    }
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync()
+    }
+    fn len(&self) -> io::Result<u64> {
+        File::len(&self.0)
+    }
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        File::set_len(&self.0, bytes)
+    }
+    fn map(&self, reserve: u64) -> io::Result<Map> {
+        File::map(&self.0, reserve)
+    }
+    fn writes_directly(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn a_light_early_write_reaches_the_device_in_small_chunks() {
+    for (values, expected) in [(150, 1..=32 << 10), (800, 3 << 20..=4 << 20)] {
+        let disk = Disk::recording(Image::default());
+        let mut store = Store::open(Arc::new(Buffered(disk.database())), OPTIONS).unwrap();
+        put(&mut store, 0..values, &[7; 4000]);
+        let before = disk.journal().len();
+        let done = store.begin_extents(4 << 20).unwrap().run(&mut |_| ()).unwrap();
+        store.end_extents(done).unwrap();
+        let (mut unsynced, mut most) = (0, 0);
+        for op in &disk.journal()[before..] {
+            match op {
+                Op::Write { bytes, .. } => unsynced += bytes.len(),
+                Op::Sync { .. } => most = most.max(std::mem::take(&mut unsynced)),
+                _ => {}
+            }
+        }
+        assert!(expected.contains(&most) && unsynced == 0, "{most} and {unsynced} bytes");
+    }
 }
