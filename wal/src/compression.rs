@@ -8,8 +8,8 @@ use std::sync::Arc;
 use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective::{ZSTD_e_continue, ZSTD_e_flush};
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-/// No entropy coding: repeats make up nearly all of the saving, and level 1 takes half as long again for small writes.
-const LEVEL: i32 = -1;
+/// Lower levels have no entropy coding. New base64 text would not shrink, and the backoff would skip its rewrites.
+const LEVEL: i32 = 1;
 /// A block refers back by at most 1 MiB. A reader rejects a larger window before it allocates one.
 const WINDOW_LOG: u32 = 20;
 /// Enough hash slots to find matches in the whole window.
