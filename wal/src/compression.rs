@@ -179,6 +179,16 @@ mod tests {
     }
 
     #[test]
+    fn new_base64_text_starts_no_backoff() {
+        let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
+        for _ in 0..8 {
+            let text: Vec<u8> = (0..8000).map(|_| b'0' + rng.random_range(0..64)).collect();
+            compressor.compress(once(&text[..])).unwrap();
+            assert!(!compressor.skips(text.len()));
+        }
+    }
+
+    #[test]
     fn a_wrong_length_a_missing_context_and_a_large_window_are_rejected() {
         let text = b"a value ".repeat(1000);
         let block = Compressor::default().compress(once(&text[..])).unwrap().bytes.to_vec();

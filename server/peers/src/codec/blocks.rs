@@ -26,6 +26,8 @@ const MIN_COMPRESSED_BYTES: usize = 512;
 const MAX_BLOCK_BYTES: usize = 256 << 10;
 /// zstd adds a few bytes to incompressible data.
 const MAX_STORED_BYTES: usize = MAX_BLOCK_BYTES + (1 << 10);
+/// A buffer of this size is kept, so that blocks of varying sizes do not reallocate it.
+const KEPT_BYTES: usize = 64 << 10;
 /// While data does not compress, entries of this size are passed on without a copy.
 const MIN_UNCOPIED_BYTES: usize = 4 << 10;
 
@@ -167,7 +169,7 @@ impl BlockDecoder {
         let length = check_size(block.get_u32().into(), MAX_BLOCK_BYTES)?;
         let decompressed = self.decompressor.decompress(block, kind == BEGINS, length);
         self.decompressed = decompressed.map_err(DecodeError::Contradiction)?;
-        self.partial.shrink_to(4 * self.partial.len());
+        self.partial.shrink_to(KEPT_BYTES.max(4 * self.partial.len()));
         self.partial.clear();
         Ok(Some(&self.decompressed))
     }
