@@ -138,13 +138,23 @@ fn poisoned(disk: &Disk, mut runner: Runner<NoLog>, failed: &Op, early: bool) ->
 
 /// Runs all scripts and returns the number of failures injected.
 pub(crate) fn campaign() -> Result<u64, String> {
+    // In a smoke run, each operation fails in only one of the three ways.
+    run(&[Fault::Eio, Fault::Enospc, Fault::Short], smoke_or(3, 1))
+}
+
+/// Fails every operation with EIO, also in a smoke run, which may miss the few syncs that follow an early write.
+pub(crate) fn eio_campaign() -> Result<u64, String> {
+    run(&[Fault::Eio], 1)
+}
+
+/// Injects each of `faults` at one of `stride` operations.
+fn run(faults: &[Fault], stride: u64) -> Result<u64, String> {
     let runs = on_all_cores(0..SCRIPTS.len() as u64, |at| {
         let (name, script) = SCRIPTS[at as usize];
         let mut loader = ImageLoader::new();
         let mut runs = 0;
-        for (turn, fault) in (0..).zip([Fault::Eio, Fault::Enospc, Fault::Short]) {
-            // In a smoke run, each operation fails in only one of the three ways.
-            for number in (smoke_or((turn + at) % 3, 0)..).step_by(smoke_or(3, 1) as usize) {
+        for (turn, &fault) in (0..).zip(faults) {
+            for number in ((turn + at) % stride..).step_by(stride as usize) {
                 let injected = fail(&mut loader, script, number, fault)
                     .map_err(|e| format!("{name}, {fault:?} at operation {number}: {e}"))?;
                 if !injected {

@@ -10,6 +10,7 @@ use crate::model::canaries;
 const POWER_CUTS: Campaign = || power_cuts::campaign(60).map(drop);
 const RESTARTS: Campaign = || restart::campaign(30).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
+const EVERY_EIO: Campaign = || disk_failures::eio_campaign().map(drop);
 const CORRUPTION: Campaign = || corruption::campaign(20_000).map(drop);
 const LIVE_CORRUPTION: Campaign = || live_corruption::campaign(60).map(drop);
 const MODEL: Campaign = canaries::model;
@@ -26,7 +27,7 @@ fn every_planted_fault_is_found() {
         (EngineFault::DictionaryFreedEarly, "power cuts", POWER_CUTS),
         (EngineFault::DictionaryNotDurable, "power cuts", POWER_CUTS),
         (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
-        (EngineFault::TrustsAfterFailure, "disk failures", DISK_FAILURES),
+        (EngineFault::TrustsAfterFailure, "disk failures", EVERY_EIO),
         (EngineFault::FreesInFlightValue, "power cuts", POWER_CUTS),
         (EngineFault::ChecksumUnchecked, "corruption", CORRUPTION),
         (EngineFault::IgnoresParentChecksum, "corruption", CORRUPTION),
