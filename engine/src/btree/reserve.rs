@@ -170,9 +170,12 @@ impl Tree {
         self.keeps_reserve = true;
     }
 
+    /// Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at once,
+    /// and new changes could take the pages which that checkpoint needs.
     pub(super) fn reserve_pages(&self) -> u64 {
         if self.keeps_reserve {
-            reserve_for(self.pages.pages_in_use() + self.pages.dirty() as u64)
+            let replaced = self.replaced_bytes() / PAGE_BYTES as u64;
+            reserve_for(self.pages.pages_in_use() + replaced.max(self.pages.dirty() as u64))
         } else {
             0
         }

@@ -186,6 +186,32 @@ fn a_full_disk_is_noticed_while_the_writer_thread_is_busy() {
     driver.write_all(&mut store);
 }
 
+/// The pages that a compaction has removed are not free before the next checkpoint.
+#[test]
+fn a_compaction_does_not_shrink_the_reserve_before_its_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(with_reserve(&dir, 0));
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    file.max_bytes.store(0, Ordering::Relaxed);
+    let used = store.sizes().in_use_bytes;
+    (0..48).for_each(|key| put(&mut store, key, 1));
+    store.compact(store.revision()).unwrap();
+    store.publish();
+    for _ in 0..100 {
+        store.compact_slice(1000).unwrap();
+        store.publish();
+    }
+    assert!(store.checkpoint_backlog().replaced_bytes > 11 << 20);
+    // The writer thread is slow: no write runs.
+    let (mut writes, mut keys) = (vec![driver.step(&mut store)], 100..200);
+    while store.room_on_full_disk().is_none() {
+        put(&mut store, keys.next().expect("puts are accepted that the file cannot hold"), 128 << 10);
+        writes.push(driver.step(&mut store));
+    }
+    assert!(store.checkpoint_backlog().dirty_bytes as u64 + (2 << 20) <= store.sizes().file_bytes - used);
+}
+
 /// Compressed copies of written extents need pages before the old ones are free.
 #[test]
 fn compression_leaves_the_reserve() {
