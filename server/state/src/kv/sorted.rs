@@ -65,7 +65,9 @@ impl<'v> Row<'v> {
     fn value(&self) -> &[u8] {
         self.compressed.as_ref().map_or(self.value, |compressed| &compressed.value)
     }
+}
 
+impl Row<'_> {
     /// The memory that a compressed value adds to its row. To sort by value, all values are decompressed at once.
     pub fn compressed_bytes(request: &RangeRequest, item: &Item<'_, '_>) -> Result<usize, engine::Error> {
         if request.sort_target != SortTarget::Value as i32 {
