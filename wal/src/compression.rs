@@ -179,6 +179,16 @@ mod tests {
     }
 
     #[test]
+    fn the_output_of_a_burst_is_freed() {
+        let (mut compressor, mut burst) = (Compressor::default(), vec![0; 1 << 20]);
+        ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut burst);
+        for block in [&burst[..], b"small", b"small"] {
+            compressor.compress(once(block)).unwrap();
+        }
+        assert!(compressor.output.capacity() <= MIN_OUTPUT_BYTES);
+    }
+
+    #[test]
     fn new_base64_text_starts_no_backoff() {
         let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
         for _ in 0..8 {
