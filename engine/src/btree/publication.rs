@@ -202,8 +202,9 @@ impl Tree {
     /// Expires the oldest views until the others pin at most `max_bytes` of memory, and no more of the file than its disk
     /// can spare.
     pub(crate) fn expire_views(&self, max_bytes: u64) {
-        let (max_slots, max_file_pages) = (max_bytes / PAGE_BYTES as u64, self.max_pinned_pages());
         let retired_pages = self.pages.allocated_pages() - self.pages.pages_in_use();
+        let (max_slots, max_file_pages) =
+            (max_bytes / PAGE_BYTES as u64, self.max_pinned_pages(retired_pages));
         if self.pages.slots_in_use() > max_slots || retired_pages > max_file_pages {
             self.pages.expire_views(max_slots, max_file_pages);
         }

@@ -55,10 +55,9 @@ pub(crate) struct Growth {
     /// The length in pages that the file should reach, or 0.
     wanted_pages: AtomicU64,
     shortage: AtomicU8,
-    /// The free pages beyond the dirty ones, including the reserve. Unknown if there is no reserve, or if the dirty pages
-    /// already exceed a file that cannot grow.
+    /// The free pages beyond the dirty ones, including the reserve. Unknown if there is no reserve.
     spare_pages: AtomicU64,
-    /// The free space of the file system when the last background write began.
+    /// The free space of the file system when it was last asked, which each background write does.
     disk_pages: AtomicU64,
     /// See [`LockedFile`].
     pub(super) file_lock: Mutex<()>,
@@ -242,26 +241,34 @@ impl Tree {
     }
 
     /// Tells the views how many pages further changes may take. Not during a swap, in which pages count twice.
+    ///
+    /// Once the dirty pages exceed a file that cannot grow, only deleting and compacting makes them fewer. Such a deletion
+    /// must still fit by itself, because a compaction keeps the deletions of its own revision.
     pub(crate) fn publish_spare_pages(&self) {
-        let spare = (self.room_bytes() / PAGE_BYTES as u64).checked_sub(self.pages.dirty() as u64);
-        let is_short = self.shortage() != Shortage::None;
-        let spare = match spare {
-            _ if self.reserve_pages() == 0 => UNKNOWN,
-            None if is_short => UNKNOWN,
-            spare => spare.unwrap_or(0) / SPARE_STEP_PAGES * SPARE_STEP_PAGES,
+        let free = self.room_bytes() / PAGE_BYTES as u64;
+        let spare = match free.checked_sub(self.pages.dirty() as u64) {
+            None if self.shortage() != Shortage::None => free,
+            spare => spare.unwrap_or(0),
         };
+        let spare = if self.reserve_pages() == 0 { UNKNOWN } else { spare - spare % SPARE_STEP_PAGES };
         store_if_changed(&self.shared.growth.spare_pages, spare);
     }
 
     /// How many pages of the file older views may pin: as many as are still free in the file and on its disk. So they
-    /// end before writes are rejected.
-    pub(super) fn max_pinned_pages(&self) -> u64 {
+    /// end before writes are rejected. Asks the file system again before it returns fewer than `pinned`.
+    pub(super) fn max_pinned_pages(&self, pinned: u64) -> u64 {
         let (reserve, growth) = (self.reserve_pages(), &self.shared.growth);
         match self.shortage() {
             _ if reserve == 0 => u64::MAX,
             Shortage::None => {
                 let spare = growth.spare_pages.load(Ordering::Relaxed);
-                spare.saturating_add(growth.disk_pages.load(Ordering::Relaxed)).max(reserve)
+                let limit = || spare.saturating_add(growth.disk_pages.load(Ordering::Relaxed)).max(reserve);
+                if pinned > limit()
+                    && let Some(bytes) = self.shared.available_bytes()
+                {
+                    growth.set_disk_bytes(Some(bytes));
+                }
+                limit()
             }
             Shortage::Margin | Shortage::Reserve => {
                 reserve.max(self.room_on_full_disk().unwrap_or(0) / PAGE_BYTES as u64)

@@ -12,6 +12,7 @@ use super::state::State;
 use super::{Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, KeyValueRef, Range, SystemBucket};
 use crate::btree::{ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
+use crate::limits::MAX_KEY_BYTES;
 
 /// An immutable, published state of the store. Cheap to clone. It pins its pages until it is dropped.
 ///
@@ -72,11 +73,18 @@ impl View {
     }
 
     /// The bytes that changes can take in the file, including its reserve, and on its disk, if they are fewer than
-    /// `bytes`. `None` also if that is unknown, or if the changes so far already exceed them. It asks the file system only
-    /// if the file alone is too small.
+    /// `bytes`. `None` also if that is unknown. It asks the file system only if the file alone is too small.
     #[doc(hidden)]
     pub fn room_below(&self, bytes: u64) -> Option<u64> {
         self.published.txn.view.shared.room_below(bytes)
+    }
+
+    /// An upper bound for the total length of any `keys` different keys.
+    #[doc(hidden)]
+    pub fn max_key_bytes(&self, keys: u64) -> u64 {
+        let state = &self.published.state;
+        let stored = state.history_bytes.saturating_sub(state.saved_bytes);
+        if state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
     }
 
     /// How far the log had been applied.

@@ -160,7 +160,10 @@ fn put(store: &mut Store, key: u64, bytes: usize) {
 
 /// A store with 12 MiB of plain values and its reserve of 3 MiB. Its file can grow by `free_bytes`.
 fn with_reserve(dir: &tempfile::TempDir, free_bytes: u64) -> (Store, Driver) {
-    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    with_reserve_in(&Arc::new(FailingFile::open(&dir.path().join("db"))), free_bytes)
+}
+
+fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) {
     let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
     for key in 0..48 {
         put(&mut store, key, 256 << 10);
@@ -260,15 +263,19 @@ fn a_rewrite_that_fills_the_disk_skips_no_value() {
 
 #[test]
 fn views_expire_before_they_fill_the_disk() {
-    for (free_bytes, expires) in [(16 << 20, true), (64 << 20, false)] {
+    for (free_bytes, freed_later, expires) in
+        [(16 << 20, 0, true), (64 << 20, 0, false), (16 << 20, 48 << 20, false)]
+    {
         let dir = tempfile::tempdir().unwrap();
-        let (mut store, mut driver) = with_reserve(&dir, free_bytes);
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let (mut store, mut driver) = with_reserve_in(&file, free_bytes);
         let view = store.reader().view();
         (0..48).for_each(|key| put(&mut store, key, 256 << 10));
         store.compact(store.revision()).unwrap();
         store.publish();
         driver.compact(&mut store).unwrap();
         store.publish();
+        file.max_bytes.fetch_add(freed_later, Ordering::Relaxed);
         store.expire_views(u64::MAX);
         assert_eq!((view.is_expired(), store.room_on_full_disk()), (expires, None));
     }

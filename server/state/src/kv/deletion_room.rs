@@ -5,7 +5,7 @@
 //! proposed, against this member's disk.
 
 use api::etcdserverpb::DeleteRangeRequest;
-use engine::{KeyRange, View};
+use engine::{End, KeyRange, View};
 
 use super::{Failure, Op, Txn};
 use crate::status::{Code, Status};
@@ -16,8 +16,6 @@ const KEY_BYTES: u64 = 100;
 const ROOM_DIVISOR: u64 = 2;
 /// So many keys can always be deleted at once.
 const MIN_KEYS: u64 = 16;
-/// The length of names is estimated from this many keys.
-const SAMPLE_KEYS: u64 = 64;
 /// Bounds the time for a transaction with many nested ones.
 const MAX_RANGES: usize = 1024;
 
@@ -30,9 +28,10 @@ pub trait Deletions {
     /// Fails if the disk is too full for the ranges that the request may delete. Only they need the `view`.
     fn check_room(&self, view: impl FnOnce() -> View) -> Result<(), Failure> {
         let ranges = self.deletions().filter(|delete| !delete.range_end.is_empty()).take(MAX_RANGES);
-        let mut ranges =
-            ranges.map(|delete| KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone())).peekable();
-        if ranges.peek().is_none() { Ok(()) } else { check(&view(), ranges) }
+        let mut ranges: Vec<_> =
+            ranges.map(|delete| KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone())).collect();
+        merge(&mut ranges);
+        if ranges.is_empty() { Ok(()) } else { check(&view(), &ranges) }
     }
 }
 
@@ -48,28 +47,60 @@ impl Deletions for Txn {
     }
 }
 
-fn check(view: &View, ranges: impl Iterator<Item = KeyRange>) -> Result<(), Failure> {
-    let (mut keys, mut samples, mut name_bytes) = (0, 0, 0);
-    for range in ranges {
-        keys += view.count(&range, 0)?;
-        let mut found = view.range(&range, 0).heads_only();
-        while samples < SAMPLE_KEYS
-            && let Some(item) = found.try_next()?
-        {
-            (samples, name_bytes) = (samples + 1, name_bytes + item.key.len() as u64);
-        }
-    }
+/// The room that the deletion of these keys requires.
+fn needed_room(keys: u64, name_bytes: u64) -> u64 {
+    ROOM_DIVISOR * (keys * KEY_BYTES + 2 * name_bytes)
+}
+
+/// Reads the names only if the longest possible ones would not fit, and then no more of them than fit.
+fn check(view: &View, ranges: &[KeyRange]) -> Result<(), Failure> {
+    let keys = ranges.iter().map(|range| view.count(range, 0)).sum::<Result<u64, _>>()?;
     if keys <= MIN_KEYS {
         return Ok(());
     }
-    // Ranges may overlap.
-    let keys = keys.min(view.count(&KeyRange::all(), 0)?);
-    let room_per_key = ROOM_DIVISOR * (KEY_BYTES + 2 * name_bytes / samples.max(1));
-    let Some(room) = view.room_below(keys.saturating_mul(room_per_key)) else { return Ok(()) };
-    let max_keys = (room / room_per_key).max(MIN_KEYS);
-    let message = format!(
-        "etcdserver: the disk is too full to delete {keys} keys at once; delete a range of at most {max_keys} keys, \
-         compact, and repeat"
-    );
-    Err(Status::new(Code::ResourceExhausted, message).into())
+    let Some(room) = view.room_below(needed_room(keys, view.max_key_bytes(keys))) else { return Ok(()) };
+    let (mut fitting, mut name_bytes) = (0, 0);
+    for range in ranges {
+        let mut found = view.range(range, 0).heads_only();
+        while let Some(item) = found.try_next()? {
+            name_bytes += item.key.len() as u64;
+            if fitting >= MIN_KEYS && needed_room(fitting + 1, name_bytes) > room {
+                let message = format!(
+                    "etcdserver: the disk is too full to delete {keys} keys at once; delete at most the first \
+                     {fitting} of them, compact, and repeat"
+                );
+                return Err(Status::new(Code::ResourceExhausted, message).into());
+            }
+            fitting += 1;
+        }
+    }
+    Ok(())
+}
+
+/// Sorts the ranges, and merges those that overlap. None of them is a single key.
+fn merge(ranges: &mut Vec<KeyRange>) {
+    ranges.retain(|range| !range.is_empty());
+    ranges.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    ranges.dedup_by(|next, merged| {
+        let overlaps = merged.contains(&next.start);
+        if overlaps && matches!(&merged.end, End::Before(end) if next.contains(end)) {
+            merged.end = next.end.clone();
+        }
+        overlaps
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_ranges_count_once() {
+        let range =
+            |(start, end): (&'static str, &'static str)| KeyRange::from_etcd(start.into(), end.into());
+        let given = [("x", "y"), ("b", "c"), ("a", "d"), ("c", "f"), ("h", "g"), ("m", "p"), ("n", "\0")];
+        let mut ranges = given.map(range).to_vec();
+        merge(&mut ranges);
+        assert_eq!(ranges, [("a", "f"), ("m", "\0")].map(range));
+    }
 }

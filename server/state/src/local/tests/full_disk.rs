@@ -99,15 +99,42 @@ fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
 /// The number of keys that the rejection of a deletion allows.
 fn allowed_keys(error: &Error) -> usize {
     let message = error.to_string();
-    let (_, rest) = message.split_once("delete a range of at most ").unwrap_or_else(|| panic!("{message}"));
-    rest.strip_suffix(" keys, compact, and repeat").unwrap().parse().unwrap()
+    let (_, rest) = message.split_once("delete at most the first ").unwrap_or_else(|| panic!("{message}"));
+    rest.strip_suffix(" of them, compact, and repeat").unwrap().parse().unwrap()
 }
 
-/// The deletions of these keys take as much space as the keys, and so twice the reserve.
 #[test]
 fn a_deletion_beyond_the_reserve_is_rejected_and_succeeds_in_parts() {
+    let parts = delete_in_parts(|member| {
+        member.wait_for_compaction().unwrap();
+        member.checkpoint().unwrap();
+    });
+    assert!(parts < 20, "{parts} parts");
+}
+
+#[test]
+fn the_parts_of_a_deletion_need_not_wait_for_their_compactions() {
+    delete_in_parts(|_| ());
+}
+
+#[test]
+fn a_few_long_names_do_not_make_a_deletion_too_large() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, _) = on_full_disk(dir.path(), true, |member| {
+        put_keys(member, "other", incompressible, 500_000);
+        for key in 0..1000 {
+            put(member, &format!("old/{key:04}/{}", "n".repeat(if key < 64 { 4000 } else { 0 })), b"v")
+                .unwrap();
+        }
+    });
+    delete_and_compact(&member, &range("old/", "old0")).unwrap();
+}
+
+/// Follows the advice of the rejections, and returns the number of parts. The deletions of these keys take as much
+/// space as the keys, and so twice the reserve. The first names are much shorter than the others.
+fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
     const KEYS: usize = 10_000;
-    let name = |key: usize| format!("old/{key:05}/{}", "n".repeat(190));
+    let name = |key: usize| format!("old/{key:05}/{}", "n".repeat(if key < 100 { 0 } else { 190 }));
     let dir = tempfile::tempdir().unwrap();
     let (member, _) = on_full_disk(dir.path(), true, |member| {
         for first in (0..KEYS).step_by(500) {
@@ -131,12 +158,11 @@ fn a_deletion_beyond_the_reserve_is_rejected_and_succeeds_in_parts() {
         if delete_and_compact(&member, &range("old/", &name(end))).is_ok() {
             (deleted, parts) = (end, parts + 1);
         }
-        member.wait_for_compaction().unwrap();
-        member.checkpoint().unwrap();
-        assert!(parts < 20, "{deleted} keys in {parts} parts");
+        after_each(&member);
     }
     assert!(parts > 0 && get(&member, &name(KEYS - 1)).is_none());
     wait_until("a put succeeds", || put(&member, "later", &incompressible(100_000)).is_ok());
     member.checkpoint().unwrap();
     assert!((0..accepted).all(|key| get(&member, &format!("new/{key}")).is_some()));
+    parts
 }
