@@ -14,7 +14,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication/protobuf-build", ""),
     (
         "server",
-        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans state text tls usage wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers protojson proxy replication resolver snapshot spans state text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
+    ("server/formats/json", "api"),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
     ("server/front", "dial grpc http2 spans text tls"),
     ("server/front/http2", ""),

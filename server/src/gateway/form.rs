@@ -4,8 +4,7 @@ use api::schema::{CALLS, Call};
 use bytes::{Bytes, BytesMut};
 use front::grpc::{Code, Frame, Kind, Method, Status};
 use front::http::{GatewayCodec, HttpResponse};
-
-use super::json::{self, PieceWriter, Values, append_text, escape_for_html};
+use protojson::{PieceWriter, Values, append_text, escape_for_html};
 
 const UNDECODABLE: Status = Status::fixed(Code::Internal, "etcdserver: an answer that is none");
 
@@ -40,7 +39,7 @@ impl Json {
             return Ok(None);
         }
         match self.values.next(input, all)? {
-            Some(value) => json::read(&value, self.call.request).map(|message| Some(message.into())),
+            Some(value) => protojson::read(&value, self.call.request).map(|message| Some(message.into())),
             None => Ok(is_single_request.then(Bytes::new)),
         }
     }
@@ -59,7 +58,7 @@ impl GatewayCodec for Json {
         if self.kind.is_stream() {
             text.push_str("{\"result\":");
         }
-        if json::write(&message.message(), self.call.response, &mut text).is_none() {
+        if protojson::write(&message.message(), self.call.response, &mut text).is_none() {
             return rejection(&UNDECODABLE);
         }
         if self.kind.is_stream() {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   request head  --rpc----> method (routes), metadata, codec --> front end: the same services as for gRPC
-//!   request body  --codec--> protobuf (json)                  --> ...
+//!   request body  --codec--> protobuf (protojson)             --> ...
 //!   response      <--codec-- protobuf                         <-- ...
 //! ```
 //!
@@ -10,7 +10,6 @@
 //! this module only converts the messages.
 
 mod form;
-mod json;
 mod routes;
 
 use std::borrow::Cow;

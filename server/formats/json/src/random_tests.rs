@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Values, append_text, read, write};
+use crate::{Values, append_text, read, write};
 
 const MESSAGES: usize = 3000;
 

@@ -22,13 +22,17 @@ mod write;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-pub(super) use pieces::PieceWriter;
-pub(super) use read::read;
-pub(super) use write::{append_text, escape_for_html, write};
+#[doc(hidden)]
+pub use pieces::PieceWriter;
+#[doc(hidden)]
+pub use read::read;
+#[doc(hidden)]
+pub use write::{append_text, escape_for_html, write};
 
 /// Splits a stream of bytes into JSON values.
 #[derive(Default)]
-pub(super) struct Values {
+#[doc(hidden)]
+pub struct Values {
     scan: scan::Scan,
     scanned: usize,
 }
@@ -36,7 +40,7 @@ pub(super) struct Values {
 impl Values {
     /// Removes the next value from `input` if it is complete. `all` means that the input has ended. An error goes to
     /// the client and ends the stream.
-    pub(super) fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
+    pub fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
         let end = match self.scan.feed(&input[self.scanned..])? {
             Some(end) => self.scanned + end,
             None if all && self.scan.may_end() => input.len(),

@@ -1,7 +1,7 @@
 //! Parses integers as protojson does: `100`, `1e2` and `100.0` are equal.
 
 /// Parses the integer at the start of `text`. Trailing bytes are ignored, unless they could be part of a number.
-pub(super) fn integer(text: &[u8]) -> Option<i128> {
+pub(crate) fn integer(text: &[u8]) -> Option<i128> {
     let (negative, rest) = match text {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, text),

@@ -6,12 +6,13 @@ use api::schema::{Kind, Message};
 use bytes::{Buf, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use super::write::{Members, write_fields};
+use crate::write::{Members, write_fields};
 
 /// The longest key and length of a field.
 const MAX_FIELD_HEAD_BYTES: usize = 15;
 
-pub(in super::super) struct PieceWriter {
+/// Converts one message whose bytes arrive in pieces.
+pub struct PieceWriter {
     input: BytesMut,
     /// The messages that have begun and not ended, the outermost first.
     open: Vec<OpenMessage>,
@@ -26,14 +27,14 @@ struct OpenMessage {
 
 impl PieceWriter {
     /// Starts a message of `length` bytes.
-    pub(in super::super) fn new(of: &'static Message, length: usize, out: &mut String) -> PieceWriter {
+    pub fn new(of: &'static Message, length: usize, out: &mut String) -> PieceWriter {
         let mut writer = PieceWriter { input: BytesMut::new(), open: Vec::new() };
         writer.begin(of, length, out);
         writer
     }
 
     /// Appends as much JSON as the bytes so far allow. `None` if they do not decode.
-    pub(in super::super) fn write(&mut self, piece: &[u8], out: &mut String) -> Option<()> {
+    pub fn write(&mut self, piece: &[u8], out: &mut String) -> Option<()> {
         self.input.extend_from_slice(piece);
         while let Some(message) = self.open.last_mut() {
             if message.remaining == 0 {
@@ -86,8 +87,8 @@ mod tests {
     use api::schema::CALLS;
     use prost::Message as _;
 
-    use super::super::write::write;
     use super::*;
+    use crate::write::write;
 
     #[test]
     fn pieces_of_every_size_give_the_json_of_the_whole_message() {

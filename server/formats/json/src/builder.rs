@@ -6,7 +6,7 @@
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 #[derive(Default)]
-pub(super) struct MessageBuilder {
+pub(crate) struct MessageBuilder {
     /// Everything but the lengths of nested messages.
     out: Vec<u8>,
     /// (offset in `out`, length) for each nested message, in order of offset.
@@ -17,26 +17,26 @@ pub(super) struct MessageBuilder {
 
 impl MessageBuilder {
     /// A number, boolean or enum.
-    pub(super) fn varint(&mut self, field: u32, value: u64) {
+    pub(crate) fn varint(&mut self, field: u32, value: u64) {
         encode_key(field, WireType::Varint, &mut self.out);
         encode_varint(value, &mut self.out);
     }
 
-    pub(super) fn bytes(&mut self, field: u32, value: &[u8]) {
+    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         encode_varint(value.len() as u64, &mut self.out);
         self.out.extend_from_slice(value);
     }
 
     /// Starts a nested message, which lasts until `close`.
-    pub(super) fn open(&mut self, field: u32) {
+    pub(crate) fn open(&mut self, field: u32) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         self.open.push((self.lengths.len(), 0));
         self.lengths.push((self.out.len(), 0));
     }
 
     /// Ends the innermost open message.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         let (number, within) = self.open.pop().expect("each end has a beginning");
         let (started, length) = &mut self.lengths[number];
         *length = self.out.len() - *started + within;
@@ -46,7 +46,7 @@ impl MessageBuilder {
         }
     }
 
-    pub(super) fn finish(self) -> Vec<u8> {
+    pub(crate) fn finish(self) -> Vec<u8> {
         debug_assert!(self.open.is_empty());
         if self.lengths.is_empty() {
             return self.out;

@@ -8,7 +8,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 /// Appends `bytes`, a message of type `of`, as JSON. Fields are in declaration order, and default values are omitted.
 /// `None` if the bytes do not decode.
-pub(in super::super) fn write(bytes: &[u8], of: &'static Message, out: &mut String) -> Option<()> {
+pub fn write(bytes: &[u8], of: &'static Message, out: &mut String) -> Option<()> {
     let mut levels = vec![Level::read(bytes, of)?];
     out.push('{');
     while let Some(level) = levels.last_mut() {
@@ -32,7 +32,7 @@ pub(in super::super) fn write(bytes: &[u8], of: &'static Message, out: &mut Stri
 }
 
 /// Appends some complete fields of a message whose object is open.
-pub(super) fn write_fields(
+pub(crate) fn write_fields(
     bytes: &[u8],
     of: &'static Message,
     members: &mut Members,
@@ -122,19 +122,19 @@ impl<'b> Level<'b> {
 
 /// The punctuation between the members of an object.
 #[derive(Default)]
-pub(super) struct Members {
+pub(crate) struct Members {
     has_any: bool,
     /// The position of the field whose array is open.
     list: Option<usize>,
 }
 
 impl Members {
-    pub(super) fn close(&self, out: &mut String) {
+    pub(crate) fn close(&self, out: &mut String) {
         out.push_str(if self.list.is_some() { "]}" } else { "}" });
     }
 
     /// Appends what precedes a value of this field.
-    pub(super) fn name(&mut self, position: usize, field: &Field, out: &mut String) {
+    pub(crate) fn name(&mut self, position: usize, field: &Field, out: &mut String) {
         if self.list == Some(position) {
             return out.push(',');
         }
@@ -170,7 +170,8 @@ fn append_number(number: u64, kind: &Kind, out: &mut String) {
     out.push_str(&text);
 }
 
-pub(in super::super) fn append_text(text: &str, out: &mut String) {
+/// Appends `text` as a JSON string.
+pub fn append_text(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
     while let Some(at) = rest.find(|c| c < ' ' || c == '"' || c == '\\') {
@@ -192,7 +193,7 @@ pub(in super::super) fn append_text(text: &str, out: &mut String) {
 }
 
 /// Escapes HTML characters, as Go's `encoding/json` does.
-pub(in super::super) fn escape_for_html(json: String) -> String {
+pub fn escape_for_html(json: String) -> String {
     const SPECIAL: [char; 5] = ['<', '>', '&', '\u{2028}', '\u{2029}'];
     if !json.contains(SPECIAL) {
         return json;

@@ -5,12 +5,12 @@ use base64::Engine;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use super::builder::MessageBuilder;
-use super::number::integer;
-use super::tokens::{JsonError, Token, TokenKind, Tokens};
+use crate::builder::MessageBuilder;
+use crate::number::integer;
+use crate::tokens::{JsonError, Token, TokenKind, Tokens};
 
 /// Encodes a JSON value as the message `of`. `Values` has already checked its syntax. The error is for the client.
-pub(in super::super) fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {
+pub fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader =
         Reader { tokens: Tokens::new(value), out: MessageBuilder::default(), levels: vec![Level::new(of)] };
     match reader.run() {

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 /// An error and its offset. The text is protojson's.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct JsonError {
-    pub(super) at: usize,
-    pub(super) what: ErrorKind,
+pub(crate) struct JsonError {
+    pub(crate) at: usize,
+    pub(crate) what: ErrorKind,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ErrorKind {
+pub(crate) enum ErrorKind {
     Syntax(String),
     Semantic(String),
     /// Reported without a position.
@@ -18,15 +18,15 @@ pub(super) enum ErrorKind {
 }
 
 impl JsonError {
-    pub(super) fn syntax<T>(at: usize, text: String) -> Result<T, JsonError> {
+    pub(crate) fn syntax<T>(at: usize, text: String) -> Result<T, JsonError> {
         Err(JsonError { at, what: ErrorKind::Syntax(text) })
     }
 
-    pub(super) fn semantic<T>(at: usize, text: String) -> Result<T, JsonError> {
+    pub(crate) fn semantic<T>(at: usize, text: String) -> Result<T, JsonError> {
         Err(JsonError { at, what: ErrorKind::Semantic(text) })
     }
 
-    pub(super) fn text(&self, value: &[u8]) -> String {
+    pub(crate) fn text(&self, value: &[u8]) -> String {
         let before = &value[..self.at];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
         let last = before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -40,14 +40,14 @@ impl JsonError {
 }
 
 /// A token. Field names are strings; commas and colons are skipped.
-pub(super) struct Token<'v> {
-    pub(super) at: usize,
-    pub(super) raw: &'v [u8],
-    pub(super) is: TokenKind<'v>,
+pub(crate) struct Token<'v> {
+    pub(crate) at: usize,
+    pub(crate) raw: &'v [u8],
+    pub(crate) is: TokenKind<'v>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum TokenKind<'v> {
+pub(crate) enum TokenKind<'v> {
     ObjectOpen,
     ObjectClose,
     ArrayOpen,
@@ -59,32 +59,32 @@ pub(super) enum TokenKind<'v> {
 }
 
 impl Token<'_> {
-    pub(super) fn raw(&self) -> Cow<'_, str> {
+    pub(crate) fn raw(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.raw)
     }
 
-    pub(super) fn is_unexpected<T>(&self) -> Result<T, JsonError> {
+    pub(crate) fn is_unexpected<T>(&self) -> Result<T, JsonError> {
         JsonError::syntax(self.at, format!("unexpected token {}", self.raw()))
     }
 }
 
-pub(super) struct Tokens<'v> {
+pub(crate) struct Tokens<'v> {
     value: &'v [u8],
     at: usize,
 }
 
 impl<'v> Tokens<'v> {
-    pub(super) fn new(value: &'v [u8]) -> Tokens<'v> {
+    pub(crate) fn new(value: &'v [u8]) -> Tokens<'v> {
         Tokens { value, at: 0 }
     }
 
-    pub(super) fn peek(&mut self) -> u8 {
+    pub(crate) fn peek(&mut self) -> u8 {
         let between = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         self.at += self.value[self.at..].iter().take_while(between).count();
         self.value.get(self.at).copied().unwrap_or_default()
     }
 
-    pub(super) fn next(&mut self) -> Result<Token<'v>, JsonError> {
+    pub(crate) fn next(&mut self) -> Result<Token<'v>, JsonError> {
         let first = self.peek();
         let (at, rest) = (self.at, &self.value[self.at..]);
         let (length, is) = match first {
@@ -108,7 +108,7 @@ impl<'v> Tokens<'v> {
         Ok(Token { at, raw: &rest[..length], is })
     }
 
-    pub(super) fn skip(&mut self) -> Result<(), JsonError> {
+    pub(crate) fn skip(&mut self) -> Result<(), JsonError> {
         let mut open = 0_usize;
         loop {
             match self.next()?.is {

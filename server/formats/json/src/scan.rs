@@ -58,7 +58,7 @@ enum Open {
     Array,
 }
 
-pub(super) struct Scan {
+pub(crate) struct Scan {
     state: State,
     open: Vec<Open>,
 }
@@ -71,7 +71,7 @@ impl Default for Scan {
 
 impl Scan {
     /// Scans more bytes, and returns the offset in them at which the value ends. The error is for the client.
-    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<Option<usize>, String> {
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Option<usize>, String> {
         for (at, &byte) in bytes.iter().enumerate() {
             if self.ends_before(byte) {
                 return Ok(Some(at));
@@ -85,7 +85,7 @@ impl Scan {
     }
 
     /// Whether the value is complete if the input ends here.
-    pub(super) fn may_end(&self) -> bool {
+    pub(crate) fn may_end(&self) -> bool {
         self.open.is_empty() && self.is_whole_number()
     }
 
