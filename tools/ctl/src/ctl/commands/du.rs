@@ -39,13 +39,14 @@ pub(super) const SEPARATOR: Flag =
 
 /// How many levels with a single child are skipped at most.
 const MAX_SKIPPED_LEVELS: usize = 8;
+const MAX_DEPTH: u32 = 16;
 const BAR_CELLS: f64 = 10.0;
 
 fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut request = pb::SpaceRequest {
         prefix: prefix(&invocation)?,
         separator: separator(&invocation.flags)?,
-        depth: number(&invocation.flags, "depth", 1..=16)?,
+        depth: number(&invocation.flags, "depth", 1..=MAX_DEPTH)?,
         limit: number(&invocation.flags, "limit", 1..=10_000)?,
         ..pb::SpaceRequest::default()
     };
@@ -66,18 +67,32 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         session.deadline(),
     )?;
     if !request.prefix.ends_with(&request.separator) {
+        let mut level = request.prefix.clone();
         for _ in 0..MAX_SKIPPED_LEVELS {
-            let response = space(&pb::SpaceRequest { depth: 1, ..request.clone() }, deadline())?;
-            match &response.children[..] {
-                [only] if only.sums == response.total && only.name.len() <= 256 => {
-                    request.prefix = only.name.clone()
+            let response =
+                space(&pb::SpaceRequest { prefix: level.clone(), depth: 1, ..request.clone() }, deadline())?;
+            let Some(child) = child_to_open(&response, &request.separator) else {
+                if request.depth == 1 {
+                    return print(&session, &request.prefix, &response, is_json);
                 }
-                _ if request.depth == 1 => return print(&session, &request.prefix, &response, is_json),
-                _ => break,
+                break;
+            };
+            if level == request.prefix && child.sums == response.total {
+                request.prefix = child.name.clone();
+            } else {
+                // The keys beside the child, such as Kubernetes' `compact_rev_key`, stay in the report.
+                request.depth = (request.depth + 1).min(MAX_DEPTH);
             }
+            level = child.name.clone();
         }
     }
     print(&session, &request.prefix, &space(&request, deadline())?, is_json)
+}
+
+/// The largest child, if its own row would say nothing: it is the only child, or its name is only the separator.
+fn child_to_open<'r>(response: &'r pb::SpaceResponse, separator: &[u8]) -> Option<&'r pb::SpaceChild> {
+    let is_only = response.children.len() == 1 && response.other_children == 0;
+    response.children.first().filter(|child| child.name == separator || (is_only && child.name.len() <= 256))
 }
 
 pub(super) fn prefix(invocation: &Invocation<'_>) -> Result<Bytes, Exit> {
