@@ -19,13 +19,13 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/admin-api", "api"),
     ("server/api", ""),
     ("server/backup", "api engine files mutants snapshot text tls"),
-    ("server/console", "admin-api engine front"),
+    ("server/console", "admin-api engine front kubernetes"),
     ("server/diagnosis", "admin-api api text"),
     ("server/formats/bolt", ""),
     ("server/formats/convert", "api bolt engine etcd files replication snapshot text wal"),
     ("server/formats/etcd", "bolt files"),
     ("server/formats/files", ""),
-    ("server/formats/json", "api"),
+    ("server/formats/json", "api text"),
     ("server/formats/snapshot", "api bolt engine files replication text wal"),
     ("server/front", "dial grpc http2 spans text tls"),
     ("server/front/http2", ""),
@@ -50,7 +50,7 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt convert diagnosis dial discovery engine etcd files pflag replication snapshot text tls wal",
+        "admin-api api backup bench bolt console convert diagnosis dial discovery engine etcd files front kubernetes pflag protojson replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench front honesty measure peers server text wal"),

@@ -14,8 +14,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 from browser import TIMEOUT_SECONDS, Browser
-from console_tab import Tab, cluster, prefix_range, put
-from kubernetes_data import protobuf_object
+from console_tab import Tab, cluster, encoded, local_console, prefix_range, put
+from kubernetes_data import field, protobuf_object
 from look import CHECK_SCRIPT, VIEWPORTS
 
 # isort: split
@@ -96,12 +96,12 @@ def test_the_cluster_and_its_usage_are_shown(tab, members):
 def test_a_value_is_shown_in_its_forms_with_its_history(tab, _):
     tab.go(key_route(POD))
     tab.wait_for_text(".facts", "Pod v1", "shop", "web-1")
-    tab.wait_for_text("#lines", '"release": "two"')
+    tab.wait_for_text("#lines", "release: two")
     tab.click("#value a", "Differences")
-    tab.wait("text('del').trim() == '\"release\": \"one\"' && text('ins').trim() == '\"release\": \"two\"'")
+    tab.wait("text('del').trim() == 'release: one' && text('ins').trim() == 'release: two'")
     select_oldest_version(tab)
     tab.click("#value a", "Value")
-    tab.wait_for_text("#lines", '"release": "one"')
+    tab.wait_for_text("#lines", "release: one")
     tab.wait("/\\d\\d:\\d\\d:\\d\\d/.test(text('#history'))")
     tab.go(key_route("/config/limits"))
     tab.wait_for_text("#lines", "max")
@@ -118,11 +118,38 @@ def test_a_pod_of_the_api_server_is_decoded(tab, members):
     put(members[0], {"/real/pod": (Path(__file__).parent / "pod.pb").read_bytes()})
     tab.go(key_route("/real/pod"))
     tab.wait_for_text(".facts", "Pod v1", "default", "web")
-    tab.wait_for_text("#lines", '"generation": 2,', '"app": "web"', '"#2": "web:1.1"', '"creationTimestamp": "20')
+    tab.wait_for_text("#lines", "generation: 2", "app: web", "image: web:1.1", 'creationTimestamp: "20')
+    tab.wait("text('#lines .gap').includes('# managedFields: ') && !text('#lines').includes('f:spec')")
+    tab.click("#value a", "Full YAML")
+    tab.wait_for_text("#lines", "f:spec")
     print("seed", SEED)
     script = (Path(__file__).parent / "random_values.js").read_text()
     assert tab.browser.evaluate(f"{script}; checkRandomValues({SEED}, '/real/pod')") == []
     members[0].request("kv/deleterange", **prefix_range("/real/"))
+
+
+def test_undecodable_values_are_shown_as_bytes(tab, members):
+    for key, value, reason in [("/bad/a", b"k8s\0\xff", "malformed"), ("/bad/b", b"k8s:enc:kms:v2:\xff", "encrypted")]:
+        put(members[0], {key: value})
+        tab.go(key_route(key))
+        tab.wait_for_text(".facts", reason)
+        tab.wait_for_text("#lines", value.hex(" "))
+    members[0].request("kv/deleterange", **prefix_range("/bad/"))
+
+
+def test_gravenctl_serves_the_page_and_scaling_is_one_line(tab, members):
+    key = "/scaled/web"
+    for replicas in (3, 7):
+        metadata = field(1, "web") + field(17, field(1, "helm") + field(4, bytes([8, replicas])))
+        deployment = field(1, metadata) + field(2, bytes([8, replicas]))
+        put(members[0], {key: b"k8s\0" + field(1, field(1, "apps/v1") + field(2, "Deployment")) + field(2, deployment)})
+    with local_console(f"--endpoints={members[0].endpoint}") as console:
+        tab.visit(console, "")
+        tab.wait("texts('#members tbody tr').length == 3")
+        tab.go(key_route(key, "&show=differences"))
+        tab.wait("text('del') == '  replicas: 3' && text('ins') == '  replicas: 7'")
+        tab.visit(members[0], "")
+    members[0].request("kv/deleterange", key=encoded(key))
 
 
 def test_the_keyboard_reaches_a_key_and_its_link_leads_there(tab, members):
@@ -175,9 +202,20 @@ def test_changes_appear_live_with_their_undo_command(tab, members):
     assert tab.texts("#undo code") == commands
     tab.go(key_route("/live/app/b"))
     tab.wait("text('del') == 'b' && text('#history').includes('deleted')")
-    assert tab.texts("#undo code") == [f"gravenctl undo /live/app/b --to-revision {revision}"]
+    assert tab.texts("#undo code") == [f"gravenctl undo /live/app/b --exact --to-revision {revision}"]
     run(GRAVENCTL, f"--endpoints={members[1].endpoint}", *TIMEOUTS, *commands[0].split()[1:], "--yes")
     tab.wait("text('#lines > div') == 'b' && texts('#history tbody tr').length == 3")
+
+
+def test_a_deleted_namespace_has_its_own_undo_command(tab, members):
+    key = "/registry/namespaces/gone"
+    revision = put(members[0], {key: protobuf_object("Namespace", "", "gone", {})})
+    tab.go("#/keys?prefix=/registry/namespaces/")
+    tab.wait_for_text("#undo code", f"gravenctl undo {key} --exact --to-revision {revision - 1}")
+    members[0].request("kv/deleterange", key=encoded(key))
+    tab.wait("text('#undo code') == 'gravenctl undo --namespace gone'")
+    tab.go(key_route(key))
+    tab.wait("$('#history') && text('#undo code') == 'gravenctl undo --namespace gone'")
 
 
 def test_a_shell_reads_the_undo_command_as_it_is_meant(tab, members):
@@ -188,7 +226,7 @@ def test_a_shell_reads_the_undo_command_as_it_is_meant(tab, members):
         [command] = tab.texts("#undo code")
         script = f"gravenctl() {{ printf '%s\\0' \"$@\"; }}; {command}"
         words = subprocess.run(["bash", "-c", script], capture_output=True, check=True).stdout.split(b"\0")[:-1]
-        target = [b"--to-revision", revision.encode()]
+        target = [b"--exact", b"--to-revision", revision.encode()]
         assert words == ([b"undo", *target, b"--", key] if key == b"--yes" else [b"undo", key, *target]), command
         assert command.isprintable(), command
 

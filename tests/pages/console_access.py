@@ -128,7 +128,7 @@ def check_rights(member, alice):
     for name in ("root", "alice"):
         tokens[name] = json.loads(call(member, "login", {"name": name, "password": "secret"}).text)["token"]
 
-    bodies = {"range": RANGE, "history": RANGE, "search": {"text": encoded("text")}}
+    bodies = {"range": RANGE, "history": RANGE, "decode": {}, "search": {"text": encoded("text")}}
     for name in [*bodies, "changes", "diagnose", "space", "traffic", "clients", "slow-requests", "revision-times"]:
         for credentials, rejection in [
             ({}, "user name is empty"),

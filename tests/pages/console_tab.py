@@ -1,15 +1,19 @@
-"""Members with `--console`, and a tab of the browser that shows their console."""
+"""Members with `--console`, `gravenctl console`, and a tab of the browser that shows either."""
 
 import base64
 import json
+import re
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from browser import TIMEOUT_SECONDS
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "compat" / "files"))
-from harness import BIN, GRAVEN, environments, running, temp_dir  # noqa: E402
+from harness import BIN, GRAVEN, GRAVENCTL, TIMEOUTS, environments, running, temp_dir  # noqa: E402
+from programs import ProcessGroup  # noqa: E402
 
 # Resolves to the first truthy value of a condition, or to null after the timeout.
 WAIT_SCRIPT = """
@@ -46,6 +50,22 @@ def cluster(size, flags="", stem="graven", **variables):
         yield members
 
 
+@dataclass
+class LocalConsole:
+    endpoint: str
+    path: str
+
+
+@contextmanager
+def local_console(*flags: str) -> Iterator[LocalConsole]:
+    """Runs `gravenctl console`."""
+    with ProcessGroup() as programs:
+        program = programs.start("gravenctl console", [str(GRAVENCTL), "console", *TIMEOUTS, *flags])
+        address = re.compile(r"^http://(127\.0\.0\.1:\d+)(/[0-9a-f]{32}/console/)$", re.M)
+        yield LocalConsole(*programs.wait("it prints its address", lambda: address.search(program.tail())).groups())
+    assert program.child.returncode == 0, program.tail()
+
+
 def encoded(data):
     return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
@@ -73,7 +93,7 @@ class Tab:
         if self.target:
             assert self.errors() == [], self.errors()
             self.browser.close(self.target)
-        self.url = f"http://{member.endpoint}/console/"
+        self.url = f"http://{member.endpoint}" + (member.path if isinstance(member, LocalConsole) else "/console/")
         self.target, _ = self.browser.open(self.url + route, 1440, "light")
 
     def __enter__(self):

@@ -20,13 +20,14 @@ RESOURCES = [
 ]
 
 
+def varint(number: int) -> bytes:
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + varint(number >> 7)
+
+
 def field(number, contents):
     """A length-delimited field of protobuf."""
     data = contents.encode() if isinstance(contents, str) else contents
-    length, size = len(data), b""
-    while length >= 0x80:
-        size, length = size + bytes([length & 0x7F | 0x80]), length >> 7
-    return bytes([number << 3 | 2]) + size + bytes([length]) + data
+    return varint(number << 3 | 2) + varint(len(data)) + data
 
 
 def protobuf_object(kind, namespace, name, labels, spec=b""):

@@ -1,4 +1,4 @@
-//! The console of a member: a page below `/console/` that can only read.
+//! The console: a page below `/console/` that can only read. A member serves it, or `gravenctl console`.
 //!
 //! ```text
 //!   GET  /console/...        Site: Host and Origin are checked --> a file of `page/`, compiled into the binary
@@ -10,6 +10,7 @@
 
 mod budget;
 mod changes;
+mod decode;
 mod history;
 mod limits;
 mod ranges;
@@ -19,6 +20,8 @@ mod site;
 mod test_store;
 
 pub use changes::{changes, check_changes};
+#[doc(hidden)]
+pub use decode::{decode, decode_paced};
 pub use history::{check_history, history};
 pub use search::{check_search, search};
 pub use site::{Site, security_headers};

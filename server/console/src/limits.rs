@@ -1,4 +1,4 @@
-//! The bounds of the requests of `gravenpb.Keys`.
+//! The bounds of the requests of `gravenpb.Keys` and `gravenpb.Kubernetes`.
 
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 pub(crate) const MAX_MATCHES_BYTES: usize = 256 << 10;
 /// The prefix of a change is cut after this length.
 pub(crate) const MAX_CHANGE_PREFIX_BYTES: usize = 1024;
+/// Indentation can make an object's YAML a hundred times as long as its value.
+pub(crate) const MAX_YAML_BYTES: usize = 8 << 20;
 
 const DEFAULT_ROWS: u32 = 100;
 const MAX_ROWS: u32 = 1000;

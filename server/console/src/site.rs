@@ -13,10 +13,11 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// All that the page can call, each as a name below `/console/api/` and a path of the JSON gateway. None changes a key,
-/// a user or a member.
-const CALLS: [(&str, &str); 11] = [
+/// a user or a member. `gravenctl console` relies on that: it makes these calls with credentials that may write.
+const CALLS: &[(&str, &str)] = &[
     ("login", "/v3/auth/authenticate"),
     ("range", "/v3/kv/range"),
+    ("decode", "/v3/graven/kubernetes/decode"),
     ("diagnose", "/v3/graven/doctor/diagnose"),
     ("search", "/v3/graven/keys/search"),
     ("history", "/v3/graven/keys/history"),
@@ -41,6 +42,7 @@ const FILES: &[PageFile] = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
 pub struct Site {
     /// In lowercase.
     host_names: BTreeSet<String>,
+    is_loopback_only: bool,
 }
 
 impl Site {
@@ -51,7 +53,16 @@ impl Site {
             host_names.into_iter().map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));
         let names =
             authorities.chain(["localhost"]).map(|authority| without_port(authority).to_ascii_lowercase());
-        Site { host_names: names.filter(|name| !matches!(name.as_str(), "" | "*")).collect() }
+        Site {
+            host_names: names.filter(|name| !matches!(name.as_str(), "" | "*")).collect(),
+            is_loopback_only: false,
+        }
+    }
+
+    /// Responds only under the names of loopback, with any port, so that it also works behind `ssh -L`.
+    #[doc(hidden)]
+    pub fn on_loopback() -> Site {
+        Site { is_loopback_only: true, ..Site::new(["127.0.0.1", "[::1]"]) }
     }
 
     /// Whether the path is the console's.
@@ -76,6 +87,12 @@ impl Site {
 
     fn rejection(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let host = String::from_utf8_lossy(request.header("host").unwrap_or_default()).to_ascii_lowercase();
+        if self.is_loopback_only && !self.host_names.contains(without_port(&host)) {
+            return Some(HttpResponse::text(
+                421,
+                "The console responds only under 127.0.0.1, [::1] and localhost.\n",
+            ));
+        }
         // With TLS the browser has checked the name against the member's certificate.
         if !request.secure && !self.is_own_name(without_port(&host)) {
             let text = "The console does not know this host name. Use TLS or an IP address, or add the name to \

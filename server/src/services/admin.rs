@@ -25,6 +25,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Keys", "Changes") => {
             admission.admit_unary(console::check_changes, |_| Access::Identity, key_queries::changes)
         }
+        ("Kubernetes", "Decode") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, key_queries::decode_object)
+        }
         ("Usage", "Space") => admission.admit_unary(usage::check_space, |_| Access::Identity, usage_space),
         ("Usage", "Traffic") => {
             admission.admit_unary(usage::check_traffic, |_| Access::Identity, usage_traffic)

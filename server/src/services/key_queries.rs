@@ -1,9 +1,11 @@
-//! The service `gravenpb.Keys`. The queries are in the crate `console`, and run on the read threads.
+//! The services `gravenpb.Keys` and `gravenpb.Kubernetes`. Their logic is in the crate `console`, and runs on the read
+//! threads.
 
 use std::sync::Arc;
 
 use admin_api::gravenpb::{
-    ChangesRequest, ChangesResponse, HistoryRequest, HistoryResponse, SearchRequest, SearchResponse,
+    ChangesRequest, ChangesResponse, DecodeRequest, HistoryRequest, HistoryResponse, SearchRequest,
+    SearchResponse,
 };
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
@@ -48,6 +50,17 @@ pub(super) fn changes(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<C
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
         Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
+    })
+}
+
+pub(super) fn decode_object(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<DecodeRequest>,
+) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    query_keys(member, &call, caller, async move |_, _, pacer, _| {
+        Ok(console::decode_paced(&request, pacer).await)
     })
 }
 

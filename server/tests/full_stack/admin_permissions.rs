@@ -13,6 +13,7 @@ use crate::users::Users;
 /// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or has `k` in its
 /// first field if the JSON is not.
 const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
+    ("/gravenpb.Kubernetes/Decode", Requirement::Identity, "{}"),
     ("/gravenpb.Keys/Search", Requirement::Identity, r#"{"text":"aw=="}"#),
     ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),

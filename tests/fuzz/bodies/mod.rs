@@ -15,6 +15,7 @@ mod hpack;
 mod http;
 mod http2_server;
 mod log;
+mod objects;
 mod peers;
 mod recording;
 mod scripts;
@@ -55,6 +56,7 @@ pub const ALL: &[Target] = &[
     Target { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
     Target { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
     Target { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
+    Target { name: "kubernetes", feed: objects::print, examples: objects::examples, rounds: 20_000 },
     Target { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
     Target { name: "metrics", feed: doctor::metrics, examples: doctor::pages, rounds: 10_000 },
     Target { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },

@@ -66,6 +66,7 @@ export type RevisionChange = Message<{ revision: Int; prefix: Base64; is_key: bo
 export interface Responses {
   login: Response<{ token: string }>;
   range: Response<{ kvs: Message<{ value: Base64 }>[] }>;
+  decode: Message<Record<"api_version" | "kind" | "namespace" | "name" | "yaml" | "full_yaml" | "error", string>>;
   diagnose: Response<{ members: MemberReport[]; findings: Finding[] }>;
   search: Response<{
     matches: SearchMatch[];

@@ -1,5 +1,5 @@
 // What the page shows is in the fragment of its URL, so that a link leads to the same screen:
-// `#/keys?key=/registry/pods/default/web&revision=7`. A link holds no token, and never reveals a secret.
+// `#/keys?key=/registry/pods/default/web&revision=7`. The fragment holds no token, and never reveals a secret.
 
 import { hex } from "./bytes.js";
 

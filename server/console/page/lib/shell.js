@@ -13,12 +13,12 @@ function quote(bytes) {
 }
 
 /**
- * The command that takes the keys below `prefix` back to a revision. `undefined` if the prefix has a zero byte, which
- * no argument can hold.
- * @param {Bytes} prefix @param {number} revision
+ * The command that takes one key, or the keys below a prefix, back to a revision. `undefined` if the path has a zero
+ * byte, which no argument can hold.
+ * @param {Bytes} path @param {"key" | "prefix"} scope @param {number} revision
  */
-export function undoCommand(prefix, revision) {
-  if (prefix.includes("\0")) return undefined;
-  const [word, target] = [quote(prefix), `--to-revision ${revision}`];
-  return prefix.startsWith("-") ? `gravenctl undo ${target} -- ${word}` : `gravenctl undo ${word} ${target}`;
+export function undoCommand(path, scope, revision) {
+  if (path.includes("\0")) return undefined;
+  const [word, flags] = [quote(path), `${scope === "key" ? "--exact " : ""}--to-revision ${revision}`];
+  return path.startsWith("-") ? `gravenctl undo ${flags} -- ${word}` : `gravenctl undo ${word} ${flags}`;
 }

@@ -1,10 +1,10 @@
-// A value as lines of text, JSON or hex.
+// A value as lines of YAML, JSON, text or hex.
 
 import { hex, isText, show, toText, visible } from "./bytes.js";
-import { protobufAsJson } from "./kubernetes.js";
 
 /** @import { Bytes } from "./bytes.js" */
-/** @typedef {"json" | "text" | "hex"} Form */
+/** @import { Value } from "./kubernetes.js" */
+/** @typedef {"yaml" | "full-yaml" | "json" | "text" | "hex"} Form */
 
 const HEX_LINE_BYTES = 16;
 const MAX_INDENT = 40;
@@ -17,23 +17,28 @@ function jsonOf(value) {
     JSON.parse(text);
     return text;
   } catch {
-    return protobufAsJson(value);
+    return undefined;
   }
 }
 
-/** The forms that the value has, the best first. @param {Bytes} value @returns {Form[]} */
-export function formsOf(value) {
+/** The forms that the value has, the best first. @param {Value} value */
+export function formsOf({ bytes, yaml, full_yaml }) {
   /** @type {Form[]} */
-  const plain = isText(value) ? ["text", "hex"] : ["hex", "text"];
-  return jsonOf(value) === undefined ? plain : ["json", ...plain];
+  const forms = isText(bytes) ? ["text", "hex"] : ["hex", "text"];
+  if (jsonOf(bytes) !== undefined) forms.unshift("json");
+  if (full_yaml) forms.unshift("full-yaml");
+  if (yaml) forms.unshift("yaml");
+  return forms;
 }
 
-/** @param {Bytes} value @param {Form} form */
-export function linesOf(value, form) {
-  if (value === "") return [];
-  const json = form === "json" ? jsonOf(value) : undefined;
+/** A value that lacks the form is shown as text. @param {Value} value @param {Form} form */
+export function linesOf({ bytes, yaml, full_yaml }, form) {
+  if (bytes === "") return [];
+  const object = form === "yaml" ? yaml : form === "full-yaml" && (full_yaml ?? yaml);
+  if (object) return visible(object, "\n").split("\n").slice(0, -1);
+  const json = form === "json" ? jsonOf(bytes) : undefined;
   if (json !== undefined) return indented(json);
-  return form === "hex" ? hexDump(value) : show(value, "\n\t").split("\n");
+  return form === "hex" ? hexDump(bytes) : show(bytes, "\n\t").split("\n");
 }
 
 /** Only white space changes, so large numbers and repeated names stay as they are stored. @param {string} json */

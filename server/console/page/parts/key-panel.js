@@ -1,14 +1,16 @@
 // One key: its value at a revision, and its history.
 
 import { bytesOf, call, numberOf, timesOf } from "../lib/api.js";
+import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { clock, id, integer, size } from "../lib/format.js";
-import { encryptedWith, identify } from "../lib/kubernetes.js";
+import { decoded } from "../lib/kubernetes.js";
 import { redraw, resource } from "../lib/resources.js";
 import { currentRoute, linkWith, revisionIn } from "../lib/route.js";
+import { undoCommand } from "../lib/shell.js";
 import { formsOf } from "../lib/value-lines.js";
 import { badge, breadcrumbs, card, choice, empty, facts, loaded, table } from "./card.js";
-import { undoCard } from "./undo.js";
+import { namespaceUndos, undoCard } from "./undo.js";
 import { valueLines } from "./value.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -17,7 +19,7 @@ import { valueLines } from "./value.js";
 
 const REFRESH_MS = 1000;
 const HISTORY_ROWS = 12;
-const FORM_NAMES = { json: "JSON", text: "Text", hex: "Hex" };
+const FORM_NAMES = { yaml: "YAML", "full-yaml": "Full YAML", json: "JSON", text: "Text", hex: "Hex" };
 
 /** The secret that the visitor has asked to see. It is hidden again on any other screen. @type {Bytes | undefined} */
 let revealed;
@@ -34,14 +36,14 @@ async function loadVersion(key, revision, isRevealed, signal) {
   const { versions = [], compact_revision, is_secret = false } = await call("history", request, signal);
   const compacted = numberOf(compact_revision);
   const valueOf = async (/** @type {KeyVersion | undefined} */ version) => {
-    if (!version || version.is_deletion || (is_secret && !isRevealed)) return "";
+    if (!version || version.is_deletion || (is_secret && !isRevealed)) return decoded("");
     const range = { key: btoa(key), revision: Math.max(numberOf(version.revision), compacted), serializable: true };
-    return bytesOf((await call("range", range, signal)).kvs?.[0].value);
+    return decoded(bytesOf((await call("range", range, signal)).kvs?.[0].value), signal);
   };
   const [value, previous] = await Promise.all([valueOf(versions[0]), valueOf(versions[1])]);
   const hasPrevious = versions.length > 1 || versions[0]?.version === "1";
-  const shown = value || previous;
-  const described = { forms: formsOf(shown), identity: identify(shown), encryption: encryptedWith(shown) };
+  const shown = value.bytes ? value : previous;
+  const described = { forms: formsOf(shown), shown };
   return { version: versions.at(0), value, previous, hasPrevious, compacted, isSecret: is_secret, ...described };
 }
 
@@ -71,10 +73,7 @@ function valueCard(key, found) {
       choice(
         "as",
         form,
-        forms
-          .toSorted()
-          .reverse()
-          .map((known) => [known, FORM_NAMES[known]]),
+        Object.entries(FORM_NAMES).filter(([name]) => forms.some((known) => known === name)),
       ),
     ];
   const note =
@@ -115,20 +114,23 @@ function historyTable({ versions, times, compacted }, selected) {
 function undos(key, { version, compacted }, isNewest) {
   const revision = numberOf(version?.revision);
   if (version && !isNewest && !version.is_deletion) {
-    return [{ purpose: "Bring this version back", prefix: key, revision: Math.max(revision, compacted) }];
+    return [{ purpose: "Bring this version back", command: undoCommand(key, "key", Math.max(revision, compacted)) }];
   }
+  const ofNamespace = version?.is_deletion && isNewest && namespaceUndos(key);
+  if (ofNamespace) return ofNamespace;
   const purpose = `Take back revision ${integer(revision)}${isNewest ? "" : " and later changes"}`;
-  return revision > compacted ? [{ purpose, prefix: key, revision: revision - 1 }] : [];
+  return revision > compacted ? [{ purpose, command: undoCommand(key, "key", revision - 1) }] : [];
 }
 
 /** @param {Version | undefined} found */
 function versionFacts(found) {
-  const { identity, encryption, version } = found ?? {};
+  const { shown, version } = found ?? {};
+  const text = (/** @type {string | undefined} */ field) => field && visible(field);
   return facts([
-    ["Kind", identity && [identity.kind, " ", html("span.note", {}, identity.apiVersion)]],
-    ["Namespace", identity?.namespace],
-    ["Name", identity?.name],
-    ["Encrypted by the API server", encryption],
+    ["Kind", shown?.kind && [text(shown.kind), " ", html("span.note", {}, text(shown.api_version))]],
+    ["Namespace", text(shown?.namespace)],
+    ["Name", text(shown?.name)],
+    ["Not decoded", text(shown?.error)],
     ["Version", version?.version ? integer(numberOf(version.version)) : "\u2013"],
     ["Size", version?.version && size(numberOf(version.value_bytes))],
     ["Lease", version?.lease && id(version.lease)],

@@ -5,8 +5,9 @@ import { html } from "../lib/dom.js";
 import { clock, integer, plural, size } from "../lib/format.js";
 import { query, resource } from "../lib/resources.js";
 import { currentRoute, link, linkWith, revisionIn } from "../lib/route.js";
+import { undoCommand } from "../lib/shell.js";
 import { badge, breadcrumbs, card, empty, facts, keyName, loaded, table } from "./card.js";
-import { undoCard } from "./undo.js";
+import { namespaceUndos, undoCard } from "./undo.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { RevisionChange } from "../lib/messages.js" */
@@ -83,9 +84,17 @@ function undos(prefix, found) {
   const change = selectedIn(found);
   if (!change) return [];
   const [changed, revision] = [bytesOf(change.prefix), numberOf(change.revision) - 1];
+  const ofNamespace = change.is_key && change.deletions && namespaceUndos(changed);
+  if (ofNamespace) return ofNamespace;
   const name = `revision ${integer(revision + 1)}`;
-  const own = { purpose: `Take back ${name}, and later changes of its keys`, prefix: changed, revision };
-  const whole = { purpose: `Take the whole prefix back to before ${name}`, prefix, revision };
+  const own = {
+    purpose: `Take back ${name}, and later changes of ${change.is_key ? "its key" : "all keys with this prefix"}`,
+    command: undoCommand(changed, change.is_key ? "key" : "prefix", revision),
+  };
+  const whole = {
+    purpose: `Take the whole prefix back to before ${name}`,
+    command: undoCommand(prefix, "prefix", revision),
+  };
   return prefix === "" || prefix === changed ? [own] : [own, whole];
 }
 

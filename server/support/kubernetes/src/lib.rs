@@ -6,6 +6,7 @@
 //!
 //! This crate is public only for the other crates of the workspace.
 
+mod budget;
 mod error;
 mod object;
 mod protobuf;

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::budget::Budget;
 use crate::error::DecodeError;
 use crate::protobuf;
 use crate::yaml::{self, ManagedFields};
@@ -26,7 +27,7 @@ pub fn decode(value: &[u8]) -> Result<Object, DecodeError> {
     let tree = match value.strip_prefix(PROTOBUF_PREFIX) {
         Some(envelope) => protobuf::decode(envelope)?,
         None if value.trim_ascii_start().starts_with(b"{") => {
-            serde_json::from_slice(value).unwrap_or_default()
+            Budget::new().parse_json(value)?.unwrap_or_default()
         }
         None => Value::Null,
     };
@@ -71,6 +72,16 @@ impl Object {
 
     /// The YAML of `kubectl get -o yaml`, but long lines are not wrapped. Control characters are escaped.
     pub fn to_yaml(&self, managed_fields: ManagedFields) -> String {
-        yaml::document(&self.tree, managed_fields)
+        yaml::document(&self.tree, managed_fields, usize::MAX)
+    }
+
+    /// Like [`Object::to_yaml`], but fails if the text would be longer than `max_bytes`.
+    pub fn to_bounded_yaml(
+        &self,
+        managed_fields: ManagedFields,
+        max_bytes: usize,
+    ) -> Result<String, DecodeError> {
+        let yaml = yaml::document(&self.tree, managed_fields, max_bytes);
+        if yaml.len() > max_bytes { Err(DecodeError::TooComplex) } else { Ok(yaml) }
     }
 }

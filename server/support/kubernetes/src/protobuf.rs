@@ -4,13 +4,12 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, SecondsFormat};
 use serde_json::{Map, Value};
 
+use crate::budget::Budget;
 use crate::error::DecodeError;
 use crate::schema::{self, Field, Presence, Shape, Type};
 use crate::wire::{Raw, next_field};
 
 const MAX_DEPTH: usize = 32;
-/// A message can take two bytes in a value, and most of a KiB in the tree.
-const MAX_MESSAGES: usize = 100_000;
 
 /// Decodes a `runtime.Unknown`, which has the type in field 1 and the object in field 2.
 pub(crate) fn decode(envelope: &[u8]) -> Result<Value, DecodeError> {
@@ -19,14 +18,15 @@ pub(crate) fn decode(envelope: &[u8]) -> Result<Value, DecodeError> {
     let api_version = String::from_utf8_lossy(type_meta.bytes_at(1)?);
     let kind = String::from_utf8_lossy(type_meta.bytes_at(2)?);
     let object = envelope.field(2)?.ok_or(DecodeError::Malformed)?.bytes()?;
-    let mut tree = Decoder { messages: 0 }.message(object, schema::fields(&api_version, &kind), 0)?;
+    let mut tree =
+        Decoder { budget: Budget::new() }.message(object, schema::fields(&api_version, &kind), 0)?;
     tree.insert("apiVersion".to_owned(), api_version.into());
     tree.insert("kind".to_owned(), kind.into());
     Ok(tree.into())
 }
 
 struct Decoder {
-    messages: usize,
+    budget: Budget,
 }
 
 impl Decoder {
@@ -36,8 +36,8 @@ impl Decoder {
         fields: &[Field],
         depth: usize,
     ) -> Result<Map<String, Value>, DecodeError> {
-        self.messages += 1;
-        if depth > MAX_DEPTH || self.messages > MAX_MESSAGES {
+        self.budget.spend(1)?;
+        if depth > MAX_DEPTH {
             return Err(DecodeError::TooComplex);
         }
         let mut tree = Map::new();
@@ -104,7 +104,7 @@ impl Decoder {
             Type::IntOrString => string(raw.bytes_at(3)?),
             Type::Json => match raw.bytes_at(1)? {
                 [] => Value::Null,
-                json => serde_json::from_slice(json).unwrap_or_else(|_| BASE64_STANDARD.encode(json).into()),
+                json => self.budget.parse_json(json)?.unwrap_or_else(|| BASE64_STANDARD.encode(json).into()),
             },
             Type::Strings => {
                 let mut rest = raw.bytes()?;

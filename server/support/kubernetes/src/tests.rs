@@ -109,6 +109,16 @@ fn other_values_are_errors() {
 }
 
 #[test]
+fn json_and_yaml_are_bounded() {
+    let lists = json!({"apiVersion": "v1", "kind": "K", "x": vec![[0]; 100_000]});
+    assert_eq!(decode(lists.to_string().as_bytes()), Err(DecodeError::TooComplex));
+    let pod = decode(&pod()).unwrap();
+    let yaml = pod.to_yaml(ManagedFields::Shown);
+    assert_eq!(pod.to_bounded_yaml(ManagedFields::Shown, yaml.len() - 1), Err(DecodeError::TooComplex));
+    assert_eq!(pod.to_bounded_yaml(ManagedFields::Shown, yaml.len()), Ok(yaml));
+}
+
+#[test]
 fn deep_nesting_does_not_overflow_the_stack() {
     let nested = (0..10_000).fold(number(1, 1), |inner, _| message(9, &[inner]));
     assert!(

@@ -18,15 +18,17 @@ pub enum ManagedFields {
     Shown,
 }
 
-pub(crate) fn document(tree: &Value, managed_fields: ManagedFields) -> String {
+/// The text is incomplete if it is longer than `max_bytes`.
+pub(crate) fn document(tree: &Value, managed_fields: ManagedFields, max_bytes: usize) -> String {
     let folded = tree["metadata"].get("managedFields").filter(|_| managed_fields == ManagedFields::Folded);
-    let mut printer = Printer { out: String::new(), folded };
+    let mut printer = Printer { out: String::new(), max_bytes, folded };
     printer.value(tree, 0);
     printer.out
 }
 
 struct Printer<'a> {
     out: String,
+    max_bytes: usize,
     /// The node to fold. It is compared by address, since other fields may have its name.
     folded: Option<&'a Value>,
 }
@@ -88,6 +90,9 @@ impl Printer<'_> {
 
     /// Indents only at the start of a line.
     fn write(&mut self, indent: usize, pieces: &[&str]) {
+        if self.out.len() > self.max_bytes {
+            return;
+        }
         if self.out.ends_with('\n') {
             self.out.extend(std::iter::repeat_n(' ', indent));
         }

@@ -13,6 +13,11 @@ const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 const NO_VALID_TOKEN: [&str; 2] = ["etcdserver: invalid auth token", "etcdserver: user name is empty"];
 const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 
+/// Whether a server has rejected a call because its token is missing, invalid or old.
+pub(crate) fn is_token_error(message: &str) -> bool {
+    NO_VALID_TOKEN.contains(&message) || message == OLD_REVISION
+}
+
 /// The renewals since a server last accepted the token.
 #[derive(Default)]
 pub(crate) struct Renewal {

@@ -7,17 +7,16 @@ use super::super::print::{Format, Output, Shown};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::get_decoded;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use std::io::IsTerminal;
 use text::quote;
 
-pub(super) static GET: Command = Command {
-    usage: "get [options] <key> [range_end]",
-    short: "Gets the key or a range of keys",
-    group: Some(Group::KeyValue),
-    flags: &[
+/// etcdctl's flags, and the given ones.
+macro_rules! flags {
+    ($($own:expr),*) => {&[
         Flag::new("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)"),
         Flag::new("order", Kind::Text(""), "Order of results; ASCEND or DESCEND (ASCEND by default)"),
         Flag::new("sort-by", Kind::Text(""), "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
@@ -41,7 +40,19 @@ pub(super) static GET: Command = Command {
         Flag::new("min-mod-rev", Kind::Int(0), "Minimum modification revision"),
         Flag::new("max-mod-rev", Kind::Int(0), "Maximum modification revision"),
         Flag::new("stream", Kind::Bool(false), "Use the RangeStream RPC"),
-    ],
+        $($own,)*
+    ]};
+}
+
+pub(super) static NATIVE_GET: Command =
+    Command { flags: flags![get_decoded::DECODE, get_decoded::SHOW_MANAGED_FIELDS], ..GET };
+
+/// The command of etcdctl, and of a `txn` script.
+pub(super) static GET: Command = Command {
+    usage: "get [options] <key> [range_end]",
+    short: "Gets the key or a range of keys",
+    group: Some(Group::KeyValue),
+    flags: flags![],
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -53,6 +64,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let flags = &invocation.flags;
+    let decoding = get_decoded::requested(flags, session.style)?;
     let response = if flags.bool("stream") {
         stream(&session, request, deadline).map_err(Exit::error)?
     } else {
@@ -68,6 +80,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         // Redirected output gets the exact bytes, so a stored file comes back unchanged. A terminal gets a newline.
         let is_raw = is_single && mode == Mode::Native && !std::io::stdout().is_terminal();
         session.style.shown = if is_raw { Shown::Bytes } else { Shown::Values };
+    }
+    if let Some(managed_fields) = decoding {
+        get_decoded::print(&response.kvs, session.style.shown, managed_fields);
+        return Ok(());
     }
     session.print(&Output::Get(response))
 }

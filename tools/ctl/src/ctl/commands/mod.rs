@@ -6,6 +6,7 @@ mod changes;
 mod check;
 mod child;
 mod compaction;
+mod console;
 mod defrag;
 mod del;
 mod doctor;
@@ -14,6 +15,7 @@ mod du;
 mod elect;
 mod endpoint;
 mod get;
+mod get_decoded;
 mod help;
 mod history;
 mod input;
@@ -82,10 +84,10 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
     ("Prints the version of etcdctl", "Prints the versions of gravenctl and of the etcdctl it follows"),
 ];
 
-/// etcdctl's commands in its order, which determines the order of suggestions, with the given ones.
+/// etcdctl's commands in its order, which determines the order of suggestions, with the given `get` and further ones.
 macro_rules! commands {
-    ($($own:expr),*) => {&[
-        &get::GET,
+    ($get:expr $(, $own:expr)*) => {&[
+        $get,
         &put::PUT,
         &del::DEL,
         &txn::TXN,
@@ -115,13 +117,21 @@ macro_rules! commands {
 }
 
 pub(crate) static ROOT: Command = Command {
-    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &du::DU, &top::TOP, &undo::UNDO],
+    subcommands: commands![
+        &get::NATIVE_GET,
+        &changes::CHANGES,
+        &console::CONSOLE,
+        &doctor::DOCTOR,
+        &du::DU,
+        &top::TOP,
+        &undo::UNDO
+    ],
     etcd_variant: Some(&ETCDCTL),
     ..COMMON
 };
 
 /// Omits Graven's own commands, so that the help and the unique prefixes are those of etcdctl.
-static ETCDCTL: Command = Command { subcommands: commands![], ..COMMON };
+static ETCDCTL: Command = Command { subcommands: commands![&get::GET], ..COMMON };
 
 const COMMON: Command = Command {
     short: "A simple command line client for etcd3.",
