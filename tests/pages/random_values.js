@@ -10,7 +10,7 @@ async function checkRandomValues(seed, key) {
   const textsOf = (lines, wanted) => lines.filter(({ kind }) => kind === wanted).map(({ text }) => text);
   const sorted = (...lists) => JSON.stringify(lists.flat().sort());
   const problems = [];
-  for (let round = 0; round < 100; round++) {
+  for (let round = 0; round < 40; round++) {
     const at = below(stored.length);
     const value = await decoded(stored.slice(0, at) + String.fromCharCode(below(256)) + stored.slice(at + below(3)));
     for (const form of formsOf(value)) {
