@@ -79,6 +79,7 @@ pub struct OsFile {
     locked: bool,
     /// Whether mapping the file installs the SIGBUS handler.
     handles_signal: bool,
+    checks_cache: bool,
 }
 
 #[derive(Debug)]
@@ -92,7 +93,15 @@ impl OsFile {
     /// Uses an open file (read and write). Writes go through the page cache.
     pub fn new(file: std::fs::File) -> Self {
         let name = "the database".into();
-        OsFile { file, direct: None, is_coherent: false, name, locked: false, handles_signal: true }
+        OsFile {
+            file,
+            direct: None,
+            is_coherent: false,
+            name,
+            locked: false,
+            handles_signal: true,
+            checks_cache: false,
+        }
     }
 
     /// Opens the file at `path`, creating it when it does not exist.
@@ -129,6 +138,12 @@ impl OsFile {
     /// the unreadable page on stderr before the process dies.
     pub fn without_signal_handler(self) -> Self {
         OsFile { handles_signal: false, ..self }
+    }
+
+    /// Lets reads find out which pages are not in the page cache, with the system call `mincore`.
+    #[doc(hidden)]
+    pub fn with_cache_checks(self) -> Self {
+        OsFile { checks_cache: true, ..self }
     }
 
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
@@ -254,6 +269,9 @@ impl File for OsFile {
             map = map.watched(&self.name);
         }
         if !self.locked {
+            if self.checks_cache {
+                map.enable_cache_checks();
+            }
             return Ok(map);
         }
         map.locked(self.len()?).map_err(|error| {

@@ -17,6 +17,8 @@ mod tests;
 extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
+#[doc(hidden)]
+pub use btree::{WarmUp, expect_random_reads, if_cached};
 pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};
@@ -25,7 +27,7 @@ pub use maintenance::{
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
-pub use mmap::{ForkDetector, Map};
+pub use mmap::{ForkDetector, Map, try_mincore};
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use mvcc::testing;

@@ -32,6 +32,8 @@ pub struct Map {
     map: MmapRaw,
     /// The map's index in the SIGBUS handler's table, if it is registered.
     watched: Option<usize>,
+    /// Whether [`Map::is_cached`] asks the kernel.
+    checks_cache: bool,
 }
 
 impl Drop for Map {
@@ -48,7 +50,11 @@ impl Map {
     /// Maps `file` over `reserve` bytes. The file may be shorter; pages beyond its end are never touched.
     pub fn of_file(file: &std::fs::File, reserve: u64) -> io::Result<Self> {
         let reserve = usize::try_from(reserve).map_err(io::Error::other)?;
-        Ok(Map { map: MmapOptions::new().len(reserve).map_raw_read_only(file)?, watched: None })
+        Ok(Map {
+            map: MmapOptions::new().len(reserve).map_raw_read_only(file)?,
+            watched: None,
+            checks_cache: false,
+        })
     }
 
     /// Registers the map with the SIGBUS handler, which prints the page and the file to stderr before the process dies.
@@ -94,6 +100,36 @@ impl Map {
         }
     }
 
+    /// Like [`Map::prefetch`], for any length. The kernel cuts one call down to the device's read-ahead or request size.
+    pub(crate) fn prefetch_all(&self, offset: u64, bytes: usize) {
+        const CALL_BYTES: usize = 128 << 10;
+        for start in (0..bytes).step_by(CALL_BYTES) {
+            self.prefetch(offset + start as u64, CALL_BYTES.min(bytes - start));
+        }
+    }
+
+    pub(crate) fn enable_cache_checks(&mut self) {
+        self.checks_cache = true;
+    }
+
+    #[inline]
+    pub(crate) fn checks_cache(&self) -> bool {
+        self.checks_cache
+    }
+
+    /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
+    pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> bool {
+        let (page, mut states) = (rustix::param::page_size(), [0_u8; 64]);
+        let (end, step) = ((offset as usize + bytes).min(self.map.len()), states.len() * page);
+        !self.checks_cache
+            || (offset as usize / page * page..end).step_by(step).all(|start| {
+                let (address, len) = (self.map.as_mut_ptr().wrapping_add(start), step.min(end - start));
+                // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
+                let failed = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr()) } != 0;
+                failed || states[..len.div_ceil(page)].iter().all(|state| state & 1 == 1)
+            })
+    }
+
     /// Loads bytes into the page cache and maps them, so that accessing them causes no page fault. Falls back to a
     /// prefetch.
     pub(crate) fn populate(&self, offset: u64, bytes: usize) {
@@ -118,6 +154,13 @@ impl Map {
         let bytes = self.bytes(u64::from(page) * PAGE_BYTES as u64, PAGE_BYTES);
         bytes.first_chunk().expect("the slice is one page long")
     }
+}
+
+/// Calls `mincore` without effect, to find out whether a seccomp filter kills the process for it.
+#[doc(hidden)]
+pub fn try_mincore() {
+    // SAFETY: the range is empty, so the kernel writes nothing.
+    unsafe { libc::mincore(std::ptr::null_mut(), 0, &mut 0) };
 }
 
 /// A map registered with the SIGBUS handler. It has only atomics, because a signal handler reads it.

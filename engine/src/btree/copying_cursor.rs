@@ -7,8 +7,10 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
+use super::cursor::Direction;
 use super::meta::Root;
 use super::page::{Page, RUN_HEADER_BYTES, Value};
+use super::page_cache::ScanReadAhead;
 use super::read::BucketView;
 use super::shared::ExpectedPage;
 
@@ -20,6 +22,8 @@ pub(crate) struct CopyingCursor<'t> {
     key: Vec<u8>,
     /// The run of the current entry, once [`CopyingCursor::load`] has copied it.
     run: Vec<u8>,
+    children: ScanReadAhead,
+    runs: ScanReadAhead,
 }
 
 struct Frame {
@@ -35,7 +39,8 @@ impl Frame {
 
 impl<'t> CopyingCursor<'t> {
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
-        CopyingCursor { bucket, frames: Vec::new(), key: Vec::new(), run: Vec::new() }
+        let (children, runs) = Default::default();
+        CopyingCursor { bucket, frames: Vec::new(), key: Vec::new(), run: Vec::new(), children, runs }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
@@ -68,10 +73,12 @@ impl<'t> CopyingCursor<'t> {
 
     /// Copies and verifies the current value, for [`CopyingCursor::value`].
     pub(crate) fn load(&mut self) -> Result<(), Error> {
-        let Some(run) = self.frames.last().and_then(|leaf| leaf.page().run(leaf.index)) else {
+        let Some(leaf) = self.frames.last() else { return Ok(()) };
+        let Some(run) = leaf.page().run(leaf.index) else {
             return Ok(());
         };
         self.bucket.shared.check_len(run)?;
+        self.runs.step(self.bucket.shared, leaf.page(), leaf.index, Direction::Forward);
         self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
         self.bucket.shared.copy_run(run, &mut self.run).inspect_err(|_| self.frames.clear())
     }
@@ -117,6 +124,7 @@ impl<'t> CopyingCursor<'t> {
                 page.key(frame.index, &mut self.key);
                 return Ok(true);
             } else {
+                self.children.step(self.bucket.shared, page, frame.index, Direction::Forward);
                 self.descend(self.bucket.expected_child(page, frame.index), &[])?;
             }
         }

@@ -5,6 +5,7 @@ use crate::limits::PAGE_BYTES;
 
 use super::Weight;
 use super::page::Page;
+use super::page_cache::ScanReadAhead;
 use super::read::BucketView;
 
 /// A position in one bucket. A new cursor is unpositioned until `seek`, `first` or `last` is called. An error makes it
@@ -16,6 +17,8 @@ pub(crate) struct Cursor<'t> {
     key: Vec<u8>,
     /// Steps taken within the current leaf.
     steps: u32,
+    children: ScanReadAhead,
+    runs: ScanReadAhead,
 }
 
 /// Steps within a leaf before the next leaf is prefetched, so that short scans do not pay for it.
@@ -42,7 +45,8 @@ pub(crate) enum Skip {
 
 impl<'t> Cursor<'t> {
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
-        Cursor { bucket, frames: Vec::new(), key: Vec::new(), steps: 0 }
+        let (children, runs) = Default::default();
+        Cursor { bucket, frames: Vec::new(), key: Vec::new(), steps: 0, children, runs }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
@@ -101,6 +105,14 @@ impl<'t> Cursor<'t> {
             Some(leaf) => self.bucket.value(leaf.page.value(leaf.index)),
             None => Ok(&[]),
         }
+    }
+
+    /// Like [`Cursor::value`], for a caller that will read the next values too.
+    pub(crate) fn value_in_scan(&mut self) -> Result<&'t [u8], Error> {
+        if let Some(leaf) = self.frames.last() {
+            self.runs.step(self.bucket.shared, leaf.page, leaf.index, Direction::Forward);
+        }
+        self.value()
     }
 
     /// The length of the current value, without reading the value; 0 if unpositioned.
@@ -188,6 +200,7 @@ impl<'t> Cursor<'t> {
             if frame.page.is_leaf() {
                 return Ok(true);
             }
+            self.children.step(self.bucket.shared, frame.page, next, direction);
             let child = self.bucket.child(frame.page, next)?;
             if self.descend(child, direction, skip)? {
                 return Ok(true);

@@ -171,6 +171,7 @@ mod interleaved_search;
 mod locked_file;
 mod meta;
 mod page;
+mod page_cache;
 mod publication;
 mod read;
 mod read_ahead;
@@ -185,6 +186,7 @@ mod tail;
 mod tests;
 mod tree;
 mod verified;
+mod warm_up;
 
 use rustix::io::Errno;
 
@@ -206,6 +208,7 @@ pub(crate) use early_values::{EarlyWrite, EarlyWriteDone};
 pub(crate) use interleaved_search::InterleavedSearch;
 pub(crate) use meta::{Meta, decode_both as decode_meta_pages, mapped_bytes, newest as newest_meta};
 pub(crate) use page::{Page, Value};
+pub use page_cache::{expect_random_reads, if_cached};
 pub(crate) use read::{BucketView, Floor, ReadTxn};
 pub(crate) use read_ahead::DefragmentReadAhead;
 pub(crate) use reserve::Shortage;
@@ -215,6 +218,7 @@ pub(crate) use shared::Shared;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
+pub use warm_up::WarmUp;
 
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];

@@ -22,6 +22,7 @@ use arc_swap::ArcSwapOption;
 use super::Weight;
 use super::cursor::{Cursor, Direction, Skip};
 use super::page::{Ref, RunRef};
+use super::page_cache::is_miss;
 use super::read::BucketView;
 use crate::error::Error;
 use crate::mmap::prefetch_line;
@@ -223,6 +224,7 @@ impl RunTables {
                 self.cache.newest.store(Some(Arc::clone(&table)));
                 self.later.get_or_init(|| table);
             }
+            Err(error) if is_miss(&error) => {}
             // The search that needs the page reports the error.
             Err(_) => builder.runs = Vec::new(),
         }

@@ -12,6 +12,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
+use super::page_cache::DeviceReads;
 use super::reserve::Growth;
 use super::verified::{Trust, Verified};
 
@@ -30,11 +31,12 @@ pub(crate) struct ExpectedPage {
 /// Access to pages in the file and in the arena.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    map: Map,
+    pub(super) map: Map,
     arena: Arc<Arena>,
     /// The length of the file in pages. Every page that a state or a view refers to is always below it.
     file_pages: AtomicU64,
-    verified: Verified,
+    pub(super) verified: Verified,
+    pub(super) reads: Box<DeviceReads>,
     poisoned: AtomicBool,
     /// The first page that any thread found corrupt in the map, and the reason.
     corruption: OnceLock<(u32, String)>,
@@ -60,7 +62,20 @@ impl Shared {
         let file_pages = AtomicU64::new(file_pages);
         let (poisoned, metas) = (AtomicBool::new(false), Default::default());
         let (corruption, growth) = (OnceLock::new(), Growth::default());
-        Shared { map, arena, file_pages, verified, poisoned, corruption, name, device: None, metas, growth }
+        let reads = Box::new(DeviceReads::new());
+        Shared {
+            map,
+            arena,
+            file_pages,
+            verified,
+            reads,
+            poisoned,
+            corruption,
+            name,
+            device: None,
+            metas,
+            growth,
+        }
     }
 
     /// Enables reads that bypass the map.
@@ -145,6 +160,7 @@ impl Shared {
     pub(crate) fn expire_verifications(&self) {
         fault!(EngineFault::VerificationNeverExpires, return);
         self.verified.expire();
+        self.reads.end_period();
     }
 
     /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
@@ -205,10 +221,14 @@ impl Shared {
             return Ok(page);
         }
         let bytes = self.in_file(expect.page.0, 1)?;
+        let is_verified = self.is_verified(expect.page.0, trust);
+        if !is_verified {
+            self.check_cached(expect.page.0, 1)?;
+        }
         let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
         fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: page.checksum(), ..expect });
         // The parent's checksum and the header are compared on every visit.
-        if !matches_reference(page, expect) || !self.is_verified(expect.page.0, trust) {
+        if !matches_reference(page, expect) || !is_verified {
             self.verify_mapped_page(page, expect)?;
         }
         Ok(page)
@@ -244,6 +264,7 @@ impl Shared {
             into.copy_from_slice(self.arena.page(slot));
             return Ok(());
         }
+        self.check_cached(expect.page.0, 1)?;
         into.copy_from_slice(self.in_file(expect.page.0, 1)?);
         fault!(EngineFault::CopyUnverified, return self.page(expect, Trust::Unexpired).map(drop));
         fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: u32_at(into, 0), ..expect });
@@ -256,6 +277,7 @@ impl Shared {
             into.copy_from_slice(self.arena.run(slot, run.pages()));
             return Ok(());
         }
+        self.check_cached(run.page.0, run.pages())?;
         into.copy_from_slice(self.in_file(run.page.0, run.pages())?);
         fault!(EngineFault::CopyUnverified, return self.run(run, Trust::Unexpired).map(drop));
         self.verify_mapped_run(into, run)
@@ -436,9 +458,10 @@ impl Shared {
             return Ok(&self.arena.run(slot, run.pages())[value]);
         }
         let bytes = self.in_file(run.page.0, run.pages())?;
-        if (u32_at(bytes, 0), u32_at(bytes, 4)) != (run.checksum, run.len)
-            || !self.is_verified(run.page.0, trust)
+        if !self.is_verified(run.page.0, trust)
+            || (u32_at(bytes, 0), u32_at(bytes, 4)) != (run.checksum, run.len)
         {
+            self.check_cached(run.page.0, run.pages())?;
             self.verify_mapped_run(bytes, run)?;
         }
         Ok(&bytes[value])

@@ -13,6 +13,9 @@ use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::schema;
 
+/// The keys whose records are read from the device together.
+const FETCH_KEYS: usize = 32;
+
 /// The sizes of one key, or how a change moves them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeySizes {
@@ -43,6 +46,13 @@ impl Contents<'_> {
             };
             cursor.prefetch_next_leaf(Direction::Forward);
             for index in first..end {
+                if (index - first).is_multiple_of(FETCH_KEYS) && self.is_cold() {
+                    self.fetch_each((index..end).take(FETCH_KEYS).collect(), |index| {
+                        let head = self.value(leaf.value(*index))?;
+                        leaf.key(*index, &mut entry);
+                        self.sizes_of(self.full_key(&entry, head)?, head).map(drop)
+                    });
+                }
                 let head = self.value(leaf.value(index))?;
                 leaf.key(index, &mut entry);
                 let key = self.full_key(&entry, head)?;

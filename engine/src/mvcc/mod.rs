@@ -105,6 +105,7 @@ mod revision;
 mod state;
 mod store;
 mod system;
+mod uncached;
 mod varint;
 mod view;
 mod write;

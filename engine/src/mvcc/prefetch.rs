@@ -17,6 +17,7 @@ use super::{Head, KeyValueRef, Revision};
 use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;
 use crate::mmap::{prefetch, prefetch_line};
+use crate::schema;
 
 /// A whole record is prefetched this many keys before the caller reads it.
 pub(crate) const DISTANCE: usize = 8;
@@ -198,11 +199,15 @@ impl<'v> Prefetch<'v> {
         self.take(contents)?.map(|item| item.key_value()).transpose()
     }
 
-    /// Finds the records of the keys from index `from` on.
+    /// Finds the records of the keys from index `from` on. Extents that are not cached are read together.
     pub(crate) fn find_records(&mut self, contents: &Contents<'v>, from: usize) {
         if self.reading == Reading::Heads {
             return;
         }
+        contents.bucket(schema::REVISIONS).shared.in_parallel(&mut || self.find_unresolved(contents, from));
+    }
+
+    fn find_unresolved(&mut self, contents: &Contents<'v>, from: usize) {
         let mut finder = RecordFinder::new(contents);
         for (wanted, _) in self.keys[from..].iter().filter_map(|key| key.unresolved(self.reading)) {
             finder.prefetch_listed(wanted);

@@ -1,6 +1,6 @@
 //! Range reads and counts.
 
-use super::contents::{Contents, Item, KeyState};
+use super::contents::{Contents, Item, KeyState, decode_head};
 use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading};
 use super::{End, Head, KeyRange, Revision};
@@ -112,6 +112,18 @@ impl<'v> Contents<'v> {
         Ok(None)
     }
 
+    /// Loads the history of those entries of a leaf that have changed after `at`.
+    #[cold]
+    fn fetch_older_records(&self, leaf: Page<'v>, indexes: Vec<usize>, at: i64) {
+        self.fetch_each(indexes, |index| {
+            let head = self.value(leaf.value(*index))?;
+            if KeyState::newest(head, at).is_none() {
+                self.record_at(&decode_head(&[], head)?, at)?;
+            }
+            Ok(())
+        });
+    }
+
     fn count_by_keys(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
         let mut keys = self.range(range, at).heads_only();
         let mut count = 0;
@@ -184,7 +196,9 @@ impl<'v> Range<'v> {
         let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
-        self.batch = (self.batch * 4).min((self.found / 4).clamp(BATCH, MAX_BATCH));
+        // A wasted lookup costs far more if it reads from the device.
+        let max_batch = if self.contents.is_cold() { BATCH } else { MAX_BATCH };
+        self.batch = (self.batch * 4).min((self.found / 4).clamp(BATCH, max_batch));
         Ok(())
     }
 
@@ -196,6 +210,14 @@ impl<'v> Range<'v> {
         if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
+        }
+        if !latest && self.contents.is_cold() {
+            let count = target - self.ahead.remaining();
+            let next = match self.direction {
+                Direction::Forward => indexes.clone().take(count).collect(),
+                Direction::Back => indexes.clone().rev().take(count).collect(),
+            };
+            self.contents.fetch_older_records(*leaf, next, self.at);
         }
         for _ in self.ahead.remaining()..target {
             let index = match self.direction {

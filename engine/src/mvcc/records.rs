@@ -291,7 +291,7 @@ impl<'v> Records<'v> {
             self.position = Position::After;
             open.map(|open| (open, None))
         } else {
-            let extent = parse_extent(first, self.cursor.value()?)?;
+            let extent = parse_extent(first, self.cursor.value_in_scan()?)?;
             Some((extent, self.contents.dropped(first)?))
         };
         if let (true, Some((extent, _))) = (before, &self.extent) {

@@ -15,5 +15,6 @@ mod fault_tests;
 mod inspect;
 mod install;
 mod model;
+mod page_cache;
 mod space;
 mod transcripts;
