@@ -19,6 +19,8 @@ use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 8;
+/// Entries between two calls of [`prepare`].
+pub(crate) const PREPARE_ENTRIES: usize = 64;
 
 pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) state: S,
@@ -139,6 +141,15 @@ fn publish_all<S: ReplicatedState>(state: &mut S) {
     state.publish_batch(Progress { commit: index, applied: index, term });
 }
 
+/// Announces the first of `entries`, each with whether it has a ticket.
+pub(crate) fn prepare<'e, S: ReplicatedState>(
+    state: &mut S,
+    entries: impl Iterator<Item = (&'e Entry, bool)>,
+) {
+    let proposals = entries.take(PREPARE_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
+    state.prepare(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
+}
+
 /// Returns the number of proposals.
 fn apply_all<S: ReplicatedState>(
     state: &mut S,
@@ -146,7 +157,12 @@ fn apply_all<S: ReplicatedState>(
     poll: &mut dyn FnMut(),
 ) -> Result<u64, Error> {
     let mut proposals = 0;
-    for (number, (entry, ticket)) in entries.drain(..).enumerate() {
+    let mut entries = entries.drain(..);
+    for number in 0..entries.len() {
+        if number % PREPARE_ENTRIES == 0 {
+            prepare(state, entries.as_slice().iter().map(|(entry, ticket)| (entry, ticket.is_some())));
+        }
+        let Some((entry, ticket)) = entries.next() else { break };
         if number % POLL_ENTRIES == 0 {
             poll();
         }

@@ -120,6 +120,9 @@ pub trait Apply {
     /// The membership last passed to `apply_conf_change`, or empty if there was none.
     fn stored_conf_state(&self) -> Vec<u8>;
 
+    /// Announces the next proposals and whether each has a ticket, so that their data can be read from disk together.
+    fn prepare(&mut self, _proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {}
+
     /// Applies one proposal. It has a ticket if this process proposed it.
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
 
@@ -191,6 +194,9 @@ pub trait Detached<T>: Inspect + Send {
 
     /// Reports the change at once. [`Apply::leadership_changed`] follows, in order with the entries.
     fn leadership_changed(&self, _leadership: Leadership) {}
+
+    /// These proposals are about to be written to the log, and will probably be applied.
+    fn appended(&self, _proposals: &mut dyn Iterator<Item = &Bytes>) {}
 
     /// A write of the entries up to `index` has started.
     fn log_write_started(&self, _index: u64) {}

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::apply_stage::{ApplyBatch, ApplyStage};
+use crate::entry::{Entry, EntryKind};
 use crate::queue::Queue;
 use crate::state_machine::{Detached, Inspect, Leadership, ReplicatedState};
 use crate::status::Status;
@@ -87,6 +88,13 @@ impl<S: ReplicatedState> State<S> {
 
     pub(super) fn announce_leadership(&self, leadership: Leadership) {
         self.detached.iter().for_each(|detached| detached.leadership_changed(leadership));
+    }
+
+    pub(super) fn appended(&self, entries: &[Entry]) {
+        if let Some(detached) = self.detached.as_ref().filter(|_| !entries.is_empty()) {
+            let proposals = entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
+            detached.appended(&mut proposals.map(|entry| &entry.data));
+        }
     }
 
     pub(super) fn log_write_started(&mut self, index: u64) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::Log;
 use super::force_new_cluster::decode_change_in;
 use super::replay::apply_proposals;
+use crate::apply_stage::{PREPARE_ENTRIES, prepare};
 use crate::config::Config;
 use crate::entry::{Entry, Position, from_wal};
 use crate::error::Error;
@@ -104,6 +105,12 @@ impl<S: ReplicatedState> Window<'_, S> {
             self.bytes -= memory_of(&entry);
             self.before = Position { index: entry.index, term: entry.term };
             if entry.index > self.initial.index {
+                if entry.index.is_multiple_of(PREPARE_ENTRIES as u64) {
+                    prepare(
+                        self.state,
+                        [&entry].into_iter().chain(&self.entries).map(|entry| (entry, false)),
+                    );
+                }
                 self.apply(entry)?;
             }
         }

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use mutants::fault;
 
+use crate::apply_stage::{PREPARE_ENTRIES, prepare};
 use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
@@ -29,6 +30,8 @@ pub(crate) struct Replay<'a, S> {
     /// Entries after `applied` that no commit index covers yet.
     uncommitted: VecDeque<Entry>,
     commit: u64,
+    /// The last entry that was announced to the state.
+    prepared: u64,
     proposals: u64,
     unpublished_bytes: usize,
     phase: Phase,
@@ -53,6 +56,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             applied: initial,
             uncommitted: VecDeque::new(),
             commit: 0,
+            prepared: 0,
             proposals: 0,
             unpublished_bytes: 0,
             phase: Phase::Running,
@@ -122,6 +126,13 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         fault!(ReplayFault::AppliesPastCommit, let commit = commit + 1);
         while let Some(entry) = self.uncommitted.pop_front_if(|entry| entry.index <= commit) {
             let at = Position { index: entry.index, term: entry.term };
+            if at.index > self.prepared {
+                prepare(
+                    self.state,
+                    [&entry].into_iter().chain(&self.uncommitted).map(|entry| (entry, false)),
+                );
+                self.prepared = at.index + self.uncommitted.len().min(PREPARE_ENTRIES - 1) as u64;
+            }
             let bytes = entry.data.len();
             if !self.try_apply(at, entry) {
                 return self.stop();
