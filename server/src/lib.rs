@@ -31,6 +31,7 @@ mod config;
 mod deprecated;
 mod arch;
 mod descriptors;
+mod fetch;
 mod limits;
 mod logging;
 mod run;

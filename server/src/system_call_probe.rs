@@ -47,6 +47,7 @@ pub fn run_system_call_probe() -> bool {
     match call {
         OptionalCall::IoUring => _ = wal::OsIo::try_io_uring(),
         OptionalCall::SetPriority => _ = setpriority_process(None, 19),
+        OptionalCall::Mincore => engine::try_mincore(),
     }
     true
 }

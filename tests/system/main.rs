@@ -22,6 +22,7 @@ mod import_export;
 mod kill9;
 mod library;
 mod member;
+mod page_cache;
 mod parsers;
 mod process;
 mod proxy;

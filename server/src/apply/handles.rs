@@ -17,6 +17,7 @@ use state::maintenance::{self, Events, MemoryPressure};
 
 use super::TaskNotifier;
 use crate::auth::Authorizer;
+use crate::fetch::FetchThreads;
 use crate::maintenance::{DefragmentRequests, Maintainer};
 use crate::metrics::Metrics;
 
@@ -42,6 +43,7 @@ pub(crate) struct Handles {
     pub(crate) member_id: u64,
     /// Reads the published state.
     pub(crate) reader: Reader,
+    pub(crate) fetch: Arc<FetchThreads>,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) members: Members,
     pub(crate) alarms: Alarms,
@@ -82,6 +84,7 @@ impl Handles {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             reader,
+            fetch: Arc::default(),
             lessor: Arc::new(Lessor::new(Arc::clone(&clock), election)),
             members: Members::new(membership),
             alarms: Alarms::default(),

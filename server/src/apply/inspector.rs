@@ -8,12 +8,14 @@ use replication::{Detached, Inspect, Leadership, SpaceEffect};
 use state::apply::ProposalInspector;
 
 use super::log_writes::LogWrites;
+use super::prefetch::Prefetcher;
 use super::{TaskNotifier, Waiter};
 
 #[derive(Clone)]
 pub(super) struct Inspector {
     pub(super) proposals: ProposalInspector,
     pub(super) log_writes: Arc<LogWrites>,
+    pub(super) prefetcher: Prefetcher,
     pub(super) notifier: Arc<TaskNotifier>,
 }
 
@@ -38,6 +40,10 @@ impl Detached<Waiter> for Inspector {
 
     fn leadership_changed(&self, leadership: Leadership) {
         self.notifier.set_leadership(leadership);
+    }
+
+    fn appended(&self, proposals: &mut dyn Iterator<Item = &Bytes>) {
+        self.prefetcher.start(proposals);
     }
 
     fn log_write_started(&self, index: u64) {

@@ -21,6 +21,7 @@ use state::kv::Failure;
 use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
+use super::prefetch::Prefetcher;
 use super::stopwatch::Stopwatch;
 use super::{ChangeSink, Handles, InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::maintenance::{DefragmentCalls, Maintainer};
@@ -58,6 +59,7 @@ impl Applier {
         let inspector = Inspector {
             proposals: ProposalInspector(handles.members.clone()),
             log_writes: Arc::clone(&log_writes),
+            prefetcher: Prefetcher::new(store.reader(), Arc::clone(&handles.fetch)),
             notifier: Arc::clone(&handles.notifier),
         };
         let parts = state::apply::Parts {
@@ -158,6 +160,10 @@ impl Apply for Applier {
 
     fn stored_conf_state(&self) -> Vec<u8> {
         self.conf_state_in(self.store().contents())
+    }
+
+    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.inspector.prefetcher.finish(proposals);
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {

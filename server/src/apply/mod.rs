@@ -8,6 +8,7 @@ mod inspector;
 mod log_writes;
 mod machine;
 mod notifier;
+mod prefetch;
 mod stopwatch;
 mod ticket;
 

@@ -156,6 +156,7 @@ impl Member {
     fn build(&self) -> crate::Member {
         let lessor = Arc::clone(&self.lessor);
         let handles = Handles {
+            fetch: Arc::default(),
             cluster_id: self.cluster_id,
             member_id: self.member_id,
             reader: self.reader.clone(),

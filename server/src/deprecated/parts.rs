@@ -61,6 +61,7 @@ impl Applier {
     /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         let handles = Handles {
+            fetch: Arc::default(),
             cluster_id: parts.cluster_id,
             member_id: parts.member_id,
             reader: store.reader(),

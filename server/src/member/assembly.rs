@@ -86,7 +86,9 @@ impl Assembly {
             revision,
             raft_term: term_of.get().map_or(0, replication::Status::term),
         };
-        let hub = Hub::new(reader, loops.inbox(), Box::new(header), watch).with_budget(&handles.budget);
+        let hub = Hub::new(reader, loops.inbox(), Box::new(header), watch)
+            .with_budget(&handles.budget)
+            .with_fetch_threads(&handles.fetch);
         Assembly { loops, hub: Arc::new(hub), status, handles }
     }
 

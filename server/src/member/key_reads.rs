@@ -7,6 +7,7 @@
 //! ```
 //!
 //! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again.
+//! If a read on a loop needs a page from the device, it starts again on a fetch thread.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -47,6 +48,12 @@ struct Read<Q> {
     caller: Caller,
 }
 
+/// The result of one pass. It has no effect before `conclude`, so it can be discarded.
+struct Pass {
+    response: Result<Frame, Failure>,
+    counted: Operations,
+}
+
 impl Member {
     pub(crate) fn read_keys<Q: KeyRead>(
         self: &Arc<Self>,
@@ -67,10 +74,15 @@ impl Member {
             return Outcome::Pending(self.park(waiter, caller, |member| member.read_parked(read)));
         }
         let started = call.laps.begin();
-        let response = self
-            .read_in_one_pass(&read, Allowance::for_loop(), call.buffer)
-            .or_else(|| self.read_large_value(&read, call.buffer));
+        let response = engine::if_cached(|| {
+            self.read_in_one_pass(&read, Allowance::for_loop(), call.buffer)
+                .or_else(|| self.read_large_value(&read, call.buffer))
+        });
         let Some(response) = response else {
+            self.start_uncached_read(read);
+            return Outcome::Pending(self.request_timeout());
+        };
+        let Some(response) = response.map(|pass| self.conclude(&read, pass)) else {
             self.start_long_read(read);
             return Outcome::Pending(self.request_timeout());
         };
@@ -81,18 +93,46 @@ impl Member {
     fn read_parked<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) -> Option<Result<Frame, Status>> {
         let timer = CallTimer::default();
         let started = timer.begin();
-        let response = match self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new()) {
-            Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
-                let reservation = self.budget.overdraw(frame.len());
-                reservation.map(|reservation| Ok(frame.with_reservation(reservation)))
-            }
-            response => response,
+        let pass = || self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new());
+        let Some(pass) = engine::if_cached(pass) else {
+            self.start_uncached_read(read);
+            return None;
         };
+        let response = self.conclude_deferred(&read, pass);
         match &response {
             Some(response) => self.record_short_read(&read, response, started, &timer),
             None => self.start_long_read(read),
         }
         response
+    }
+
+    /// For a response that waits in a queue before its connection counts it. `None` if the budget has no room.
+    fn conclude_deferred<Q>(&self, read: &Read<Q>, pass: Option<Pass>) -> Option<Result<Frame, Status>> {
+        match pass.map(|pass| self.conclude(read, pass)) {
+            Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
+                let reservation = self.budget.overdraw(frame.len());
+                reservation.map(|reservation| Ok(frame.with_reservation(reservation)))
+            }
+            response => response,
+        }
+    }
+
+    #[cold]
+    fn start_uncached_read<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) {
+        let (member, id) = (Arc::clone(self), read.call.id);
+        self.fetch.run(Some(id), move || {
+            let started = member.now();
+            let pass = member.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new());
+            let response = member.conclude_deferred(&read, pass);
+            let times = ReadTimes { received_at: read.call.received_at, started, ended: member.now() };
+            member.resume_on_loop(id, move |member| match response {
+                Some(response) => {
+                    member.record_read(read.call, &read.request, &response, None, times);
+                    member.completions.complete(id, response);
+                }
+                None => member.start_long_read(read),
+            });
+        });
     }
 
     /// `None` if the read exceeds the allowance.
@@ -102,33 +142,31 @@ impl Member {
         read: &Read<Q>,
         mut allowance: Allowance,
         buffer: &mut BytesMut,
-    ) -> Option<Result<Frame, Status>> {
+    ) -> Option<Pass> {
         let view = self.reader.view();
         let header = self.header(view.revision());
         let mut counted = Operations::default();
         let append =
             |out: &mut _| read.request.append(view.contents(), &header, &mut allowance, &mut counted, out);
         let response = build_frame(buffer, append);
-        if allowance.is_exceeded() {
-            return None;
-        }
+        (!allowance.is_exceeded()).then_some(Pass { response, counted })
+    }
+
+    #[inline]
+    fn conclude<Q>(&self, read: &Read<Q>, Pass { response, counted }: Pass) -> Result<Frame, Status> {
         self.metrics.report_operations(counted);
         let response = response.map_err(|failure| self.status_of(failure));
-        Some(response.and_then(|frame| self.authorizer.confirm(&read.caller).map(|()| frame)))
+        response.and_then(|frame| self.authorizer.confirm(&read.caller).map(|()| frame))
     }
 
     #[cold]
-    fn read_large_value<Q: KeyRead>(
-        &self,
-        read: &Read<Q>,
-        buffer: &mut BytesMut,
-    ) -> Option<Result<Frame, Status>> {
+    fn read_large_value<Q: KeyRead>(&self, read: &Read<Q>, buffer: &mut BytesMut) -> Option<Pass> {
         if !read.request.is_single_key() {
             return None;
         }
         let reservation = self.budget.overdraw(LOOP_VALUE_BYTES)?;
-        let response = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
-        Some(response.map(|frame| frame.with_reservation(reservation)))
+        let pass = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
+        Some(Pass { response: pass.response.map(|frame| frame.with_reservation(reservation)), ..pass })
     }
 
     #[inline]
@@ -155,8 +193,8 @@ impl Member {
         let without_waiting = self
             .read_in_one_pass(&read, Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new())
             .or_else(|| self.read_large_value(&read, &mut BytesMut::new()));
-        if let Some(response) = without_waiting {
-            return self.respond(&read, response, None, started);
+        if let Some(pass) = without_waiting {
+            return self.respond(&read, self.conclude(&read, pass), None, started);
         }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
@@ -167,7 +205,7 @@ impl Member {
         let response = match reservation {
             Ok(reservation) => self
                 .read_in_one_pass(&read, Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new())
-                .map(|response| response.map(|frame| frame.with_reservation(reservation))),
+                .map(|pass| self.conclude(&read, pass).map(|frame| frame.with_reservation(reservation))),
             Err(status) => Some(Err(status)),
         };
         if let Some(response) = response {

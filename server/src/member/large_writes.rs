@@ -28,7 +28,8 @@ impl Member {
         request: impl WriteReads,
         encoded: &[u8],
     ) -> Outcome {
-        if request.reads_little() || request.has_small_response(self.reader.view().contents()) {
+        let is_small = || request.has_small_response(self.reader.view().contents());
+        if request.reads_little() || engine::if_cached(is_small) == Some(true) {
             return self.propose_with_space_effect(call, &caller, operation, encoded, space_effect);
         }
         let Call { method, id, now, address, .. } = call;

@@ -31,6 +31,7 @@ impl Member {
             }
         });
         self.show_budget();
+        self.show_device_reads();
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let dropped = metrics.private.peer_messages_dropped_total.clone();
         let resent = metrics.private.proposals_resent_total.clone();
@@ -85,6 +86,20 @@ impl Member {
                     // One call writes and syncs, so both of etcd's histograms get the same samples.
                     families.disk_wal_write_duration_seconds.observe(seconds);
                 });
+            }
+        });
+    }
+
+    fn show_device_reads(&self) {
+        let families = &self.metrics.private;
+        let counters = [families.db_device_reads_total.clone(), families.db_device_read_bytes_total.clone()];
+        let (reader, seen) = (self.reader.clone(), Mutex::new([0; 2]));
+        self.metrics.on_scrape(move |_| {
+            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let totals: [u64; 2] = reader.view().device_reads().into();
+            for ((counter, total), seen) in counters.iter().zip(totals).zip(&mut *seen) {
+                // The store of a snapshot counts from zero.
+                counter.inc_by(total.checked_sub(std::mem::replace(seen, total)).unwrap_or(total));
             }
         });
     }

@@ -62,6 +62,7 @@ impl Thread {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let handle = std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
             priority::lower(NICENESS);
+            engine::expect_random_reads();
             LocalSet::new().block_on(&runtime, async {
                 while let Some(job) = queued.recv().await {
                     tokio::task::spawn_local(job());
@@ -195,6 +196,7 @@ impl Member {
             // The read may just have finished.
             let _ = cancel.send(());
         }
+        self.fetch.cancel(id);
         self.budget.release(id);
     }
 

@@ -139,6 +139,7 @@ impl Member {
 
     /// Ends the threads that were started on demand. Call it after the event loops have stopped.
     pub(crate) fn join_threads(&self) {
+        self.fetch.join();
         self.join_read_threads();
         self.space.join();
         self.authorizer.passwords.join_threads();

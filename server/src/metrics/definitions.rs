@@ -135,6 +135,8 @@ families! {
     quota_used_bytes: IntGauge "graven_quota_used_bytes" "Bytes of keys, values, history and leases, which count against the backend quota." [] ;
     peer_compressed_bytes_total: IntCounter "graven_peer_compressed_bytes_total" "Bytes of messages sent on compressed streams to peers, after compression." [] ;
     peer_uncompressed_bytes_total: IntCounter "graven_peer_uncompressed_bytes_total" "Bytes of messages sent on compressed streams to peers, before compression." [] ;
+    db_device_reads_total: IntCounter "graven_db_device_reads_total" "Pages and extents of the database that were not in the page cache when they were needed or read ahead." [] ;
+    db_device_read_bytes_total: IntCounter "graven_db_device_read_bytes_total" "Bytes of the database that were not in the page cache when they were needed or read ahead." [] ;
     wal_compressed_bytes_total: IntCounter "graven_wal_compressed_bytes_total" "Bytes appended to the log, after compression and without padding." [] ;
     wal_uncompressed_bytes_total: IntCounter "graven_wal_uncompressed_bytes_total" "Bytes appended to the log, before compression." [] ;
     response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "Bytes of responses at which large requests wait: a quarter of the memory budget." [] ;

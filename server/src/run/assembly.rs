@@ -18,6 +18,7 @@ use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, prepare_replay};
+use super::warm_up::WarmUpThread;
 use super::{quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles};
@@ -35,6 +36,7 @@ use crate::watch::WatchOptions;
 /// A running member that accepts no connections yet. The fields are in shutdown order.
 pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
+    warm_up: WarmUpThread,
     tasks: BackgroundTasks,
     pub(super) links: PeerLinks,
     transport: RaftTransport,
@@ -62,6 +64,7 @@ impl Assembled {
     }
 
     pub(super) fn stop(self) -> Result<()> {
+        drop(self.warm_up);
         drop(self.tasks);
         drop(self.links);
         self.driver.stop()?.checkpoint_before_stop()?;
@@ -151,6 +154,7 @@ pub(super) fn assemble(
         let raft = RaftHandles::of(&driver, log_watch.clone());
         Ok((Raft { driver, transport, peers_file }, raft))
     };
+    let warm_up = WarmUpThread::start(store.reader());
     let options = member_options(config, scrub, &data_dir)?;
     let member::AssembledMember { member, raft, loops, database_writes } =
         member::assemble(store, options, dependencies, environment, start_raft)?;
@@ -167,6 +171,7 @@ pub(super) fn assemble(
     Ok((
         Assembled {
             member,
+            warm_up,
             tasks,
             links,
             transport: raft.transport,

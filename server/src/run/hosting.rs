@@ -90,9 +90,9 @@ impl Hosting {
     /// Configures a database file, opened or received. Another program's signals are not the member's to handle.
     pub(super) fn file_setup(&self, config: &Config) -> fn(OsFile) -> OsFile {
         match (self.is_embedded(), config.storage.lock_memory) {
-            (false, false) => |file| file,
+            (false, false) => with_cache_checks,
             (false, true) => OsFile::locked,
-            (true, false) => OsFile::without_signal_handler,
+            (true, false) => |file| with_cache_checks(file).without_signal_handler(),
             (true, true) => |file| file.locked().without_signal_handler(),
         }
     }
@@ -101,6 +101,10 @@ impl Hosting {
     pub(super) fn register(&self, add: impl FnOnce(&mut Resources)) {
         self.embedded().inspect(|state| add(&mut state.resources()));
     }
+}
+
+fn with_cache_checks(file: OsFile) -> OsFile {
+    if files::OptionalCall::Mincore.is_safe() { file.with_cache_checks() } else { file }
 }
 
 fn exit(error: &(dyn Error + 'static)) -> ! {

@@ -22,6 +22,7 @@ mod start_log;
 mod storage;
 mod takeover;
 mod users;
+mod warm_up;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

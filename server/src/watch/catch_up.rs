@@ -10,6 +10,7 @@ use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use mutants::fault;
 
 use super::events::StoredEvent;
+use super::fetch::HistoryFetch;
 use super::hub::{Hub, StreamState};
 use super::response;
 use super::stream::send_events;
@@ -65,7 +66,7 @@ pub(super) fn slice(
 ) -> Result<CaughtUp, engine::Error> {
     let view = hub.reader.view();
     let canceled = cancel_compacted(hub, view.compact_revision(), stream, index, out);
-    if !out.ready() {
+    if !out.ready() || stream.is_fetching() {
         return Ok(CaughtUp { done: false, canceled });
     }
     let current = view.revision();
@@ -78,7 +79,9 @@ pub(super) fn slice(
         };
         earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
     }
-    let selection = select(&view, stream, &hub.budget)?;
+    let Some(selection) = select_or_fetch(hub, &view, stream)? else {
+        return Ok(CaughtUp { done: false, canceled });
+    };
     // The watchers may have changed during the wait.
     let mut reservation = earlier.and_then(|(granted, bytes)| (selection.bytes <= bytes).then_some(granted));
     if reservation.is_none() && selection.bytes >= LARGE_RESPONSE_BYTES {
@@ -128,11 +131,34 @@ fn max_slice_bytes(budget: &MemoryBudget) -> usize {
     SLICE_TOTAL_BYTES.min(budget.limit() / 4)
 }
 
-/// Finds the events of the next slice. If they exceed `max_slice_bytes`, they are one revision for one receiver.
+/// `None` if the history is not cached. The stream is then woken when it is.
+fn select_or_fetch<'v>(
+    hub: &Hub,
+    view: &'v View,
+    stream: &mut StreamState,
+) -> Result<Option<Selection<'v>>, engine::Error> {
+    let watchers = || stream.unsynced_watchers().map(|(_, watcher)| watcher);
+    let from = watchers().map(|watcher| watcher.next).min().unwrap_or(i64::MAX);
+    let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from..=fetch.until()?));
+    let fetched = fetched.filter(|fetched| fetched.contains(&from));
+    let until = fetched.as_ref().map_or(i64::MAX, |fetched| *fetched.end());
+    let select = || select(view, stream, &hub.budget, until);
+    // The first slice after a fetch always runs, so a stream advances even if its pages are evicted at once.
+    let is_first = fetched.is_some_and(|fetched| *fetched.start() == from);
+    let selection = if is_first { Some(select()) } else { engine::if_cached(select) };
+    if selection.is_none() {
+        stream.fetch = Some(HistoryFetch::start(&hub.fetch, &hub.reader, &stream.waker, from, watchers()));
+    }
+    selection.transpose()
+}
+
+/// Finds the events of the next slice, up to revision `until`. If they exceed `max_slice_bytes`, they are one revision
+/// for one receiver.
 fn select<'v>(
     view: &'v View,
     stream: &StreamState,
     budget: &MemoryBudget,
+    until: i64,
 ) -> Result<Selection<'v>, engine::Error> {
     let is_behind = |(_, watcher): &(i64, &Watcher)| watcher.next <= view.revision();
     let receiver = |(watch_id, watcher)| (Receiver { watch_id, events: Vec::new(), bytes: 0 }, watcher);
@@ -152,7 +178,8 @@ fn select<'v>(
     while let Some(change) = changes.try_next()? {
         if change.revision.main != last {
             let is_large = largest >= SLICE_BYTES || selection.bytes >= max_bytes / 2;
-            if is_large || records >= max_records || revisions >= SLICE_REVISIONS {
+            let is_past_end = revisions > 0 && change.revision.main > until;
+            if is_large || is_past_end || records >= max_records || revisions >= SLICE_REVISIONS {
                 selection.reached = last;
                 break;
             }

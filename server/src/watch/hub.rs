@@ -13,8 +13,10 @@ use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
 use super::events::EventBatch;
+use super::fetch::HistoryFetch;
 use super::stream::WatchStream;
 use super::watcher::Watcher;
+use crate::fetch::FetchThreads;
 use state::watch_index::Index;
 
 /// The hub's settings.
@@ -49,6 +51,7 @@ pub struct Hub {
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
     pub(super) budget: Arc<MemoryBudget>,
+    pub(super) fetch: Arc<FetchThreads>,
     loop_queue: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
@@ -104,6 +107,8 @@ pub(super) struct StreamState {
     pub(super) progress_requested_at: Option<i64>,
     /// The stream's place in the queue for memory and the size of its next slice of history, while that waits.
     pub(super) claim: Option<(Claim, usize)>,
+    /// The last load of history from the device.
+    pub(super) fetch: Option<HistoryFetch>,
 }
 
 /// The events of one revision for one watcher, queued until its stream runs.
@@ -133,6 +138,7 @@ impl Hub {
             header,
             counters,
             budget: Arc::default(),
+            fetch: Arc::default(),
             loop_queue: PostQueue::new(&inbox),
             loops,
             numbers: AtomicU64::new(0),
@@ -143,6 +149,10 @@ impl Hub {
     /// Makes large responses wait for this budget.
     pub(crate) fn with_budget(self, budget: &Arc<MemoryBudget>) -> Hub {
         Hub { budget: Arc::clone(budget), ..self }
+    }
+
+    pub(crate) fn with_fetch_threads(self, fetch: &Arc<FetchThreads>) -> Hub {
+        Hub { fetch: Arc::clone(fetch), ..self }
     }
 
     /// Posts a batch to every loop that has watchers. The apply stage calls this in order, after readers can see the
@@ -248,6 +258,7 @@ impl Hub {
             sent_revision: 0,
             progress_requested_at: None,
             claim: None,
+            fetch: None,
         };
         self.state(id).streams.insert(number, stream);
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
@@ -308,6 +319,10 @@ fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64,
 }
 
 impl StreamState {
+    pub(super) fn is_fetching(&self) -> bool {
+        self.fetch.as_ref().is_some_and(|fetch| fetch.until().is_none())
+    }
+
     pub(super) fn insert(&mut self, watch_id: i64, watcher: Watcher) {
         if !watcher.synced {
             self.unsynced.insert(watch_id);

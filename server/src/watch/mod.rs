@@ -24,6 +24,8 @@
 //! A large response needs room in the memory budget. Without room a synced watcher becomes unsynced too, and `catch_up`
 //! waits for the memory before it builds the response.
 //!
+//! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
+//!
 //! A loop's watchers are accessed only on that loop's thread. An event is encoded once, and shared by its watchers on
 //! all loops.
 //!
@@ -46,6 +48,7 @@
 
 mod catch_up;
 mod events;
+mod fetch;
 mod hub;
 #[cfg(test)]
 mod random_tests;

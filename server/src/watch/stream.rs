@@ -220,7 +220,7 @@ impl WatchStream {
         } else if !stream.unsynced.is_empty() {
             match catch_up::slice(&hub, stream, index, claim, out) {
                 Ok(caught_up) => {
-                    behind = !caught_up.done && stream.claim.is_none();
+                    behind = !caught_up.done && stream.claim.is_none() && !stream.is_fetching();
                     hub.forget(self.id, caught_up.canceled);
                 }
                 Err(error) => return close_with_error(&error, out),
@@ -350,7 +350,7 @@ fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Resu
     Ok(())
 }
 
-/// Fills `events` for one delivery. Returns false if the budget has no room for them.
+/// Fills `events` for one delivery. Returns false if the budget has no room for them, or a previous value is not cached.
 fn encode_events(
     hub: &Hub,
     delivery: &Delivery,
@@ -363,7 +363,13 @@ fn encode_events(
     for event in delivery.events() {
         let encoded = match watcher.previous {
             false => event.encoded(),
-            true => event.encoded_with_previous(view.get_or_insert_with(|| hub.reader.view()))?,
+            true => {
+                let view = view.get_or_insert_with(|| hub.reader.view());
+                let Some(encoded) = engine::if_cached(|| event.encoded_with_previous(view)) else {
+                    return Ok(false);
+                };
+                encoded?
+            }
         };
         bytes += encoded.len();
         if bytes >= LARGE_RESPONSE_BYTES && !hub.budget.has_room(catch_up::COPIES * bytes) {
@@ -427,6 +433,9 @@ impl Drop for WatchStream {
             index.unregister(&watcher.range, watcher.registration);
         }
         drop(state);
+        if stream.is_fetching() {
+            self.hub.fetch.cancel(stream.waker.call_id());
+        }
         self.hub.counters.lagging.fetch_sub(stream.unsynced.len() as i64, Ordering::Relaxed);
         self.hub.counters.streams.fetch_sub(1, Ordering::Relaxed);
         self.hub.forget(self.id, stream.watchers.len());

@@ -10,6 +10,7 @@ use test_support::{Signal, binary, child_argument, child_command, memory_dir, wa
 use crate::member::{Member, graven};
 
 const SETPRIORITY: i64 = if cfg!(target_arch = "x86_64") { 141 } else { 140 };
+const MINCORE: i64 = if cfg!(target_arch = "x86_64") { 27 } else { 232 };
 const IO_URING: [i64; 3] = [425, 426, 427];
 const WITHOUT: &str = "running without an optional system call";
 
@@ -37,7 +38,7 @@ fn has_lowered_priority(member: &Member) -> bool {
 #[test]
 fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
     for (calls, name) in
-        [(&[SETPRIORITY][..], "setpriority"), (&IO_URING, "io_uring"), (&IO_URING[1..2], "io_uring")]
+        [(&[SETPRIORITY][..], "setpriority"), (&[MINCORE], "mincore"), (&IO_URING, "io_uring"), (&IO_URING[1..2], "io_uring")]
     {
         let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
@@ -70,7 +71,7 @@ fn the_library_makes_no_optional_calls() {
     }
     let dir = memory_dir();
     let test = "process::system_call_filter::the_library_makes_no_optional_calls";
-    let child = start_filtered(child_command(test, dir.path()), &[&IO_URING[..], &[SETPRIORITY]].concat());
+    let child = start_filtered(child_command(test, dir.path()), &[&IO_URING[..], &[SETPRIORITY, MINCORE]].concat());
     assert_eq!(child.exit_code(), 0, "{}", child.log());
     assert!(dir.path().join("member/db").exists());
 }

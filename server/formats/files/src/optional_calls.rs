@@ -14,19 +14,23 @@ pub enum OptionalCall {
     IoUring,
     /// `setpriority`.
     SetPriority,
+    /// `mincore`.
+    Mincore,
 }
 
 static SURVIVED: [AtomicBool; OptionalCall::ALL.len()] = [const { AtomicBool::new(false) }; _];
 
 impl OptionalCall {
     /// Every variant.
-    pub const ALL: [OptionalCall; 2] = [OptionalCall::IoUring, OptionalCall::SetPriority];
+    pub const ALL: [OptionalCall; 3] =
+        [OptionalCall::IoUring, OptionalCall::SetPriority, OptionalCall::Mincore];
 
     /// Its name in messages.
     pub fn name(self) -> &'static str {
         match self {
             OptionalCall::IoUring => "io_uring",
             OptionalCall::SetPriority => "setpriority",
+            OptionalCall::Mincore => "mincore",
         }
     }
 

@@ -1,0 +1,140 @@
+//! Loads the pages that entries will touch, many at a time, so that apply does not fault on them one by one.
+//!
+//! A fetch thread does that while the log writes the entries. Apply does it again just before them, which covers replay
+//! and a fetch that is late. Both read the published state and change nothing. They run only shortly after some read
+//! went to the device, so a cached store does not pay for decoding each entry again.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use bytes::Bytes;
+use engine::{Contents, Error, KeyRange, Reader, SystemBucket};
+use prost::Message;
+use state::kv::txn::{Path, Step};
+use state::kv::{Op, Operation, Proposal, Txn};
+
+use crate::fetch::FetchThreads;
+
+/// Prefetching ends after this many entries without a read from the device.
+const ACTIVE_ENTRIES: usize = 1024;
+/// The most entries of one job, and the most jobs at a time. Apply fetches the rest itself.
+const MAX_JOB_ENTRIES: usize = 512;
+const MAX_JOBS: usize = 8;
+/// The keys that are fetched at the start of a range.
+const RANGE_KEYS: usize = 64;
+
+#[derive(Clone)]
+pub(super) struct Prefetcher {
+    reader: Reader,
+    threads: Arc<FetchThreads>,
+    seen_reads: Cell<u64>,
+    entries_left: Cell<usize>,
+    /// Each job has a weak reference.
+    jobs: Arc<()>,
+}
+
+impl Prefetcher {
+    pub(super) fn new(reader: Reader, threads: Arc<FetchThreads>) -> Prefetcher {
+        Prefetcher { reader, threads, seen_reads: 0.into(), entries_left: 0.into(), jobs: Arc::default() }
+    }
+
+    /// Does not wait.
+    pub(super) fn start<'p>(&self, proposals: impl Iterator<Item = &'p Bytes>) {
+        // Only apply knows the callers, and watchers often need the previous values too.
+        let proposals = self.select(proposals.map(|proposal| (proposal, true)));
+        if !proposals.is_empty() && Arc::weak_count(&self.jobs) < MAX_JOBS {
+            let (reader, job) = (self.reader.clone(), Arc::downgrade(&self.jobs));
+            self.threads.run(None, move || {
+                fetch(&reader, proposals);
+                drop(job);
+            });
+        }
+    }
+
+    /// Waits for the pages. Each proposal comes with whether a response is built for it.
+    pub(super) fn finish<'p>(&self, proposals: impl Iterator<Item = (&'p Bytes, bool)>) {
+        let proposals = self.select(proposals);
+        if !proposals.is_empty() {
+            fetch(&self.reader, proposals);
+        }
+    }
+
+    fn select<'p>(&self, proposals: impl Iterator<Item = (&'p Bytes, bool)>) -> Vec<(Bytes, bool)> {
+        let (reads, _) = self.reader.view().device_reads();
+        if self.seen_reads.replace(reads) != reads {
+            self.entries_left.set(ACTIVE_ENTRIES);
+        }
+        let proposals = proposals.take(self.entries_left.get().min(MAX_JOB_ENTRIES));
+        let selected: Vec<_> = proposals.map(|(proposal, responds)| (proposal.clone(), responds)).collect();
+        self.entries_left.set(self.entries_left.get() - selected.len());
+        selected
+    }
+}
+
+enum Request {
+    Single(Op),
+    Txn(Txn),
+}
+
+fn decode(proposal: Bytes) -> Option<Request> {
+    let Proposal { operation, body, .. } = Proposal::decode(proposal).ok()?;
+    match operation {
+        Operation::Put => PutRequest::decode(body).ok().map(Op::Put).map(Request::Single),
+        Operation::DeleteRange => {
+            DeleteRangeRequest::decode(body).ok().map(Op::DeleteRange).map(Request::Single)
+        }
+        // The comparison of a range may take any time.
+        Operation::Txn => {
+            Txn::decode_committed(body).ok().filter(Txn::has_only_single_keys).map(Request::Txn)
+        }
+        _ => None,
+    }
+}
+
+fn fetch(reader: &Reader, proposals: Vec<(Bytes, bool)>) {
+    let requests =
+        proposals.into_iter().filter_map(|(proposal, responds)| Some((decode(proposal)?, responds)));
+    let view = reader.view();
+    let contents = view.contents();
+    contents.fetch_each(requests.collect(), |(request, responds)| match request {
+        Request::Single(op) => read_for(contents, op, *responds),
+        Request::Txn(txn) => {
+            let mut result = Ok(());
+            for step in Path::of(contents, txn)?.steps() {
+                if let Step::Run(op) = step {
+                    result = result.and(read_for(contents, op, *responds));
+                }
+            }
+            result
+        }
+    });
+}
+
+fn read_for(contents: Contents<'_>, op: &Op, responds: bool) -> Result<(), Error> {
+    let (key, needs_value) = match op {
+        Op::Put(put) => {
+            contents.read_pages_to_change(&put.key, put.lease)?;
+            if put.lease != 0 {
+                contents.system_get(SystemBucket::Lease, &put.lease.to_be_bytes())?;
+            }
+            (&put.key, put.ignore_value || (put.prev_kv && responds))
+        }
+        Op::DeleteRange(delete) if delete.range_end.is_empty() => {
+            contents.read_pages_to_change(&delete.key, 0)?;
+            (&delete.key, delete.prev_kv && responds)
+        }
+        Op::DeleteRange(delete) => {
+            // A range looks up the records of its keys by itself.
+            let keys = contents.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
+            let mut keys = if delete.prev_kv && responds { keys } else { keys.heads_only() };
+            return (0..RANGE_KEYS).try_for_each(|_| keys.try_next().map(drop));
+        }
+        Op::Range(range) => (&range.key, responds && !range.count_only),
+        Op::Txn(_) | Op::Unknown => return Ok(()),
+    };
+    if needs_value && let Some(item) = contents.get(key, 0)? {
+        item.stored_record()?;
+    }
+    Ok(())
+}

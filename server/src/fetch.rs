@@ -1,0 +1,188 @@
+//! The threads `graven-fetch`, which wait for the device so that event loops and apply need not.
+//!
+//! Their number bounds the reads in flight. Further jobs wait, and their connections take turns.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+
+use front::grpc::CallId;
+use state::maintenance::priority;
+
+const MAX_THREADS: usize = 64;
+const STACK_BYTES: usize = 512 << 10;
+/// Below the event loops, so that requests for cached keys come first.
+const NICENESS: i32 = 5;
+/// Stands for a connection in the jobs that belong to no call.
+const NO_CONNECTION: u64 = u64::MAX;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The threads start on demand, and end when this is dropped.
+#[derive(Default)]
+pub(crate) struct FetchThreads(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: FairQueue<Job>,
+    threads: Vec<JoinHandle<()>>,
+    running: usize,
+    is_closed: bool,
+}
+
+impl FetchThreads {
+    /// Queues `job`. A call has at most one job in the queue.
+    pub(crate) fn run(&self, call: Option<CallId>, job: impl FnOnce() + Send + 'static) {
+        let mut state = self.0.state();
+        if state.is_closed {
+            return;
+        }
+        if state.threads.len() < MAX_THREADS.min(state.running + state.queue.jobs.len() + 1) {
+            let shared = Arc::clone(&self.0);
+            let thread = std::thread::Builder::new().name("graven-fetch".to_owned()).stack_size(STACK_BYTES);
+            state.threads.extend(thread.spawn(move || shared.work()).ok());
+        }
+        if state.threads.is_empty() {
+            // No thread can be started. A call must still go on, and other jobs are optional.
+            drop(state);
+            if call.is_some() {
+                job();
+            }
+            return;
+        }
+        state.queue.push(call.map(CallId::to_bits), Box::new(job));
+        drop(state);
+        self.0.has_work.notify_one();
+    }
+
+    /// The call has ended: drops its job, unless that has started.
+    pub(crate) fn cancel(&self, call: CallId) {
+        let _dropped_after_unlocking = self.0.state().queue.remove(call.to_bits());
+    }
+
+    /// Drops the waiting jobs, and waits for the running ones.
+    pub(crate) fn join(&self) {
+        // A thread has already reported its panic.
+        self.close().into_iter().for_each(|thread| _ = thread.join());
+    }
+
+    fn close(&self) -> Vec<JoinHandle<()>> {
+        let mut state = self.0.state();
+        state.is_closed = true;
+        let (_queue, threads) = (std::mem::take(&mut state.queue), std::mem::take(&mut state.threads));
+        drop(state);
+        self.0.has_work.notify_all();
+        threads
+    }
+}
+
+impl Drop for FetchThreads {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn work(&self) {
+        priority::lower(NICENESS);
+        engine::expect_random_reads();
+        let mut state = self.state();
+        while !state.is_closed {
+            let Some(job) = state.queue.pop() else {
+                state = self.has_work.wait(state).unwrap_or_else(PoisonError::into_inner);
+                continue;
+            };
+            state.running += 1;
+            drop(state);
+            job();
+            state = self.state();
+            state.running -= 1;
+        }
+    }
+}
+
+/// First in, first out for each connection, and round-robin between connections.
+struct FairQueue<T> {
+    /// By connection and number of arrival, each with its call.
+    jobs: BTreeMap<(u64, u64), (Option<u128>, T)>,
+    by_call: HashMap<u128, (u64, u64)>,
+    arrivals: u64,
+    next_connection: u64,
+}
+
+impl<T> Default for FairQueue<T> {
+    fn default() -> Self {
+        FairQueue { jobs: BTreeMap::new(), by_call: HashMap::new(), arrivals: 0, next_connection: 0 }
+    }
+}
+
+impl<T> FairQueue<T> {
+    fn push(&mut self, call: Option<u128>, job: T) {
+        self.arrivals += 1;
+        // The upper half of an id names its loop and connection.
+        let key = (call.map_or(NO_CONNECTION, |call| (call >> 64) as u64), self.arrivals);
+        self.by_call.extend(call.map(|call| (call, key)));
+        self.jobs.insert(key, (call, job));
+    }
+
+    fn pop(&mut self) -> Option<T> {
+        let (&key, _) = self.jobs.range((self.next_connection, 0)..).chain(&self.jobs).next()?;
+        self.next_connection = key.0.wrapping_add(1);
+        let (call, job) = self.jobs.remove(&key)?;
+        if let Some(call) = call {
+            self.by_call.remove(&call);
+        }
+        Some(job)
+    }
+
+    fn remove(&mut self, call: u128) -> Option<T> {
+        self.jobs.remove(&self.by_call.remove(&call)?).map(|(_, job)| job)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{RwLock, mpsc};
+
+    use super::*;
+
+    #[test]
+    fn connections_take_turns_and_ended_calls_leave() {
+        let mut queue = FairQueue::default();
+        for (connection, call) in [(1, 13), (1, 12), (1, 11), (1, 10), (2, 20), (2, 21)] {
+            queue.push(Some(connection << 64 | call), call);
+        }
+        queue.push(None, 99);
+        assert_eq!(queue.remove(1 << 64 | 12), Some(12));
+        assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), [13, 20, 99, 11, 21, 10]);
+        assert!(queue.by_call.is_empty());
+    }
+
+    #[test]
+    fn jobs_beyond_the_bound_wait() {
+        let (threads, device) = (FetchThreads::default(), Arc::new(RwLock::new(())));
+        let (stalled, (start, started)) = (device.write().unwrap(), mpsc::channel());
+        for _ in 0..MAX_THREADS + 5 {
+            let (device, start) = (Arc::clone(&device), start.clone());
+            threads.run(None, move || {
+                start.send(()).unwrap();
+                drop(device.read());
+            });
+        }
+        started.iter().take(MAX_THREADS).for_each(drop);
+        assert_eq!(threads.0.state().queue.jobs.len(), 5);
+        drop(stalled);
+        started.iter().take(5).for_each(drop);
+        threads.join();
+    }
+}

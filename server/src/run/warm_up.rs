@@ -1,0 +1,66 @@
+//! The thread `graven-warm`, which loads the indexes and then the newest values into the page cache after a start.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use engine::{Reader, WarmUp};
+use state::maintenance::priority;
+use tracing::info;
+
+/// It fills at most this fraction of the member's memory.
+const MEMORY_DIVISOR: u64 = 3;
+/// After each step it pauses for this many times the step's duration, so it slows down when the disk is busy.
+const INDEX_PAUSE: u32 = 1;
+const VALUE_PAUSE: u32 = 3;
+const NICENESS: i32 = 15;
+
+/// Stops the thread when dropped.
+pub(super) struct WarmUpThread(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl WarmUpThread {
+    /// A member works without the thread, so a failure to start it is ignored.
+    pub(super) fn start(reader: Reader) -> WarmUpThread {
+        let (stop, stopped) = channel();
+        let thread = std::thread::Builder::new().name("graven-warm".to_owned()).spawn(move || {
+            priority::lower(NICENESS);
+            run(&reader, &stopped);
+        });
+        WarmUpThread(thread.ok().map(|thread| (stop, thread)))
+    }
+}
+
+impl Drop for WarmUpThread {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            // The thread has already reported its panic.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// `None` if it was stopped.
+fn run(reader: &Reader, stopped: &Receiver<()>) -> Option<()> {
+    let load = |mut pages: WarmUp, pause: u32| {
+        let bytes = pages.bytes();
+        loop {
+            let started = Instant::now();
+            if !reader.view().warm_up(&mut pages) {
+                return Some(bytes);
+            }
+            if stopped.recv_timeout(started.elapsed() * pause) != Err(RecvTimeoutError::Timeout) {
+                return None;
+            }
+        }
+    };
+    let (started, max_bytes) = (Instant::now(), state::memory::bytes() / MEMORY_DIVISOR);
+    let pages = reader.view().index_pages(max_bytes);
+    let index_bytes = load(pages, INDEX_PAUSE)?;
+    let pages = reader.view().value_pages(max_bytes - index_bytes);
+    let value_bytes = load(pages, VALUE_PAUSE)?;
+    if reader.view().device_reads().0 > 0 {
+        info!(index_bytes, value_bytes, took = ?started.elapsed(), "loaded the database into the page cache");
+    }
+    Some(())
+}

@@ -1,0 +1,69 @@
+//! Loads the history for a stream's next slice on a fetch thread, if it is not in the page cache.
+
+use std::sync::{Arc, OnceLock};
+
+use engine::{KeyRange, View};
+use front::grpc::StreamWaker;
+
+use super::events::StoredEvent;
+use super::watcher::Watcher;
+use crate::fetch::FetchThreads;
+
+/// A fetch ends with the revision that reaches one of these.
+const MAX_RECORDS: usize = 4096;
+const MAX_BYTES: usize = 2 << 20;
+const MAX_PREVIOUS_VALUES: usize = 128;
+
+pub(super) struct HistoryFetch {
+    pub(super) from: i64,
+    until: Arc<OnceLock<i64>>,
+}
+
+impl HistoryFetch {
+    /// Wakes the stream at the end.
+    pub(super) fn start<'w>(
+        threads: &FetchThreads,
+        reader: &engine::Reader,
+        waker: &StreamWaker,
+        from: i64,
+        watchers: impl Iterator<Item = &'w Watcher>,
+    ) -> HistoryFetch {
+        let with_previous: Vec<_> =
+            watchers.filter(|watcher| watcher.previous).map(|watcher| watcher.range.clone()).collect();
+        let until = Arc::new(OnceLock::new());
+        let (result, reader, waker) = (Arc::clone(&until), reader.clone(), waker.clone());
+        threads.run(Some(waker.call_id()), move || {
+            // The slice meets the same error, and reports it.
+            result.get_or_init(|| load(&reader.view(), from, &with_previous).unwrap_or(i64::MAX));
+            waker.wake();
+        });
+        HistoryFetch { from, until }
+    }
+
+    /// The last revision that was loaded; `None` while the fetch runs.
+    pub(super) fn until(&self) -> Option<i64> {
+        self.until.get().copied()
+    }
+}
+
+fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
+    let mut changes = view.changes(from.max(view.compact_revision()));
+    let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from, Vec::new());
+    while let Some(change) = changes.try_next()? {
+        let is_full = records >= MAX_RECORDS || bytes >= MAX_BYTES || replacing.len() >= MAX_PREVIOUS_VALUES;
+        if is_full && change.revision.main > until {
+            break;
+        }
+        until = change.revision.main;
+        records += 1;
+        bytes += change.record.plain_len()?;
+        if with_previous.iter().any(|range| range.contains(change.key)) {
+            replacing.push(change);
+        }
+    }
+    for changes in replacing.chunks(MAX_PREVIOUS_VALUES) {
+        view.contents()
+            .fetch_each(changes.to_vec(), |change| StoredEvent::with_previous(change, view).map(drop));
+    }
+    Ok(until)
+}
