@@ -9,7 +9,7 @@ use measure::note;
 use crate::error::{Error, Result};
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
 use crate::recording::record;
-use crate::{compare, etcd_flags, local_cluster, preset, report, server, storage};
+use crate::{cold, compare, etcd_flags, local_cluster, preset, report, server, storage};
 
 /// Benchmarks for Graven.
 #[derive(Parser)]
@@ -54,6 +54,8 @@ enum Command {
     Kubernetes(Box<Load<load::KubernetesArguments>>),
     /// The writes of a file from `record`, as copies that share no text.
     Replay(Box<Load<load::ReplayArguments>>),
+    /// Lists, gets and puts of more data than the server's memory, and the latency of a cached key beside them.
+    Cold(Box<cold::Arguments>),
     /// Saves a server's keys and then their changes to a file, for `replay` and `compare --replay`. It only reads.
     Record(Box<record::Arguments>),
     /// Measures the WAL and the engine without a network, and compares the results with their goals.
@@ -150,6 +152,7 @@ pub fn run() -> ExitCode {
             run_load(Ok(Kind::Kubernetes(load.own.cluster.clone())), &load.shared, false)
         }
         Command::Replay(load) => Plan::replay(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
+        Command::Cold(arguments) => cold::run(&arguments),
         Command::Record(arguments) => record::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),

@@ -3,6 +3,7 @@
 mod calls;
 mod cli;
 mod client;
+mod cold;
 mod compare;
 #[rustfmt::skip]
 mod deprecated;

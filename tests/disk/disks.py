@@ -135,11 +135,11 @@ def qualify(program, directory, args, arguments):
 
 
 @contextlib.contextmanager
-def server(program, directory, arguments):
+def server(program, directory, arguments, launcher=()):
     """Starts a member with its data under a directory and yields its client address."""
     any_port = "http://127.0.0.1:0"
     args = ["--data-dir", directory / "data", "--listen-client-urls", any_port, "--advertise-client-urls", any_port]
-    command = [*priority(arguments), program, *args, "--listen-peer-urls", any_port]
+    command = [*launcher, *priority(arguments), program, *args, "--listen-peer-urls", any_port]
 
     def address(line):
         return "serving client traffic" in line and json.loads(line)["address"]

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod cluster;
+mod cold;
 mod compare;
 mod fake;
 mod golden;
