@@ -9,6 +9,8 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 # Every block of these pages must be pasted by a scenario.
 PAGES = ["INSTALL", "KUBERNETES", "MACHINES", "MIGRATE", "SECURITY", "MONITOR", "BACKUP", "UPGRADE", "TROUBLESHOOT"]
+# Except these, which need kubectl and a pod's volumes. tests/kubernetes/static-pod pastes them.
+NEEDS_KUBELET = "KUBERNETES: Back up"
 
 
 @dataclass(frozen=True)
@@ -40,4 +42,5 @@ def blocks(section: str) -> list[Block]:
 
 
 def all_names() -> set[str]:
-    return {block.name for page in PAGES for section in sections(page).values() for block in section}
+    names = {block.name for page in PAGES for section in sections(page).values() for block in section}
+    return names - {block.name for block in blocks(NEEDS_KUBELET)}

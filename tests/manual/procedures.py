@@ -103,10 +103,10 @@ def etcd_cluster(site: Site) -> list[Machine]:
     return members
 
 
-def kubeadm_cluster(site: Site) -> list[Machine]:
-    """Starts etcd on three nodes, with the manifest and the certificates that kubeadm gives it."""
+def kubeadm_cluster(site: Site, image: str = "etcd:3.6.5-0") -> list[Machine]:
+    """Starts the image on three nodes, with the manifest and the certificates that kubeadm gives etcd."""
     workstation, nodes = with_certificates(site)
-    template = (Path(__file__).parent / "kubeadm-etcd.yaml").read_text()
+    template = (Path(__file__).parent / "kubeadm-etcd.yaml").read_text().replace("etcd:3.6.5-0", image)
     cluster = ",".join(f"{node.name}=https://{node.ip}:2380" for node in nodes)
     for node in nodes:
         workstation.run(f"""

@@ -345,16 +345,57 @@ def kubeadm(site: Site) -> None:
     ctl(three[0], "put greeting again")
     close_shells(three)
     for node in three:
-        node.paste("KUBERNETES: Back to etcd", 1, 2)
-        node.paste("KUBERNETES: Back to etcd", 3, repeat_on="")
-        node.paste("KUBERNETES: Back to etcd", 4)
+        node.paste("KUBERNETES: Back to etcd")
         assert "graven_" not in node.run("curl -sSf http://127.0.0.1:2381/metrics")
     expect(three, "greeting", "again")
     assert voters(three[0]) == ids
 
 
+def kubeadm_disasters(site: Site) -> None:
+    m1, m2, m3 = three = kubeadm_cluster(site, "graven/etcd:earlier")
+    for node in three:
+        node.paste("KUBERNETES: Prepare")
+    eventually("Graven serves", lambda: ctl(m1, "endpoint health --cluster"))
+    ctl(m1, "put greeting hello")
+    file, before = save_snapshot(m1), voters(m1)
+    m2.paste("KUBERNETES: Upgrade")
+
+    def lose_data(node: Machine) -> None:
+        node.run("kill -9 $(cat /run/container); mv /var/lib/etcd/member $(mktemp -d)")
+
+    def replace(node: Machine) -> None:
+        node.close_shell()
+        node.paste("KUBERNETES: Replace a member", repeat_on="unhealthy cluster")
+
+    lose_data(m3)
+    eventually("the others have a leader", lambda: ctl(m1, "endpoint health"))
+    replace(m3)
+    assert [name for name, id in voters(m1).items() if id != before[name]] == ["m3"]
+
+    ctl(m1, "put greeting later")
+    expect(three, "greeting", "later")
+    lose_data(m2)
+    lose_data(m3)
+    m1.close_shell()
+    m1.paste("KUBERNETES: The quorum is lost")
+    assert "force" not in m1.path("/etc/kubernetes/manifests/etcd.yaml").read_text()
+    replace(m2)
+    expect([m1, m2], "greeting", "later")
+
+    close_shells(three)
+    m1.paste("KUBERNETES: Restore", 1)
+    m1.run(f"SOURCE=(snapshot restore {file})")
+    m1.paste("KUBERNETES: Restore", 2)
+    for node in three:
+        node.paste("KUBERNETES: Restore", 3)
+    m1.paste("KUBERNETES: Restore", 4)
+    replace(m2)
+    expect([m1, m2], "greeting", "hello")
+
+
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup,
-                     migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm)
+                     migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm,
+                     kubeadm_disasters)
 }
