@@ -160,6 +160,19 @@ def check_contents(default: Objects, everything: Objects, single: Objects) -> No
     assert version and chart["version"] == version[1] and chart["appVersion"].endswith(f"-graven.{version[1]}")
 
 
+def check_space(default: Objects) -> None:
+    """By default history is compacted, and a volume has four times the quota of 2Gi, plus 1.5Gi."""
+    def retention(objects: Objects) -> list[str]:
+        args = only(objects, "StatefulSet")["spec"]["template"]["spec"]["containers"][0]["args"]
+        return [arg.split("=")[1] for arg in args if arg.startswith("--auto-compaction-retention")]
+
+    assert retention(default) == ["8h"]
+    assert retention(render({"extraArgs": ["--auto-compaction-retention=0"]})) == ["0"]
+    assert retention(render({"extraEnv": [{"name": "ETCD_AUTO_COMPACTION_RETENTION", "value": "1h"}]})) == []
+    [claim] = only(default, "StatefulSet")["spec"]["volumeClaimTemplates"]
+    assert claim["spec"]["resources"]["requests"]["storage"] == "10Gi"
+
+
 def check_manual() -> None:
     """Each YAML block of the manual is a valid set of values."""
     blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/CHART.md").read_text(), re.DOTALL)
@@ -174,6 +187,7 @@ def main() -> None:
         list(pool.map(lambda case: check_wrong(*case), WRONG))
     check_validator(default)
     check_contents(default, everything, single)
+    check_space(default)
     check_manual()
     print(f"manifests: {len(VALID)} sets of values are valid, {len(WRONG)} are rejected with their cause")
 

@@ -204,6 +204,35 @@ def gitops(release: Release) -> None:
     release.step("the manual's command for deleting the data permits a new cluster")
 
 
+def changes(release: Release) -> None:
+    """Upgrades that the manual forbids, and its way to larger volumes."""
+    release.upgrade(members=3, tls={"mode": "none"}, persistence={"size": "1.5Gi"})
+    three, pods, values = release.members(3), release.pods(), dict(release.values)
+    for change, reason in [
+        ({"fullnameOverride": "other"}, "fullnameOverride cannot change"),
+        ({"clusterDomain": "other.local"}, "changes the members' addresses"),
+        ({"tls": {"mode": "secrets", "secrets": {"server": "a", "peer": "b"}}}, "changes the members' addresses"),
+        ({"persistence": {"directory": "other"}}, "only while the release is suspended"),
+        ({"persistence": {"storageClass": "other"}}, "persistence.storageClass differs"),
+        ({"persistence": {"size": "20Gi"}}, "persistence.size is installed as 1536Mi"),
+    ]:
+        try:
+            release.upgrade(**change)
+        except AssertionError as error:
+            assert reason in str(error), error
+        else:
+            raise AssertionError(f"{change} was accepted")
+        release.values = dict(values)
+    release.upgrade(persistence={})
+    release.step("forbidden changes are rejected, and the default size is the installed one")
+
+    release.kubectl("delete", "statefulset", NAME, "--cascade=orphan")
+    release.upgrade(persistence={"size": "20Gi"})
+    assert release.members(3) == three and release.pods() == pods
+    assert "storage: 20Gi" in release.kubectl("get", "statefulset", NAME, "--output=yaml")
+    release.step("the StatefulSet has a new volume size, and no pod has restarted")
+
+
 def disasters(release: Release) -> None:
     """The procedures of the manual: from a survivor, and from the backup."""
     # A host path stands in for the shared volume.
@@ -260,7 +289,8 @@ def disasters(release: Release) -> None:
     release.step("all volumes are lost; the cluster is restored from its backup")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (lifecycle, scaling, disasters, accidents, founding, gitops)}
+SCENARIOS = {scenario.__name__: scenario
+             for scenario in (lifecycle, scaling, disasters, accidents, founding, gitops, changes)}
 
 
 def end_of_log(pod: Pod) -> str:

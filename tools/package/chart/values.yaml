@@ -17,7 +17,8 @@ fullnameOverride: ""
 clusterDomain: cluster.local
 
 persistence:
-  size: 8Gi
+  # At least four times the quota, plus 1.5Gi. If empty: 10Gi, or in an upgrade the size that is installed.
+  size: ""
   # The cluster's default if empty.
   storageClass: ""
   # The data directory on each volume. A restore uses a new one.
@@ -102,7 +103,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# Flags of the form --name=value.
+# Flags of the form --name=value. They replace the chart's defaults for compaction, which keep 8 hours of history.
 extraArgs: []
 extraEnv: []
 extraVolumes: []

@@ -65,16 +65,7 @@
   {{- $own = append $own (splitList "=" . | first | trimPrefix "--") -}}
 {{- end -}}
 {{- $unsafe := list "force-new-cluster" "config-file" "wal-dir" "strict-reconfig-check" "discovery-srv" "discovery-endpoints" "auto-tls" "peer-auto-tls" -}}
-{{- $given := dict -}}
-{{- range .Values.extraArgs -}}
-  {{- $_ := set $given (splitList "=" . | first | trimPrefix "--") "extraArgs" -}}
-{{- end -}}
-{{- range .Values.extraEnv -}}
-  {{- if hasPrefix "ETCD_" .name -}}
-    {{- $_ := set $given (trimPrefix "ETCD_" .name | lower | replace "_" "-") "extraEnv" -}}
-  {{- end -}}
-{{- end -}}
-{{- range $flag, $source := $given -}}
+{{- range $flag, $source := include "graven.extraFlags" . | fromJson -}}
   {{- if has $flag $own -}}
     {{- fail (printf "%s: the chart sets --%s" $source $flag) -}}
   {{- else if has $flag $unsafe -}}

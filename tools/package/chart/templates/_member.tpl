@@ -51,6 +51,28 @@
 {{- end }}
 {{- end -}}
 
+{{/* The names of the flags that extraArgs and extraEnv set, each with its source. */}}
+{{- define "graven.extraFlags" -}}
+{{- $given := dict -}}
+{{- range .Values.extraArgs -}}
+  {{- $_ := set $given (splitList "=" . | first | trimPrefix "--") "extraArgs" -}}
+{{- end -}}
+{{- range .Values.extraEnv -}}
+  {{- if hasPrefix "ETCD_" .name -}}
+    {{- $_ := set $given (trimPrefix "ETCD_" .name | lower | replace "_" "-") "extraEnv" -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $given -}}
+{{- end -}}
+
+{{/* The flags that extraArgs and extraEnv may replace. A member rejects a flag that is also set by its variable. */}}
+{{- define "graven.defaultArgs" -}}
+{{- $given := include "graven.extraFlags" . | fromJson -}}
+{{- if not (or (hasKey $given "auto-compaction-retention") (hasKey $given "auto-compaction-mode")) }}
+- --auto-compaction-retention=8h
+{{- end }}
+{{- end -}}
+
 {{/* The contents of --users-file. The passwords are files beside it. */}}
 {{- define "graven.users" -}}
 {{- $users := list (dict "name" "root" "passwordFile" "password-root") -}}

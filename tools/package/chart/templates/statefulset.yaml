@@ -1,4 +1,5 @@
 {{- include "graven.checkValues" . -}}
+{{- include "graven.checkUpgrade" . -}}
 {{- $name := include "graven.name" . -}}
 {{- $tlsSecrets := include "graven.tlsSecrets" . | fromYaml -}}
 {{- $hasBackupFiles := or .Values.backup.encryptionKey .Values.backup.ca -}}
@@ -72,6 +73,7 @@ spec:
           command: [/usr/local/bin/graven]
           args:
             {{- include "graven.args" . | nindent 12 }}
+            {{- with include "graven.defaultArgs" . | trim }}{{ nindent 12 . }}{{ end }}
             {{- with .Values.extraArgs }}{{ toYaml . | nindent 12 }}{{ end }}
           env:
             - name: POD_NAME
@@ -187,4 +189,4 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ include "graven.volumeSize" . }}
