@@ -36,7 +36,7 @@ impl Risk {
     }
 
     /// Examines the file system of `directory`. `data` is a directory of the member.
-    pub(crate) fn of(directory: &Path, data: &Path) -> io::Result<Option<Risk>> {
+    pub fn of(directory: &Path, data: &Path) -> io::Result<Option<Risk>> {
         let magic = rustix::fs::statfs(directory)?.f_type as u32;
         Ok(Risk::classify(magic, [fs::metadata(directory)?.dev(), fs::metadata(data)?.dev()]))
     }

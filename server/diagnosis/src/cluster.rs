@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 
 use admin_api::gravenpb::finding::Severity;
-use admin_api::gravenpb::{Finding, MemberFacts, MemberReport, RecentFacts};
+use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
+use crate::observations::Observations;
 use crate::words::names;
 
 /// What is known about a cluster.
@@ -12,6 +13,7 @@ use crate::words::names;
 pub struct Cluster {
     members: Vec<MemberReport>,
     pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) observations: Observations,
 }
 
 /// A client endpoint at which something is wrong.
@@ -62,7 +64,17 @@ impl Cluster {
             member.lag_entries =
                 member.facts.as_ref().map_or(0, |facts| commit_index.saturating_sub(facts.applied_index));
         }
-        Cluster { members, endpoints }
+        Cluster { members, endpoints, observations: Observations::default() }
+    }
+
+    /// Adds what is known besides the facts.
+    #[doc(hidden)]
+    pub fn with_observations(self, observations: Observations) -> Cluster {
+        Cluster { observations, ..self }
+    }
+
+    pub(crate) fn details(&self, id: u64) -> Option<&MemberDetails> {
+        self.observations.details.iter().find(|details| details.member_id == id)
     }
 
     /// The rows of the table.

@@ -12,6 +12,7 @@ mod counters;
 mod diagnose;
 mod loads;
 mod migration;
+mod observations;
 mod rules;
 mod scrape;
 mod words;
@@ -20,5 +21,7 @@ pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
 pub use loads::summarize_loads;
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
+#[doc(hidden)]
+pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use scrape::Scrape;
 pub use words::{display_name, duration};

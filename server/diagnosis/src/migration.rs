@@ -2,7 +2,7 @@
 //! a change or a decision, and a note is a setting for the new members.
 
 use admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
 pub use api::FIRST_MATCHING_ETCD;
 
 use crate::cluster::{Cluster, Findings, Problem};
@@ -22,6 +22,27 @@ pub struct EtcdSettings {
 }
 
 impl EtcdSettings {
+    /// What the command line shows. A flag that it lacks may be set by a variable, so no default is assumed.
+    #[doc(hidden)]
+    pub fn details(&self) -> MemberDetails {
+        let flags =
+            ["heartbeat-interval", "election-timeout", "max-request-bytes", "max-txn-ops", "max-learners"];
+        let setting =
+            |flag: &str| Some(Setting { flag: flag.to_owned(), value: self.number(flag)?.to_string() });
+        MemberDetails {
+            member_id: self.member_id,
+            settings: flags.into_iter().filter_map(setting).collect(),
+            forces_new_cluster: self.switch("force-new-cluster") == Some(true),
+            ..MemberDetails::default()
+        }
+    }
+
+    /// Whether the member has its certificate where kubeadm puts it.
+    #[doc(hidden)]
+    pub fn is_from_kubeadm(&self) -> bool {
+        self.flag("cert-file").is_some_and(|file| file.ends_with("/pki/etcd/server.crt"))
+    }
+
     /// The last value of a flag. `--NAME` without a value is `true`.
     fn flag(&self, name: &str) -> Option<&str> {
         let words = self.command_line.as_deref()?;
@@ -46,7 +67,7 @@ impl EtcdSettings {
 
 pub(crate) fn apply(cluster: &Cluster, settings: &[EtcdSettings], findings: &mut Findings) {
     let of = |facts: &MemberFacts| settings.iter().find(|settings| settings.member_id == facts.member_id);
-    findings.for_each(cluster, version);
+    findings.for_each(cluster, |facts| version(cluster, facts));
     findings.for_each(cluster, |facts| of(facts).map(flags).unwrap_or_default());
     findings.for_each(cluster, downgrade);
     let members = |is_match: fn(&MemberReport) -> bool| -> Vec<&MemberReport> {
@@ -77,7 +98,7 @@ fn release(text: &str) -> Option<(u32, u32, u32)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn version(facts: &MemberFacts) -> Option<Problem> {
+fn version(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
     let version = Some(&facts.etcd_version).filter(|_| facts.graven_version.is_empty())?;
     let release = release(version).unwrap_or_default();
     let first = FIRST_MATCHING_ETCD.into_iter().find(|first| (first.0, first.1) == (release.0, release.1));
@@ -88,6 +109,14 @@ fn version(facts: &MemberFacts) -> Option<Problem> {
         return Some(Problem::new(Critical, "migration-etcd-version", cause, remedy));
     };
     (release.2 < patch).then(|| {
+        if cluster.observations.is_kubernetes_store {
+            let cause = format!("etcd {version} applies some requests differently, but Kubernetes sends none of them");
+            let remedy = format!(
+                "Start Graven with --allow-outdated-etcd. If other clients send nested transactions, upgrade etcd to \
+                 {major}.{minor}.{patch} instead."
+            );
+            return Problem::new(Note, "migration-etcd-outdated", cause, remedy);
+        }
         let cause = format!("etcd {version} applies some requests that Graven rejects, so Graven does not join it");
         let remedy = format!(
             "Upgrade etcd to {major}.{minor}.{patch} or a later patch. Without authentication and nested transactions, \

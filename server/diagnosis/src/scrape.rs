@@ -3,7 +3,7 @@
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
 use text::Series;
 
-use crate::Counters;
+use crate::{Counters, FailureCounts};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -21,9 +21,12 @@ fn millis(seconds: f64) -> i64 {
 }
 
 impl Scrape {
-    /// Skips invalid lines, and the many series of gRPC and Go.
+    /// Skips invalid lines, and the many series of Go and gRPC, except the results of calls.
     pub fn parse(text: &str) -> Scrape {
-        let lines = text.lines().filter(|line| !line.starts_with("grpc_") && !line.starts_with("go_"));
+        let is_result = |line: &str| line.starts_with("grpc_server_handled_total") && !line.ends_with(" 0");
+        let lines = text
+            .lines()
+            .filter(|line| is_result(line) || !(line.starts_with("grpc_") || line.starts_with("go_")));
         Scrape(lines.filter_map(Series::parse).collect())
     }
 
@@ -89,6 +92,22 @@ impl Scrape {
             rejected_logins: self.count("graven_logins_refused_total"),
             slow_watchers: self.count("etcd_debugging_mvcc_slow_watcher_total"),
         }
+    }
+
+    /// The requests that have failed since the member started.
+    #[doc(hidden)]
+    pub fn failures(&self) -> FailureCounts {
+        let failed = self.set("grpc_server_handled_total").filter(|series| series.label("grpc_code") != "OK");
+        FailureCounts::new(
+            failed
+                .map(|series| (series.label("grpc_method"), series.label("grpc_code"), series.value as u64)),
+        )
+    }
+
+    /// False if no user or role was ever added.
+    #[doc(hidden)]
+    pub fn may_have_users(&self) -> bool {
+        self.value("etcd_debugging_auth_revision").is_none_or(|revision| revision > 1.0)
     }
 
     /// The facts that the metrics contain. `time_ms` is the member's time.

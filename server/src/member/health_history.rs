@@ -6,15 +6,19 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::RecentFacts;
-use diagnosis::Counters;
+use admin_api::gravenpb::{MemberDetails, RecentFacts};
+use diagnosis::{Counters, FailureCounts};
+use front::tls::{Endpoint, Tls};
 use tokio::sync::Semaphore;
 
+use super::health_settings::fixed_details;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AutoCompaction, Config, Security};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Between readings, the task sleeps in steps of this length. A step that ends late by as much again is a pause.
+const STEP: Duration = Duration::from_millis(100);
 const WINDOW: Duration = Duration::from_secs(30);
 const LEADER_CHANGE_WINDOW: Duration = Duration::from_secs(300);
 
@@ -25,6 +29,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub(crate) struct HealthSettings {
     directories: Vec<PathBuf>,
+    details: MemberDetails,
     pub(crate) started: Option<Instant>,
     pub(crate) advertised_peer_urls: Vec<String>,
     /// Every peer listener has TLS, and verifies the caller's certificate.
@@ -36,6 +41,7 @@ pub(crate) struct HealthSettings {
 pub(crate) struct HealthHistory {
     settings: OnceLock<HealthSettings>,
     readings: Mutex<Readings>,
+    pub(crate) tls: OnceLock<Vec<(Endpoint, Arc<Tls>)>>,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
 }
@@ -43,7 +49,12 @@ pub(crate) struct HealthHistory {
 impl Default for HealthHistory {
     fn default() -> HealthHistory {
         let disk_query = Arc::new(Semaphore::new(1));
-        HealthHistory { settings: OnceLock::new(), readings: Mutex::default(), disk_query }
+        HealthHistory {
+            settings: OnceLock::new(),
+            readings: Mutex::default(),
+            tls: OnceLock::new(),
+            disk_query,
+        }
     }
 }
 
@@ -81,15 +92,30 @@ struct Readings {
     counters: VecDeque<(Instant, Counters)>,
     /// When the count of leader changes rose, and by how much. The first leader after the start is no change.
     leader_changes: VecDeque<(Instant, u64)>,
+    /// The same for rises without a new term: etcd's counter also counts a leader that is lost and found again.
+    leader_losses: VecDeque<(Instant, u64)>,
+    /// The term at the last rise.
+    leader_term: u64,
     slow_watchers_since: Option<Instant>,
+    failures: VecDeque<(Instant, FailureCounts)>,
+    /// When each pause ended, and its length.
+    pauses: VecDeque<(Instant, Duration)>,
 }
 
 impl Readings {
-    fn record(&mut self, now: Instant, counters: Counters) {
-        let before = self.counters.back().map_or(0, |(_, last)| last.leader_changes).max(1);
+    fn record(&mut self, now: Instant, counters: Counters, term: u64) {
+        let before = self.counters.back().map_or(0, |(_, last)| last.leader_changes);
         if counters.leader_changes > before {
-            self.leader_changes.push_back((now, counters.leader_changes - before));
+            let rise = counters.leader_changes - before.max(1);
+            let new_terms = if before == 0 { 0 } else { term.saturating_sub(self.leader_term) };
+            self.leader_changes.push_back((now, rise.min(new_terms)));
+            // The term of the first leader is unknown, so what follows it in the same reading counts as neither.
+            self.leader_losses.extend((before > 0).then_some((now, rise.saturating_sub(new_terms))));
+            self.leader_term = term;
         }
+        self.leader_losses.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.failures.retain(|(at, _)| now - *at <= WINDOW);
+        self.pauses.retain(|(at, _)| now - *at <= WINDOW);
         self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
         self.slow_watchers_since =
             (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
@@ -119,6 +145,7 @@ impl Member {
         let peer_urls = config.cluster.peer_urls.iter();
         self.health.settings.get_or_init(|| HealthSettings {
             directories: config.storage.wal_dir.iter().chain([&config.storage.data_dir]).cloned().collect(),
+            details: fixed_details(config),
             started: Some(self.now()),
             advertised_peer_urls: peer_urls.filter(|url| *url != DEFAULT_PEER_URL).cloned().collect(),
             peers_need_certificates: config.peer_tls.settings.callers.is_some()
@@ -130,8 +157,17 @@ impl Member {
         self.tasks.spawn(async move {
             loop {
                 let counters = member.health_counters();
-                member.health.readings().record(member.now(), counters);
-                member.sleep(INTERVAL).await;
+                let (now, failures) = (member.now(), member.failure_counts());
+                member.health.readings().record(now, counters, member.status.term());
+                member.health.readings().failures.push_back((now, failures));
+                while member.elapsed(now) < INTERVAL {
+                    let before = member.now();
+                    member.sleep(STEP).await;
+                    let delay = member.elapsed(before).saturating_sub(STEP);
+                    if delay >= STEP {
+                        member.health.readings().pauses.push_back((member.now(), delay));
+                    }
+                }
             }
         });
     }
@@ -140,6 +176,26 @@ impl Member {
     pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
         let counters = self.health_counters();
         self.health.readings().recent(self.now(), &counters)
+    }
+
+    /// All but the rejected connections.
+    pub(crate) fn health_details(&self) -> MemberDetails {
+        let (failures, readings) = (self.failure_counts(), self.health.readings());
+        MemberDetails {
+            member_id: self.member_id,
+            paused_ms: readings.pauses.iter().map(|(_, pause)| pause.as_millis() as u64).sum(),
+            leader_losses: readings.leader_losses.iter().map(|(_, count)| count).sum(),
+            failed_requests: readings
+                .failures
+                .front()
+                .map(|(_, oldest)| failures.since(oldest))
+                .unwrap_or_default(),
+            ..self.health.settings().details
+        }
+    }
+
+    fn failure_counts(&self) -> FailureCounts {
+        FailureCounts::new(self.metrics.front().failed_calls())
     }
 
     fn health_counters(&self) -> Counters {
@@ -166,7 +222,8 @@ mod tests {
         let growth = |size: fn(u64) -> u64| {
             let (start, mut readings) = (Instant::now(), Readings::default());
             let reading = |second: u64| Counters { quota_used_bytes: size(second), ..Counters::default() };
-            (0..=19).for_each(|second| readings.record(start + Duration::from_secs(second), reading(second)));
+            (0..=19)
+                .for_each(|second| readings.record(start + Duration::from_secs(second), reading(second), 1));
             readings.recent(start + Duration::from_secs(19), &reading(19)).unwrap().growth_bytes
         };
         assert_eq!([growth(|second| second), growth(|second| second % 10)], [19, 0]);
@@ -183,7 +240,7 @@ mod tests {
                 ..Counters::default()
             };
             let now = start + Duration::from_secs(second);
-            readings.record(now, counters.clone());
+            readings.record(now, counters.clone(), second);
             let recent = readings.recent(now, &counters).unwrap();
             (recent.leader_changes, recent.rejected_logins, recent.slow_watchers_ms)
         };

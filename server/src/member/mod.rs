@@ -6,6 +6,7 @@ mod availability;
 mod continuation;
 mod environment;
 mod health_history;
+mod health_settings;
 #[cfg(test)]
 mod install_tests;
 mod key_reads;

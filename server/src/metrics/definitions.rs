@@ -127,6 +127,7 @@ families! {
     build_info: IntGaugeVec "graven_build_info" "Always 1. The labels are Graven's version and the CPU architecture." ["version", "arch"] ;
     peer_clock_drift_seconds: GaugeVec "graven_peer_clock_drift_seconds" "How far a peer's clock is ahead of this member's, at least; negative if it is behind." ["To"] ;
     certificate_expiry_seconds: IntGaugeVec "graven_certificate_expiry_seconds" "Unix time at which a certificate in use expires." ["file", "common_name", "serial"] ;
+    failed_handshakes_total: IntCounterVec "graven_failed_handshakes_total" "TLS handshakes that this member or its caller rejected." ["port"] ;
     peer_messages_dropped_total: IntCounter "graven_peer_messages_dropped_total" "Raft messages from peers that were dropped: malformed, late, or without space for them." [] ;
     proposals_resent_total: IntCounter "graven_proposals_resent_total" "Proposals that were lost in a change of leader, and proposed again." [] ;
     db_compressed_bytes: IntGauge "graven_db_compressed_bytes" "What the bytes of graven_quota_used_bytes take after compression, without dictionaries." [] ;

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::{ClientCertificateMonitor, Suite, Tls};
+use front::tls::{ClientCertificateMonitor, Endpoint, Suite, Tls};
 use tracing::{info, warn};
 
+use crate::Member;
 use crate::config::{self, Config, Listener, Security};
+use crate::member::advance_counter;
 use crate::metrics::Metrics;
 
 #[derive(Clone, Default)]
@@ -72,6 +74,21 @@ impl ListenerTls {
                 gauge.with_label_values(&labels).set(expiry.not_after);
             }
         });
+    }
+
+    /// Shows failed handshakes in the member's metrics and diagnosis.
+    pub(super) fn report_failures(&self, member: &Member) {
+        let mut listeners = Vec::new();
+        for (endpoint, port, tls) in
+            [(Endpoint::Client, "client", &self.clients), (Endpoint::Peer, "peer", &self.peers)]
+        {
+            let counter = member.metrics.private.failed_handshakes_total.with_label_values(&[port]);
+            if let Some(tls) = tls.clone() {
+                listeners.push((endpoint, Arc::clone(&tls)));
+                member.metrics.on_scrape(move |_| advance_counter(&counter, tls.failed_handshakes().total));
+            }
+        }
+        member.health.tls.get_or_init(|| listeners);
     }
 
     pub(super) fn clients(&self) -> Option<&Arc<Tls>> {

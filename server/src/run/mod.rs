@@ -118,6 +118,7 @@ impl Server {
         listener_tls.export_expiries(&metrics);
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
+        listener_tls.report_failures(&assembled.member);
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));

@@ -14,6 +14,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Doctor", "Diagnose") => {
             admission.admit_unary(no_validation, |_| Access::Identity, doctor::diagnose)
         }
+        ("Doctor", "Examine") => admission.admit_unary(no_validation, |_| Access::Identity, doctor::examine),
         ("Keys", "Search") => {
             admission.admit_unary(console::check_search, |_| Access::Identity, key_queries::search)
         }

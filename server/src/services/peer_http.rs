@@ -66,7 +66,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             member.catch_up().await.map_err(unavailable)?;
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
-        ("GET", FACTS_PATH) => Ok(protobuf(&facts_for_peer(member, request).await)),
+        ("GET", FACTS_PATH) => Ok(encoded_protobuf(facts_for_peer(member, request).await)),
         ("POST", "/leases") => renew(member, request).await,
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {
@@ -135,9 +135,13 @@ async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpResponse,
 }
 
 fn protobuf(message: &impl Message) -> HttpResponse {
+    encoded_protobuf(message.encode_to_vec())
+}
+
+fn encoded_protobuf(body: Vec<u8>) -> HttpResponse {
     HttpResponse {
         content_type: "application/protobuf".into(),
-        body: message.encode_to_vec().into(),
+        body: body.into(),
         ..HttpResponse::text(200, "")
     }
 }

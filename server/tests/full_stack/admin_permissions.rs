@@ -17,6 +17,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
+    ("/gravenpb.Doctor/Examine", Requirement::Identity, "{}"),
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),

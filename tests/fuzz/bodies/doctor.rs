@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::MemberReport;
-use diagnosis::{Cluster, Scrape};
+use admin_api::gravenpb::{MemberDetails, MemberReport};
+use diagnosis::{Cluster, Observations, Scrape};
 
 pub(super) fn pages() -> Vec<Vec<u8>> {
     let page = r#"etcd_server_id{server_id="a"} 1
@@ -19,6 +19,7 @@ etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 2e19
 process_start_time_seconds -1e19
 process_open_fds 1e19
 process_max_fds 1
+grpc_server_handled_total{grpc_code="InvalidArgument",grpc_method="Put"} 2e19
 graven_peer_clock_drift_seconds{To="b"} -1e19
 graven_backup_age_seconds NaN
 graven_certificate_expiry_seconds{common_name="\"\\\n",file="f"} -1e19
@@ -34,6 +35,11 @@ pub(super) fn metrics(bytes: &[u8]) {
     let report = |(id, is_learner)| MemberReport { id, is_learner, ..MemberReport::default() };
     let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
     members[0].facts = Some(facts);
-    let findings = Cluster::new(members, Vec::new()).diagnose_before_migration(&[]);
+    let failed_requests = scrape.failures().since(&Default::default());
+    let details =
+        vec![MemberDetails { member_id: scrape.member_id(), failed_requests, ..Default::default() }];
+    let observations = Observations { details, ..Default::default() };
+    let findings =
+        Cluster::new(members, Vec::new()).with_observations(observations).diagnose_before_migration(&[]);
     assert!(findings.is_sorted_by(|worse, better| worse.severity >= better.severity));
 }

@@ -45,7 +45,7 @@ fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
 async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
     let (start, mut runs) = (Instant::now(), 0);
     while start.elapsed() < duration {
-        let output = doctor(cluster, &[runs % 3], &[]).await?;
+        let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk"]).await?;
         ensure!(
             output.code == 0 && output.stdout.ends_with("\nNo findings.\n"),
             "{}{}",

@@ -1,8 +1,10 @@
 //! `gravenctl doctor` on real processes: planted troubles, healthy clusters, authentication and etcd.
 //!
-//! The ignored tests take longer, or need mounts, libfaketime or etcd. `tests/doctor/run` runs all.
+//! The ignored tests take a minute, or need mounts, libfaketime or etcd. `tests/doctor/run` runs all.
 
 mod access;
+mod clients;
+mod differences;
 mod etcd;
 mod healthy;
 mod troubles;
@@ -28,6 +30,10 @@ async fn doctor(cluster: &Cluster, members: &[usize], flags: &[&str]) -> Result<
     let endpoints: Vec<_> = members.iter().map(|n| cluster[*n].endpoint()).collect();
     let mut command = Command::new(binary("gravenctl"));
     command.env_clear().args(["doctor", "--endpoints", &endpoints.join(",")]).args(flags);
+    // The harness keeps the data in memory, and the machine may be busy.
+    if !flags.iter().any(|flag| flag.starts_with("--ignore")) {
+        command.arg("--ignore=data-at-risk,member-paused");
+    }
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     Ok(Output { stdout, stderr, code: output.status.code().context("killed")? })

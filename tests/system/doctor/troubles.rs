@@ -1,4 +1,4 @@
-//! Twenty troubles. For each, `doctor` must name the cause as its first finding.
+//! Planted troubles. For each, `doctor` must name the cause as its first finding.
 
 use std::fs;
 use std::io::Write;
@@ -16,7 +16,7 @@ use test_support::{Port, Process, binary, server_binary};
 use tls::testing::TestCa;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
-use super::{expect_first, expect_none, fill, hammer, repeat};
+use super::{doctor, expect_first, expect_none, fill, hammer, repeat};
 
 const QUOTA_OF_8_MB: &str = "--quota-backend-bytes=8000000";
 
@@ -28,16 +28,6 @@ fn background_load(cluster: &Cluster, member: usize) {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
-async fn hammering_reader() -> Result<()> {
-    let cluster = Plan::of(3).start().await?;
-    background_load(&cluster, 0);
-    hammer(&cluster[2].client()).await?;
-    expect_first(&cluster, &[0], &[], "hammering-reader", &["127.0.0.1", "\"/pods"]).await.map(drop)
-}
-
-#[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn stuck_watcher() -> Result<()> {
     let cluster = Plan::of(3).start().await?;
     let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
@@ -147,13 +137,20 @@ async fn quota_exceeded() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn no_compaction() -> Result<()> {
     let cluster = Plan::of(3).flags(&[QUOTA_OF_8_MB]).start().await?;
     for _ in 0..40 {
         fill(&cluster[0].client(), "/app/", 5, 10_000).await?;
     }
-    expect_first(&cluster, &[0], &[], "no-compaction", &["never compacted", "of 5 keys"]).await.map(drop)
+    expect_first(
+        &cluster,
+        &[0],
+        &["--ignore=member-paused,runaway-writer,fast-growth"],
+        "no-compaction",
+        &["never compacted", "of 5 keys"],
+    )
+    .await
+    .map(drop)
 }
 
 #[tokio::test]
@@ -196,7 +193,6 @@ async fn clock_drift() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn wrong_peer_url() -> Result<()> {
     let (cluster, unused) = (Plan::of(3).real_timers().start().await?, Port::reserve()?);
     let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
@@ -256,7 +252,6 @@ async fn backup_whose_volume_is_not_mounted() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn stale_backup() -> Result<()> {
     let dir = test_support::memory_dir();
     let backup = dir.path().join("backup");
@@ -281,7 +276,6 @@ async fn stale_backup() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn network_partition() -> Result<()> {
     let cluster = Plan::of(3).real_timers().proxied().start().await?;
     cluster.network().isolate(&[2]);
@@ -292,21 +286,18 @@ async fn network_partition() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn leader_that_keeps_changing() -> Result<()> {
-    let mut cluster = Plan::of(3).real_timers().start().await?;
-    for _ in 0..6 {
-        let leader = cluster.leader().await?;
-        cluster[leader].pause()?;
-        cluster.leader().await?;
-        cluster[leader].resume()?;
-        cluster.converged().await?;
-    }
+    let cluster = Plan::of(3).start().await?;
+    eventually("the members have counted the changes", async || {
+        cluster.move_leader(cluster.follower().await?).await?;
+        ensure!(doctor(&cluster, &[0], &[]).await?.stdout.contains("leader-changes"));
+        Ok(())
+    })
+    .await?;
     expect_first(&cluster, &[0], &[], "leader-changes", &["--election-timeout"]).await.map(drop)
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn member_that_was_added_and_never_started() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     let new = cluster.add(server_binary(), Role::Voter).await?;
@@ -315,7 +306,6 @@ async fn member_that_was_added_and_never_started() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
 async fn client_that_leaks_connections() -> Result<()> {
     let cluster = Plan::of(3).start().await?;
     let pid = cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
@@ -345,6 +335,31 @@ async fn endpoints_of_two_clusters() -> Result<()> {
 
 mod timed {
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn hammering_reader() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        background_load(&cluster, 0);
+        hammer(&cluster[2].client()).await?;
+        expect_first(&cluster, &[0], &[], "hammering-reader", &["127.0.0.1", "\"/pods"]).await.map(drop)
+    }
+
+    /// Each pause is shorter than the election timeout, so the member stays the leader.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn leader_that_is_frozen_most_of_the_time() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let leader = cluster.leader().await?;
+        for _ in 0..5 {
+            cluster[leader].pause()?;
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            cluster[leader].resume()?;
+            cluster.put("key", "value").await?;
+        }
+        let texts = [&format!("m{leader}: the process was frozen"), "move-leader"];
+        expect_first(&cluster, &[0], &["--ignore=data-at-risk"], "member-paused", &texts).await.map(drop)
+    }
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]

@@ -4,15 +4,20 @@
 //! hears the leader, and posts its responses: it is active, although no peer is connected to it.
 
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport, PeerFacts};
+use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
-use crate::words::{display_name, names};
+use crate::words::{display_name, millis, names};
 
 /// A member that has just started may not be connected yet.
 const MIN_UPTIME_MS: u64 = 5000;
 /// In five minutes. A rolling restart of three members causes up to three.
 const MANY_LEADER_CHANGES: u64 = 4;
+/// Pauses are a finding from this sum on, if they take this share of the time.
+const MIN_PAUSED_MS: u64 = 2000;
+const PAUSED_PERCENT: u64 = 20;
+/// A learner that has run this long, and has caught up, was probably meant to be promoted.
+const LEARNER_UPTIME_MS: u64 = 10 * 60 * 1000;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     endpoints(cluster, findings);
@@ -20,6 +25,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
         return;
     }
     quorum(cluster, findings);
+    findings.for_each(cluster, |facts| paused(facts, cluster.details(facts.member_id)?));
     let mut misaddressed = Vec::new();
     for member in cluster.members() {
         if let Some(problem) = wrong_peer_url(cluster, member) {
@@ -32,6 +38,8 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     partition(cluster, &misaddressed, findings);
     findings.for_each(cluster, lagging);
     leader_changes(cluster, findings);
+    findings.for_each(cluster, |facts| leader_losses(cluster.details(facts.member_id)?));
+    learners(cluster, findings);
 }
 
 fn peer(facts: &MemberFacts, id: u64) -> Option<&PeerFacts> {
@@ -230,5 +238,41 @@ fn leader_changes(cluster: &Cluster, findings: &mut Findings) {
         let remedy = "Unless members were restarted, look for stalls of disks, CPU limits and packet loss. \
                       --election-timeout should be ten round trips between members or more.";
         findings.add(&[], Problem::new(Warning, "leader-changes", cause, remedy));
+    }
+}
+
+fn leader_losses(details: &MemberDetails) -> Option<Problem> {
+    let losses = details.leader_losses;
+    (losses >= MANY_LEADER_CHANGES).then(|| {
+        let cause = format!("the member lost contact with the leader {losses} times within five minutes, without an election");
+        let remedy = "Its --election-timeout should be ten times the leader's --heartbeat-interval. If it is, look for \
+                      packet loss between the two.";
+        Problem::new(Warning, "leader-contact-lost", cause, remedy)
+    })
+}
+
+fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
+    let window_ms = recent(facts).window_ms.max(details.paused_ms);
+    (details.paused_ms >= MIN_PAUSED_MS.max(window_ms / 100 * PAUSED_PERCENT)).then(|| {
+        let (paused, window) = (millis(details.paused_ms), millis(window_ms));
+        let mut cause =
+            format!("the process was frozen or got no CPU time for {paused} of the last {window}");
+        let mut remedy =
+            "Check its CPU limit, swapping, and pauses of its container or virtual machine.".to_owned();
+        if facts.leader == facts.member_id {
+            cause += ". It is the leader, so all members' requests wait";
+            remedy += " Until then, choose another leader with `gravenctl move-leader ID`.";
+        }
+        Problem::new(Warning, "member-paused", cause, remedy)
+    })
+}
+
+fn learners(cluster: &Cluster, findings: &mut Findings) {
+    for (member, facts) in cluster.examined() {
+        if member.is_learner && facts.uptime_ms >= LEARNER_UPTIME_MS && !facts.is_lagging {
+            let cause = "the member is still a learner, so it does not count for the quorum";
+            let remedy = format!("Unless that is intended, run `gravenctl member promote {:x}`.", member.id);
+            findings.add(&[member], Problem::new(Note, "learner-not-promoted", cause, remedy));
+        }
     }
 }

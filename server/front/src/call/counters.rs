@@ -70,6 +70,21 @@ impl Counters {
         self.shards.iter().map(|shard| shard.received_bytes.load(Ordering::Relaxed)).sum()
     }
 
+    /// The calls that have ended with an error: the names of the method and the code, and their number.
+    #[doc(hidden)]
+    pub fn failed_calls(&self) -> Vec<(&'static str, &'static str, u64)> {
+        let mut failed = Vec::new();
+        for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
+            for code in Code::ALL.into_iter().filter(|code| *code != Code::Ok) {
+                let cells =
+                    self.shards.iter().map(|shard| &shard.methods[method as usize].handled[code as usize]);
+                let count: u64 = cells.map(|cell| cell.load(Ordering::Relaxed)).sum();
+                failed.extend((count > 0).then(|| (method.name(), code.name(), count)));
+            }
+        }
+        failed
+    }
+
     /// The memory budget of the loops that use these counters.
     #[inline]
     pub fn budget(&self) -> &Arc<MemoryBudget> {

@@ -51,6 +51,8 @@ pub use certificate_file::CertificateExpiry;
 pub use connector::Connector;
 pub(crate) use handshake::Established;
 pub use key_pair::{ClientCertificateMonitor, check_key_pair};
+#[doc(hidden)]
+pub use rejections::FailedHandshakes;
 pub use suites::{Suite, SuiteError, Version};
 pub use verifier::PeerCertificate;
 
@@ -168,6 +170,12 @@ impl Tls {
     /// Sets the reverse lookup for [`ClientAuth::check_address`]. Without one, no wildcard matches an address.
     pub fn with_reverse_lookup(self, reverse_lookup: ReverseLookup) -> Tls {
         Tls { reverse_lookup, ..self }
+    }
+
+    /// The handshakes that have failed.
+    #[doc(hidden)]
+    pub fn failed_handshakes(&self) -> FailedHandshakes {
+        self.rejections.failed()
     }
 
     /// Reloads changed files, and returns when the certificates in use expire.

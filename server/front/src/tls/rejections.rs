@@ -1,7 +1,9 @@
-//! Logs failed handshakes with etcd's messages, under a rate limit.
+//! Logs failed handshakes with etcd's messages, under a rate limit, and keeps the last ones for `gravenctl doctor`.
 
-use std::io;
-use std::net::SocketAddr;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use rustls::Error;
@@ -9,19 +11,53 @@ use rustls::Error;
 use super::Endpoint;
 use text::LogRateLimiter;
 
+const MAX_KEPT: usize = 64;
+/// An error may quote names from the client's certificate.
+const MAX_ERROR_CHARS: usize = 300;
+
+/// The failed handshakes of a listener, without connections that were only closed or idle.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct FailedHandshakes {
+    /// Since the start.
+    pub total: u64,
+    /// The time, the client's address and the error. Oldest first.
+    pub last: VecDeque<(Instant, Option<IpAddr>, String)>,
+}
+
 #[derive(Debug)]
 pub(super) struct Rejections {
     endpoint: Endpoint,
     limit: LogRateLimiter,
+    failed: Mutex<FailedHandshakes>,
 }
 
 impl Rejections {
     pub(super) fn new(endpoint: Endpoint) -> Rejections {
-        Rejections { endpoint, limit: LogRateLimiter::default() }
+        Rejections { endpoint, limit: LogRateLimiter::default(), failed: Mutex::default() }
+    }
+
+    pub(super) fn failed(&self) -> FailedHandshakes {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn record(&self, peer: Option<SocketAddr>, error: &io::Error) {
+        use ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof};
+        if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe | TimedOut) {
+            return;
+        }
+        let error = reason(error).chars().take(MAX_ERROR_CHARS).collect();
+        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.total += 1;
+        if failed.last.len() == MAX_KEPT {
+            failed.last.pop_front();
+        }
+        failed.last.push_back((Instant::now(), peer.map(|peer| peer.ip().to_canonical()), error));
     }
 
     /// `server_name` is the name that the client sent with SNI.
     pub(super) fn log(&self, peer: Option<SocketAddr>, server_name: &str, error: &io::Error) {
+        self.record(peer, error);
         let peer = peer.map(|address| address.to_string()).unwrap_or_default();
         let message = match self.endpoint {
             Endpoint::Client => "rejected connection on client endpoint",
@@ -44,7 +80,7 @@ impl Rejections {
 
 pub(super) fn reason(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
+        None if error.kind() == ErrorKind::UnexpectedEof => "EOF".to_owned(),
         None => error.to_string(),
         Some(error) => ::tls::error_text(error),
     }

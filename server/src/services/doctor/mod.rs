@@ -3,15 +3,18 @@
 //! Nothing here waits for the log, a quorum or a disk. The request has no fields: peers are reached only at the URLs
 //! of the member list.
 
+mod details;
 mod facts;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{DiagnoseRequest, DiagnoseResponse, MemberFacts, MemberReport};
+use admin_api::gravenpb::{
+    DiagnoseRequest, DiagnoseResponse, ExamineResponse, MemberDetails, MemberFacts, MemberReport,
+};
 use api::graven::MemberRecord;
-use diagnosis::Cluster;
+use diagnosis::{Cluster, Observations};
 use front::grpc::{Call, CallId, Metadata, Outcome};
 use front::http::HttpRequest;
 use peers::Request;
@@ -22,6 +25,7 @@ use tokio::task::JoinSet;
 use super::admission::Admitted;
 use crate::Member;
 use crate::auth::Credentials;
+use details::{hide_rejected_clients, own_details};
 use facts::own_facts;
 
 /// The path of a member's facts on its peer URLs.
@@ -30,33 +34,55 @@ pub(super) const FACTS_PATH: &str = "/graven/facts";
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
-    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
+    let token = token_of(&call);
+    member.respond_from_task(call.id, async move |member| Ok(collect(&member, token, admitted).await.0))
+}
+
+pub(super) fn examine(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
+    let token = token_of(&call);
     member.respond_from_task(call.id, async move |member| {
-        let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
-        let mut members = reports(&member, token.as_deref().filter(|_| is_root())).await;
-        if !is_root() {
-            members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
-        }
-        let cluster = Cluster::new(members, Vec::new());
-        let (members, findings) = (cluster.members().to_vec(), cluster.diagnose());
-        Ok(DiagnoseResponse { header: Some(member.header_now()), members, findings })
+        let (diagnosis, details) = collect(&member, token, admitted).await;
+        Ok(ExamineResponse { diagnosis: Some(diagnosis), details })
     })
 }
 
-/// This member's facts for a request on its peer port. Names are for peers with a certificate, and for root's token.
-pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> MemberFacts {
+fn token_of(call: &Call<'_>) -> Option<String> {
+    call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned())
+}
+
+async fn collect(
+    member: &Arc<Member>,
+    token: Option<String>,
+    admitted: Admitted<DiagnoseRequest>,
+) -> (DiagnoseResponse, Vec<MemberDetails>) {
+    let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
+    let (mut members, mut details) = reports(member, token.as_deref().filter(|_| is_root())).await;
+    if !is_root() {
+        members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
+        details.iter_mut().for_each(hide_rejected_clients);
+    }
+    let observations = Observations { details: details.clone(), ..Observations::default() };
+    let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
+    let (members, findings) = (cluster.members().to_vec(), cluster.diagnose());
+    (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details)
+}
+
+/// This member's encoded facts and details, for its peer port. Names are for peers with a certificate, and for root's token.
+pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Vec<u8> {
     let mut facts = own_facts(member).await;
+    let mut details = own_details(member);
     let is_root = Metadata::from_http(request).is_ok_and(|metadata| {
         let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
         member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
     });
     if !is_root && !member.health.settings().peers_need_certificates {
         hide_names(&mut facts);
+        hide_rejected_clients(&mut details);
     }
-    facts
+    [facts.encode_to_vec(), details.encode_to_vec()].concat()
 }
 
-async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> Vec<MemberReport> {
+async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> (Vec<MemberReport>, Vec<MemberDetails>) {
     let (membership, mut requests) = (member.members.get(), JoinSet::new());
     for id in membership.others(member.member_id).map(|peer| peer.id) {
         let member = Arc::clone(member);
@@ -76,27 +102,39 @@ async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> Vec<MemberRe
             peer.url_error.clone_from(error);
         }
     }
-    responses.insert(member.member_id, Ok(Some(own)));
+    responses.insert(member.member_id, Ok(Some((own, own_details(member)))));
+    let mut all_details = Vec::new();
     let reports = membership.members.iter().cloned().map(|record| {
         let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
         let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
-            Ok(facts) => (facts, String::new()),
+            Ok(Some((facts, details))) => {
+                // An earlier release sends none.
+                all_details.extend((details.member_id == id).then_some(details));
+                (Some(facts), String::new())
+            }
+            Ok(None) => (None, String::new()),
             Err(Failure::WrongUrl(error) | Failure::Other(error)) => (None, error),
         };
         MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..MemberReport::default() }
     });
-    reports.collect()
+    (reports.collect(), all_details)
 }
 
 /// `None` for etcd and for earlier releases of Graven.
-async fn facts_of(member: &Member, id: u64, request: Request) -> Result<Option<MemberFacts>, Failure> {
+async fn facts_of(
+    member: &Member,
+    id: u64,
+    request: Request,
+) -> Result<Option<(MemberFacts, MemberDetails)>, Failure> {
     let response = match member.request_peer_or_error(id, request, PEER_TIMEOUT).await {
         Ok(response) => response,
         Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
         Err(error) => return Err(Failure::Other(error.to_string())),
     };
-    match (response.status, MemberFacts::decode(response.body)) {
-        (200, Ok(facts)) if facts.member_id == id => Ok(Some(facts)),
+    match (response.status, MemberFacts::decode(&response.body[..])) {
+        (200, Ok(facts)) if facts.member_id == id => {
+            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default())))
+        }
         (200, Ok(facts)) => {
             Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))
         }

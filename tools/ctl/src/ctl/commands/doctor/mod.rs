@@ -1,9 +1,11 @@
 //! `doctor`: a table of all members, then what is wrong with the cluster.
 //!
-//! `probe` asks one endpoint, `survey` asks all and merges their responses, [`diagnosis`] has the rules, and `print`
-//! writes the result.
+//! `probe` asks one endpoint, `survey` asks all and merges their responses, `observe` and `compare` check the
+//! members' client ports, [`diagnosis`] has the rules, and `print` writes the result.
 
+mod compare;
 mod http;
+mod observe;
 mod print;
 mod probe;
 mod survey;
@@ -12,12 +14,14 @@ use std::time::Duration;
 
 use admin_api::gravenpb::Finding;
 use admin_api::gravenpb::finding::Severity;
+use diagnosis::Observations;
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::{Format, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use observe::ClientPorts;
 use survey::Survey;
 
 pub(super) static DOCTOR: Command = Command {
@@ -35,6 +39,8 @@ not be examined.
     group: Some(Group::ClusterMaintenance),
     flags: &[
         Flag::new("before-migration", Kind::Bool(false), "also name what prevents replacing etcd members by Graven"),
+        Flag::new("compare-data", Kind::Bool(true), "compare the members' hashes, for which each reads all its data"),
+        Flag::new("ignore", Kind::List(&[]), "codes of findings to leave out of the output and the exit code"),
         Flag::new("sample", Kind::Duration(5_000_000_000), "time between the two readings of an etcd member's metrics"),
     ],
     arguments: Arguments::Rejected,
@@ -65,6 +71,8 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
     let sample = invocation.flags.duration("sample");
     let sample = u64::try_from(sample).map_err(|_| Exit::bad_args("--sample must not be negative"))?;
     let is_before_migration = invocation.flags.bool("before-migration");
+    let compares_data = invocation.flags.bool("compare-data");
+    let ignored = invocation.flags.list("ignore").to_vec();
     let session = Session::unauthenticated(invocation)?;
     let render = match session.style.format {
         Format::Simple | Format::Table => print::text,
@@ -73,15 +81,28 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
     };
     let timeout =
         Duration::from_nanos(u64::try_from(invocation.flags.duration("command-timeout")).unwrap_or(0));
-    let (cluster, findings) = session.run(tokio::task::LocalSet::new().run_until(async {
+    let (cluster, mut findings) = session.run(tokio::task::LocalSet::new().run_until(async {
         let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
         let cluster = survey.cluster();
+        let settings = survey.etcd_settings().await;
+        let client = survey.logged_in().unwrap_or(&session.client);
+        let ports =
+            ClientPorts::open(client, survey.responding_addresses(), cluster.members(), timeout).await;
+        let observations = Observations {
+            details: survey.details(&settings),
+            client_urls: ports.url_checks(),
+            data: if compares_data { ports.read_data().await } else { Default::default() },
+            is_kubernetes_store: is_before_migration && survey.is_kubernetes_store(&settings).await,
+        };
+        drop(ports);
+        let cluster = cluster.with_observations(observations);
         let findings = match is_before_migration {
-            true => cluster.diagnose_before_migration(&survey.etcd_settings().await),
+            true => cluster.diagnose_before_migration(&settings),
             false => cluster.diagnose(),
         };
         Ok::<_, Exit>((cluster, findings))
     }))?;
+    findings.retain(|finding| !ignored.contains(&finding.code));
     write_out(render(cluster.members(), &findings).as_bytes());
     Ok(findings)
 }

@@ -1,6 +1,6 @@
 //! Asks one endpoint, in the best way that it allows:
 //!
-//! 1. `Diagnose`, for which Graven reports the facts of all members.
+//! 1. `Examine`, or `Diagnose` on an earlier release, for which Graven reports the facts of all members.
 //! 2. `Status`, `MemberList` and `/metrics`, which etcd serves without a quorum. `Status` includes the alarms, whereas
 //!    the `Alarm` RPC would go through the log.
 //! 3. Only `/metrics`, if the caller is not authenticated. A login needs a quorum.
@@ -9,11 +9,14 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::doctor_client::DoctorClient;
-use admin_api::gravenpb::{AlarmFacts, DiagnoseRequest, MemberFacts, MemberReport};
+use admin_api::gravenpb::{
+    AlarmFacts, DiagnoseRequest, ExamineResponse, MemberDetails, MemberFacts, MemberReport,
+};
 use api::etcdserverpb::cluster_client::ClusterClient;
+use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
-use api::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
-use diagnosis::{Counters, Endpoint, EtcdSettings, Scrape};
+use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
+use diagnosis::{Endpoint, EtcdSettings, Scrape};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -38,6 +41,7 @@ pub(super) struct View {
     /// 0 if it is unknown.
     pub(super) cluster_id: u64,
     pub(super) members: Vec<MemberReport>,
+    pub(super) details: Vec<MemberDetails>,
     /// The bounds of the member's clock minus this machine's, in milliseconds.
     pub(super) clock_offset: Option<RangeInclusive<i64>>,
     /// Why the facts are incomplete.
@@ -61,13 +65,22 @@ pub(super) struct Probe {
     timeout: Duration,
     login_error: Option<String>,
     /// The previous reading of the metrics, with the commit index.
-    earlier: Option<(Instant, Counters, u64)>,
+    earlier: Option<(Instant, Scrape, u64)>,
+    /// The term in the previous status.
+    earlier_term: u64,
     pub(super) view: Result<View, String>,
 }
 
 impl Probe {
     pub(super) fn new(client: Client, timeout: Duration) -> Probe {
-        Probe { client, timeout, login_error: None, earlier: None, view: Err("not asked".to_owned()) }
+        Probe {
+            client,
+            timeout,
+            login_error: None,
+            earlier: None,
+            earlier_term: 0,
+            view: Err("not asked".to_owned()),
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -108,7 +121,7 @@ impl Probe {
             },
             Err(status) => status,
         };
-        if !is_about_permission(&rejection) {
+        if !is_about_permission(rejection.message()) {
             return Err(connection.rejection().unwrap_or_else(|| CallError::from(rejection).to_string()));
         }
         let error = self.login_error.clone().unwrap_or_else(|| rejection.message().to_owned());
@@ -127,12 +140,27 @@ impl Probe {
     }
 
     async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
-        let request = self.client.request(DiagnoseRequest {}, None);
-        let response = self.within(DoctorClient::new(channel.clone()).diagnose(request)).await?;
-        Ok(response.map(Response::into_inner).map(|response| {
+        let request = || self.client.request(DiagnoseRequest {}, None);
+        let mut doctor = DoctorClient::new(channel.clone());
+        let mut response = self.within(doctor.examine(request())).await?.map(Response::into_inner);
+        if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+            let diagnosis = self.within(doctor.diagnose(request())).await?;
+            response = diagnosis
+                .map(|found| ExamineResponse { diagnosis: Some(found.into_inner()), details: Vec::new() });
+        }
+        Ok(response.map(|ExamineResponse { diagnosis, details }| {
+            let response = diagnosis.unwrap_or_default();
             let header = response.header.unwrap_or_default();
             let (member_id, cluster_id, members) = (header.member_id, header.cluster_id, response.members);
-            View { source: Source::Diagnose, member_id, cluster_id, members, clock_offset: None, limit: None }
+            View {
+                source: Source::Diagnose,
+                member_id,
+                cluster_id,
+                members,
+                details,
+                clock_offset: None,
+                limit: None,
+            }
         }))
     }
 
@@ -158,17 +186,27 @@ impl Probe {
         let (mut facts, counters) = (scrape.facts(date_ms.unwrap_or(received_ms)), scrape.counters());
         let member_id =
             Some(facts.member_id).filter(|id| *id != 0).ok_or("these are not a member's metrics")?;
+        let mut details = MemberDetails { member_id, ..MemberDetails::default() };
         if let Some((at, earlier, commit_index)) =
-            self.earlier.replace((now, counters.clone(), facts.commit_index))
+            self.earlier.replace((now, scrape.clone(), facts.commit_index))
         {
-            facts.recent = Some(counters.since(&earlier, now - at));
+            facts.recent = Some(counters.since(&earlier.counters(), now - at));
+            details.failed_requests = scrape.failures().since(&earlier.failures());
             facts.is_lagging = now - at >= Duration::from_secs(2) && facts.applied_index < commit_index;
         }
         let report = |(id, is_learner)| MemberReport { id, is_learner, ..MemberReport::default() };
         let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
         members[0].facts = Some(facts);
         let clock_offset = date_ms.map(|date| date - received_ms..=date + 1000 - sent_ms);
-        Ok(View { source: Source::Metrics, member_id, cluster_id: 0, members, clock_offset, limit: None })
+        Ok(View {
+            source: Source::Metrics,
+            member_id,
+            cluster_id: 0,
+            members,
+            details: vec![details],
+            clock_offset,
+            limit: None,
+        })
     }
 
     async fn view_with_status(&mut self, status: &StatusResponse, listed: Vec<Member>) -> View {
@@ -178,19 +216,30 @@ impl Probe {
         let is_same = |view: View| {
             if view.member_id == member_id { Ok(view) } else { Err("another member sent them".to_owned()) }
         };
-        let (mut members, clock_offset, limit) = match self.view_of_metrics().await.and_then(is_same) {
-            Ok(view) => (view.members, view.clock_offset, None),
+        let (mut members, mut details, clock_offset, limit) = match self
+            .view_of_metrics()
+            .await
+            .and_then(is_same)
+        {
+            Ok(view) => (view.members, view.details, view.clock_offset, None),
             Err(error) => {
                 let own =
                     MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
                 (
                     vec![own],
+                    Vec::new(),
                     None,
                     Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error }),
                 )
             }
         };
-        let facts = with_status(members[0].facts.take().unwrap_or_default(), status);
+        let mut facts = with_status(members[0].facts.take().unwrap_or_default(), status);
+        // etcd also counts a leader that the member has lost and found again.
+        let new_terms = facts.term.saturating_sub(std::mem::replace(&mut self.earlier_term, facts.term));
+        if let Some((recent, details)) = facts.recent.as_mut().zip(details.first_mut()) {
+            details.leader_losses = recent.leader_changes.saturating_sub(new_terms);
+            recent.leader_changes -= details.leader_losses;
+        }
         if !listed.is_empty() {
             let report = |Member { id, name, peer_urls, client_urls, is_learner }| MemberReport {
                 id,
@@ -205,7 +254,22 @@ impl Probe {
         if let Some(own) = members.iter_mut().find(|member| member.id == member_id) {
             own.facts = Some(facts);
         }
-        View { source: Source::Status, member_id, cluster_id, members, clock_offset, limit }
+        View { source: Source::Status, member_id, cluster_id, members, details, clock_offset, limit }
+    }
+
+    /// Whether the metrics show that there have never been users.
+    pub(super) fn has_no_users(&self) -> bool {
+        self.earlier.as_ref().is_some_and(|(_, scrape, _)| !scrape.may_have_users())
+    }
+
+    pub(super) async fn has_kubernetes_keys(&self) -> bool {
+        let Ok(connection) = self.client.dial().await else { return false };
+        let (key, range_end) = ("/registry/".into(), "/registry0".into());
+        let count =
+            RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
+        let request = self.client.request(count, None);
+        let response = self.within(KvClient::new(connection.channel.clone()).range(request)).await;
+        matches!(response, Ok(Ok(response)) if response.get_ref().count > 0)
     }
 
     /// `None` unless the endpoint is etcd.
@@ -222,10 +286,10 @@ impl Probe {
 }
 
 /// etcd has several codes for a missing login.
-fn is_about_permission(status: &Status) -> bool {
+pub(super) fn is_about_permission(error: &str) -> bool {
     let endings =
         ["user name is empty", "invalid auth token", "permission denied", "revision of auth store is old"];
-    endings.iter().any(|ending| status.message().ends_with(ending))
+    endings.iter().any(|ending| error.ends_with(ending))
 }
 
 fn with_status(facts: MemberFacts, status: &StatusResponse) -> MemberFacts {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport};
 use diagnosis::{Cluster, Endpoint, EtcdSettings};
 
 use super::super::super::client::Client;
@@ -49,8 +49,7 @@ impl Survey {
         let mut survey = Survey { given: probes.len(), probes };
 
         // As with `endpoint status --cluster`, the listed URLs get the token but not the password.
-        let mut clients = survey.probes.iter().map(|probe| &probe.client);
-        let logged_in = clients.find(|client| client.token().is_some()).unwrap_or(client);
+        let logged_in = survey.logged_in().unwrap_or(client);
         let members = survey.members();
         let urls =
             members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
@@ -84,12 +83,42 @@ impl Survey {
 
     pub(super) async fn etcd_settings(&self) -> Vec<EtcdSettings> {
         let mut settings = Vec::new();
-        for probe in
-            self.probes.iter().filter(|probe| probe.view.as_ref().is_ok_and(|view| !self.is_foreign(view)))
-        {
+        for probe in self.responding() {
             settings.extend(probe.etcd_settings().await);
         }
         settings
+    }
+
+    pub(super) fn logged_in(&self) -> Option<&Client> {
+        self.probes.iter().map(|probe| &probe.client).find(|client| client.token().is_some())
+    }
+
+    fn responding(&self) -> impl Iterator<Item = &Probe> {
+        self.probes.iter().filter(|probe| probe.view.as_ref().is_ok_and(|view| !self.is_foreign(view)))
+    }
+
+    pub(super) fn responding_addresses(&self) -> Vec<&str> {
+        self.responding().map(Probe::address).collect()
+    }
+
+    /// The best details of each member come first.
+    pub(super) fn details(&self, etcd_settings: &[EtcdSettings]) -> Vec<MemberDetails> {
+        let mut all: Vec<_> =
+            self.views().flat_map(|view| view.details.iter().map(move |one| (view, one))).collect();
+        all.sort_by_key(|(view, details)| (view.source, view.member_id != details.member_id));
+        let complete = |(_, details): (_, &MemberDetails)| {
+            let Some(etcd) = etcd_settings.iter().find(|etcd| etcd.member_id == details.member_id) else {
+                return details.clone();
+            };
+            let MemberDetails { settings, forces_new_cluster, .. } = etcd.details();
+            MemberDetails { settings, forces_new_cluster, ..details.clone() }
+        };
+        all.into_iter().map(complete).collect()
+    }
+
+    pub(super) async fn is_kubernetes_store(&self, settings: &[EtcdSettings]) -> bool {
+        let Some(probe) = self.responding().find(|probe| probe.has_no_users()) else { return false };
+        settings.iter().any(EtcdSettings::is_from_kubeadm) || probe.has_kubernetes_keys().await
     }
 
     fn probe_at(&self, url: &str) -> Option<&Probe> {

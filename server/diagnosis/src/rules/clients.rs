@@ -1,0 +1,130 @@
+//! Clients that are rejected, or that are sent to a wrong address.
+
+use admin_api::gravenpb::finding::Severity::{Note, Warning};
+use admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberReport};
+
+use crate::ClientUrlCheck;
+use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::words::{display_name, millis};
+
+/// In two minutes.
+const MANY_REJECTED_CONNECTIONS: u64 = 3;
+/// Of one method, with one code.
+const MANY_FAILED_REQUESTS: u64 = 10;
+/// `doctor` calls these itself, perhaps without the permission.
+const OWN_METHODS: [&str; 3] = ["Status", "MemberList", "HashKV"];
+
+pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
+    for member in cluster.members() {
+        let checks = cluster.observations.client_urls.iter().filter(|check| check.member_id == member.id);
+        for problem in checks.filter_map(|check| client_url(cluster, member, check)) {
+            findings.add(&[member], problem);
+        }
+    }
+    findings.for_each(cluster, |facts| rejected_connections(cluster.details(facts.member_id)?, Port::Client));
+    findings.for_each(cluster, |facts| {
+        let failed =
+            cluster.details(facts.member_id).into_iter().flat_map(|details| &details.failed_requests);
+        failed.filter_map(|failed| rejected_requests(facts, failed)).collect::<Vec<_>>()
+    });
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Port {
+    Client,
+    Peer,
+}
+
+pub(super) fn rejected_connections(details: &MemberDetails, port: Port) -> Option<Problem> {
+    let all = || details.rejected_connections.iter().filter(|one| one.is_peer_port == (port == Port::Peer));
+    let count = all().fold(0_u64, |sum, one| sum.saturating_add(one.count));
+    let most = all().max_by_key(|one| one.count).filter(|_| count >= MANY_REJECTED_CONNECTIONS)?;
+    let (code, kind, file) = match port {
+        Port::Client => ("clients-rejected", "client", "--trusted-ca-file"),
+        Port::Peer => ("peers-rejected", "peer", "--peer-trusted-ca-file"),
+    };
+    let mut cause = format!("at least {count} TLS handshakes failed on the {kind} port within two minutes");
+    if !most.address.is_empty() {
+        cause += &format!(", {} of them from {}", most.count, most.address);
+    }
+    if !most.last_error.is_empty() {
+        cause += &format!(" ({})", most.last_error);
+    }
+    let remedy = if most.last_error.starts_with("remote error") {
+        format!(
+            "The {kind} rejects this member's certificate. Check its names and dates, and the {kind}'s CA."
+        )
+    } else if most.last_error.contains("expired") {
+        format!(
+            "Renew that {kind}'s certificate. Under kubeadm, `kubeadm certs check-expiration` lists them."
+        )
+    } else {
+        format!("Check that the {kind} uses https, and a certificate from a CA of {file}.")
+    };
+    Some(Problem::new(Warning, code, cause, remedy))
+}
+
+/// Other codes are normal, such as that of a compacted revision, or are the effects of other findings.
+fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Problem> {
+    let FailedRequests { method, code, count } = failed;
+    if *count < MANY_FAILED_REQUESTS || OWN_METHODS.contains(&method.as_str()) {
+        return None;
+    }
+    let remedy = match code.as_str() {
+        "PermissionDenied" => {
+            "A client lacks a permission. Compare the keys that it uses with `gravenctl role get ROLE`."
+        }
+        "Unauthenticated" => {
+            "Tokens have expired or are invalid. Check that clients log in again, and that all members \
+                              have the same keys in --auth-token."
+        }
+        "InvalidArgument" if method == "Authenticate" => "A client has a wrong user name or password.",
+        "InvalidArgument" => {
+            "A client sends no credentials, or requests that are malformed or exceed \
+                              --max-request-bytes or --max-txn-ops. Its log has the error."
+        }
+        "ResourceExhausted" => {
+            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
+        }
+        _ => return None,
+    };
+    let window = millis(recent(facts).window_ms);
+    let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
+    Some(Problem::new(Warning, "requests-rejected", cause, remedy))
+}
+
+fn is_local(url: &str) -> bool {
+    ["//localhost:", "//127.", "//0.0.0.0:", "//[::1]:", "//[::]:"].iter().any(|host| url.contains(host))
+}
+
+/// A caller behind a tunnel reaches no advertised URL, so a failure alone does not show that the URL is wrong.
+fn client_url(cluster: &Cluster, member: &MemberReport, check: &ClientUrlCheck) -> Option<Problem> {
+    let (url, checks) = (&check.url, &cluster.observations.client_urls);
+    let is_right = |check: &ClientUrlCheck| check.responder == Ok(check.member_id);
+    let is_load_balancer =
+        !is_local(url) && cluster.examined().all(|(other, _)| other.client_urls.contains(url));
+    let (is_wrong, problem) = match &check.responder {
+        Ok(id) if *id == member.id => return None,
+        Ok(id) => match cluster.members().iter().find(|other| other.id == *id) {
+            Some(_) if is_load_balancer => return None,
+            Some(other) => (true, format!("leads to the member {}", display_name(other))),
+            None => (true, "leads to another cluster".to_owned()),
+        },
+        Err(error) => {
+            let ports = cluster.details(member.id).map_or(&[][..], |details| &details.client_ports);
+            let has_other_port = !ports.is_empty() && !ports.iter().any(|port| url.ends_with(port));
+            let is_only_local = is_local(url) && !member.peer_urls.iter().any(|url| is_local(url));
+            let is_wrong = has_other_port || is_only_local || checks.iter().any(is_right);
+            (is_wrong, format!("does not respond to this machine ({error})"))
+        }
+    };
+    let has_right_url = checks.iter().any(|other| other.member_id == member.id && is_right(other));
+    let (severity, code) = if is_wrong && !has_right_url {
+        (Warning, "wrong-client-url")
+    } else {
+        (Note, "client-url-unreachable")
+    };
+    let remedy = "Clients that take their endpoints from the member list use this URL. Compare --advertise-client-urls \
+                  with --listen-client-urls, the certificate's names, DNS and the firewall.";
+    Some(Problem::new(severity, code, format!("the advertised client URL {url} {problem}"), remedy))
+}

@@ -1,0 +1,64 @@
+//! Clients that are rejected, or that the member list sends to a wrong address.
+
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Plan, eventually};
+use test_support::{MetricsPage, Port, binary};
+use tls::testing::TestCa;
+
+use super::access::enable_authentication;
+use super::{expect_first, repeat};
+
+#[tokio::test]
+async fn expired_client_certificate() -> Result<()> {
+    let (mut cluster, ca) = (Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?, TestCa::new());
+    let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
+    std::fs::write(dir.join("ca.crt"), ca.pem())?;
+    ca.identity("server").write(&dir, "server");
+    let expiry = SystemTime::now() - Duration::from_hours(1);
+    ca.identity_with("old", |params| params.not_after = expiry.into()).write(&dir, "old");
+    for (flag, file) in [("cert", "server.crt"), ("key", "server.key"), ("trusted-ca", "ca.crt")] {
+        cluster[0].set_flag(&format!("--{flag}-file={}", dir.join(file).display()));
+    }
+    let (plain, secure) = (cluster[0].client_url(), format!("https://{}", port.address()));
+    cluster[0].set_flag(&format!("--listen-client-urls={plain},{secure}"));
+    cluster.start().await?;
+    enable_authentication(&cluster).await?;
+    eventually("three handshakes fail", async || {
+        let flags = ["--endpoints", &secure, "--cacert=ca.crt", "--cert=old.crt", "--key=old.key"];
+        Command::new(binary("gravenctl")).env_clear().current_dir(&dir).arg("doctor").args(flags).output()?;
+        ensure!(MetricsPage::get(cluster[0].endpoint())?.sum(&["graven_failed_handshakes_total"]) >= 3.0);
+        Ok(())
+    })
+    .await?;
+    let texts = ["from 127.0.0.1", "certificate has expired"];
+    expect_first(&cluster, &[0], &["--user=root:root"], "clients-rejected", &texts).await?;
+    let report = expect_first(&cluster, &[0], &["--user=alice:alice"], "clients-rejected", &[]).await?;
+    assert!(!texts.iter().any(|text| report["findings"].to_string().contains(text)), "{report:#}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn client_without_permission() -> Result<()> {
+    let cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
+    let alice = enable_authentication(&cluster).await?.login("alice", "alice").await?;
+    repeat(&alice, 20, async |client, _| client.put("key", "value").await);
+    let texts = ["Put requests were rejected with PermissionDenied"];
+    expect_first(&cluster, &[0], &["--user=root:root"], "requests-rejected", &texts).await.map(drop)
+}
+
+#[tokio::test]
+async fn wrong_advertised_client_urls() -> Result<()> {
+    let (mut cluster, unused) = (Plan::of(3).prepare()?, Port::reserve()?);
+    let copied = cluster[0].client_url();
+    cluster[1].set_flag(&format!("--advertise-client-urls={copied}"));
+    cluster[2].set_flag(&format!("--advertise-client-urls=http://{}", unused.address()));
+    cluster.start().await?;
+    let report =
+        expect_first(&cluster, &[0], &[], "wrong-client-url", &["m1: ", "leads to the member m0"]).await?;
+    let findings = report["findings"].to_string();
+    assert!(findings.contains("m2: the advertised") && findings.contains("data-not-compared"), "{report:#}");
+    Ok(())
+}
