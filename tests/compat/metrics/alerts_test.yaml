@@ -130,3 +130,72 @@ tests:
         exp_samples:
           - {labels: '{alertname="GravenResponseMemoryExhausted", instance="busy"}', value: 1}
           - {labels: '{alertname="GravenWritesRejectedForMemory", instance="busy"}', value: 1}
+
+  - name: quorum
+    interval: 1m
+    input_series:
+      - {series: 'graven_build_info{job="minority", instance="a"}', values: 1x30}
+      - {series: 'up{job="minority", instance="a"}', values: 1x30}
+      - {series: 'up{job="minority", instance="b"}', values: 0x30}
+      - {series: 'etcd_server_has_leader{job="minority", instance="a"}', values: 0x30}
+      - {series: 'etcd_debugging_server_alarms{job="minority", instance="a", alarm_type="CORRUPT"}', values: 1x30}
+      - {series: 'graven_build_info{job="all down", instance="a"}', values: 1 stale}
+      - {series: 'up{job="all down", instance="a"}', values: 1 0x30}
+      - {series: 'graven_build_info{job="gone", instance="a"}', values: 1 stale}
+      - {series: 'up{job="gone", instance="a"}', values: 1 stale}
+      - {series: 'graven_build_info{job="restart", instance="a"}', values: 1x30}
+      - {series: 'up{job="restart", instance="a"}', values: 1x30}
+      - {series: 'up{job="restart", instance="b"}', values: 1x17 0x5}
+      - {series: 'etcd_server_has_leader{job="restart", instance="a"}', values: 1x19 0 1}
+      - {series: 'etcd_debugging_server_alarms{job="restart", instance="a", alarm_type="CORRUPT"}', values: 0x30}
+      - {series: 'up{job="not graven", instance="a"}', values: 0x30}
+      - {series: 'etcd_server_has_leader{job="not graven", instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenNoQuorum", job="minority"}', value: 1}
+          - {labels: '{alertname="GravenNoLeader", job="minority", instance="a"}', value: 1}
+          - {labels: '{alertname="GravenAlarmActive", job="minority"}', value: 1}
+          - {labels: '{alertname="GravenMemberDown", job="minority", instance="b"}', value: 1}
+          - {labels: '{alertname="GravenNoQuorum", job="all down"}', value: 1}
+          - {labels: '{alertname="GravenMemberDown", job="all down", instance="a"}', value: 1}
+          - {labels: '{alertname="GravenMetricsAbsent", job="gone"}', value: 1}
+
+  - name: members and requests
+    interval: 1m
+    input_series:
+      - {series: 'up{job="store", instance="good"}', values: 1x30}
+      - {series: 'etcd_server_has_leader{job="store", instance="good"}', values: 1x30}
+      - {series: 'graven_build_info{job="store", instance="bad"}', values: 1x30}
+      - {series: 'graven_build_info{job="store", instance="good"}', values: 1x30}
+      - {series: 'etcd_network_active_peers{job="store", instance="bad"}', values: 0x30}
+      - {series: 'etcd_network_active_peers{job="store", instance="good"}', values: 0x30}
+      - {series: 'etcd_network_known_peers{job="store", instance="bad"}', values: 1x30}
+      - {series: 'etcd_network_known_peers{job="store", instance="good"}', values: 0x30}
+      - {series: 'process_start_time_seconds{job="store", instance="bad"}', values: 0+60x30}
+      - {series: 'process_start_time_seconds{job="store", instance="good"}', values: 0x10 600x20}
+      - {series: 'etcd_server_leader_changes_seen_total{job="store", instance="bad"}', values: 0+1x30}
+      - {series: 'etcd_server_leader_changes_seen_total{job="store", instance="good"}', values: 1x10 4x20}
+      - {series: 'grpc_server_handled_total{job="store", instance="bad", grpc_type="unary", grpc_code="OK"}', values: 0+90x30}
+      - {series: 'grpc_server_handled_total{job="store", instance="good", grpc_type="unary", grpc_code="OK"}', values: 0+99x30}
+      - {series: 'grpc_server_handled_total{job="store", instance="bad", grpc_type="unary", grpc_code="Unavailable"}', values: 0+10x30}
+      - {series: 'grpc_server_handled_total{job="store", instance="good", grpc_type="unary", grpc_code="Unavailable"}', values: 0+1x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="bad", type="Put", le="0.256"}', values: 0+90x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="good", type="Put", le="0.256"}', values: 0+100x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="bad", type="Put", le="1.024"}', values: 0+100x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="good", type="Put", le="1.024"}', values: 0+100x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="bad", type="Put", le="+Inf"}', values: 0+100x30}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="store", instance="good", type="Put", le="+Inf"}', values: 0+100x30}
+      - {series: 'graven_failed_handshakes_total{job="store", instance="bad"}', values: 0+1x30}
+      - {series: 'graven_failed_handshakes_total{job="store", instance="good"}', values: 0x17 9x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenPeerUnreachable", job="store", instance="bad"}', value: 1}
+          - {labels: '{alertname="GravenMemberRestarts", job="store", instance="bad"}', value: 1}
+          - {labels: '{alertname="GravenLeaderChanges", job="store", instance="bad"}', value: 1}
+          - {labels: '{alertname="GravenRequestsFail", job="store", instance="bad"}', value: 1}
+          - {labels: '{alertname="GravenRequestsSlow", job="store", instance="bad"}', value: 1}
+          - {labels: '{alertname="GravenHandshakesFail", job="store", instance="bad"}', value: 1}

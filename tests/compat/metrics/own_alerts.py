@@ -2,7 +2,8 @@
 """Tests Graven's alert rules with promtool, then the rules and the dashboard in a Prometheus that scrapes a member.
 
 Every series that they select must exist, because an alert on a missing series never fires. The member has a
-certificate that expires tomorrow and a peer whose clock is wrong, and only the conditions of those alerts may hold.
+certificate that expires tomorrow and a peer that only tells a wrong time, and only the conditions of those alerts may
+hold.
 
 usage: GRAVEN_PEERS=<where tests/compat/install put them> own_alerts.py DIRECTORY-OF-PROGRAMS
 """
@@ -86,14 +87,14 @@ def check_series(address):
     expressions = [*alerts().values(), *dashboard_expressions()]
     for expression in expressions:
         query(address, expression)
-        for selector in re.findall(r"\b(?:graven|etcd|process)_\w+(?:\{[^}]*\})?", expression):
+        for selector in re.findall(r"\b(?:graven|etcd|grpc_server|process)_\w+(?:\{[^}]*\})?", expression):
             wait_until(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
     print(f"{len(expressions)} expressions evaluated")
 
     def holding():
         return {name for name, expression in alerts().items() if query(address, expression)}
 
-    expected = {"GravenBackupAtRisk", "GravenCertificateExpires", "GravenClockDrift"}
+    expected = {"GravenBackupAtRisk", "GravenCertificateExpires", "GravenClockDrift", "GravenPeerUnreachable"}
     try:
         wait_until("the expected alerts", lambda: holding() == expected)
     except AssertionError:

@@ -1,7 +1,86 @@
-# Prometheus rules for what only Graven reports. Load etcd's rules too. docs/reference/ALERTS.md says what to do.
+# Prometheus rules for Graven. docs/reference/ALERTS.md says what to do.
 #
 # The members of one cluster must share the labels `job`, and `namespace` and `cluster` if they have them.
+# A job may have any name: the rules recognize it by graven_build_info, and remember that for a day.
 groups:
+  - name: graven-availability
+    rules:
+      - alert: GravenNoQuorum
+        expr: count by (cluster, namespace, job) (up) and on (cluster, namespace, job) max_over_time(graven_build_info[1d]) unless on (cluster, namespace, job) etcd_server_has_leader == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No member that Prometheus reaches has a leader.
+          description: 'Writes and linearizable reads of {{ $labels.job }} fail.'
+      - alert: GravenNoLeader
+        expr: etcd_server_has_leader == 0 and on (cluster, namespace, job) graven_build_info
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A member has no leader.
+          description: '{{ $labels.instance }} cannot serve its clients.'
+      - alert: GravenAlarmActive
+        expr: max by (cluster, namespace, job, alarm_type) (etcd_debugging_server_alarms) > 0 and on (cluster, namespace, job) graven_build_info
+        labels: {severity: critical}
+        annotations:
+          summary: An alarm is active, so requests are rejected.
+          description: '{{ $labels.job }} has the alarm {{ $labels.alarm_type }}.'
+      - alert: GravenMemberDown
+        expr: up == 0 and on (cluster, namespace, job) max_over_time(graven_build_info[1d])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape a member.
+          description: '{{ $labels.instance }} is stopped, frozen or cut off.'
+      - alert: GravenPeerUnreachable
+        expr: etcd_network_active_peers == 0 and etcd_network_known_peers == 1 and on (cluster, namespace, job) graven_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member cannot reach another.
+          description: '{{ $labels.instance }} has no connection to member {{ $labels.Remote }}.'
+      - alert: GravenMetricsAbsent
+        expr: count by (cluster, namespace, job) (max_over_time(graven_build_info[1d])) unless on (cluster, namespace, job) up
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: All members have disappeared from Prometheus' targets.
+          description: '{{ $labels.job }} is not monitored, and may be down.'
+      - alert: GravenMemberRestarts
+        expr: changes(process_start_time_seconds[30m]) > 3 and on (cluster, namespace, job, instance) max_over_time(graven_build_info[1d])
+        labels: {severity: warning}
+        annotations:
+          summary: A member restarts repeatedly.
+          description: '{{ $labels.instance }} started {{ $value }} times in 30 minutes.'
+      - alert: GravenLeaderChanges
+        expr: increase(etcd_server_leader_changes_seen_total[15m]) > 5 and on (cluster, namespace, job) graven_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member loses its leader repeatedly.
+          description: '{{ $labels.instance }} found a leader {{ $value | printf "%.0f" }} times in 15 minutes.'
+      - alert: GravenRequestsFail
+        expr: sum by (cluster, namespace, job, instance) (rate(grpc_server_handled_total{grpc_type="unary", grpc_code=~"Unavailable|DeadlineExceeded|Internal|DataLoss"}[5m])) / sum by (cluster, namespace, job, instance) (rate(grpc_server_handled_total{grpc_type="unary"}[5m])) > 0.05 and on (cluster, namespace, job) graven_build_info
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Requests fail or time out.
+          description: '{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} fail.'
+      - alert: GravenRequestsSlow
+        expr: histogram_quantile(0.99, sum by (cluster, namespace, job, instance, le) (rate(etcd_server_request_duration_seconds_bucket{type=~"Range|Put|Txn|DeleteRange"}[5m]))) > 0.5 and on (cluster, namespace, job) graven_build_info
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Reads or writes are slow.
+          description: 'The p99 of {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
+      - alert: GravenHandshakesFail
+        expr: increase(graven_failed_handshakes_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: TLS handshakes fail, as with an expired client certificate.
+          description: 'Connections to the {{ $labels.port }} port of {{ $labels.instance }} fail.'
+
   - name: graven-disk
     rules:
       - alert: GravenDiskNotResponding
