@@ -173,6 +173,10 @@ tests:
       - {series: 'etcd_network_active_peers{job="store", instance="good"}', values: 0x30}
       - {series: 'etcd_network_known_peers{job="store", instance="bad"}', values: 1x30}
       - {series: 'etcd_network_known_peers{job="store", instance="good"}', values: 0x30}
+      - {series: 'etcd_server_id{job="store", instance="good", server_id="a"}', values: 1x30}
+      - {series: 'etcd_network_known_peers{job="store", instance="good", Remote="a"}', values: 1x30}
+      - {series: 'etcd_network_known_peers{job="store", instance="good", Remote="b"}', values: 1x30}
+      - {series: 'etcd_network_active_peers{job="store", instance="good", Remote="b"}', values: 1x30}
       - {series: 'process_start_time_seconds{job="store", instance="bad"}', values: 0+60x30}
       - {series: 'process_start_time_seconds{job="store", instance="good"}', values: 0x10 600x20}
       - {series: 'etcd_server_leader_changes_seen_total{job="store", instance="bad"}', values: 0+1x30}

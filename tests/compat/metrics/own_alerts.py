@@ -88,6 +88,9 @@ def check_series(address):
     for expression in expressions:
         query(address, expression)
         for selector in re.findall(r"\b(?:graven|etcd|grpc_server|process)_\w+(?:\{[^}]*\})?", expression):
+            # The peer never connects, and its alert must hold without this series.
+            if selector == "etcd_network_active_peers":
+                continue
             wait_until(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
     print(f"{len(expressions)} expressions evaluated")
 

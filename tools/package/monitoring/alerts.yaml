@@ -33,7 +33,8 @@ groups:
           summary: Prometheus cannot scrape a member.
           description: '{{ $labels.instance }} is stopped, frozen or cut off.'
       - alert: GravenPeerUnreachable
-        expr: etcd_network_active_peers == 0 and etcd_network_known_peers == 1 and on (cluster, namespace, job) graven_build_info
+        # A peer that was never connected has no series of active peers. The known peers include the member itself.
+        expr: etcd_network_known_peers == 1 unless etcd_network_active_peers == 1 unless on (cluster, namespace, job, instance, Remote) label_replace(etcd_server_id, "Remote", "$1", "server_id", "(.*)") and on (cluster, namespace, job) graven_build_info
         for: 5m
         labels: {severity: warning}
         annotations:
