@@ -167,6 +167,7 @@ def check_space(default: Objects) -> None:
         return [arg.split("=")[1] for arg in args if arg.startswith("--auto-compaction-retention")]
 
     assert retention(default) == ["8h"]
+    assert "--auto-compaction-before-quota" in json.dumps(only(default, "StatefulSet"))
     assert retention(render({"extraArgs": ["--auto-compaction-retention=0"]})) == ["0"]
     assert retention(render({"extraEnv": [{"name": "ETCD_AUTO_COMPACTION_RETENTION", "value": "1h"}]})) == []
     [claim] = only(default, "StatefulSet")["spec"]["volumeClaimTemplates"]

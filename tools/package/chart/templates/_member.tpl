@@ -71,6 +71,9 @@
 {{- if not (or (hasKey $given "auto-compaction-retention") (hasKey $given "auto-compaction-mode")) }}
 - --auto-compaction-retention=8h
 {{- end }}
+{{- if not (hasKey $given "auto-compaction-before-quota") }}
+- --auto-compaction-before-quota
+{{- end }}
 {{- end -}}
 
 {{/* The contents of --users-file. The passwords are files beside it. */}}
