@@ -34,6 +34,7 @@ jobs:
           - tests/cluster/run upgrade
           - tests/cluster/run drills
           - tests/kubernetes/run
+          - tests/kubernetes/run --undo
           - tests/release/run
     runs-on: ubuntu-24.04
     timeout-minutes: 355

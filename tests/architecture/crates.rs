@@ -49,7 +49,7 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt convert diagnosis dial discovery engine etcd files pflag replication snapshot text tls wal",
+        "admin-api api backup bench bolt convert diagnosis dial discovery engine etcd files kubernetes pflag replication snapshot text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench front honesty measure peers server text wal"),

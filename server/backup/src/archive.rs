@@ -8,6 +8,7 @@ use snapshot::Compacted;
 
 use crate::backoff::RetryPolicy;
 use crate::catalog::{Listed, fetch_each, histories};
+use crate::changes::ChangeLog;
 use crate::clock::{self, Clock};
 use crate::error::{Error, Result};
 use crate::history::{ClockJumps, History, HistoryRange};
@@ -85,6 +86,13 @@ impl Archive {
     /// The cluster that wrote a history. `None` if its head cannot be read.
     pub fn cluster_id(&self, history: &str) -> Option<u64> {
         self.histories.iter().find(|one| one.name() == history)?.cluster_id()
+    }
+
+    /// The changes of keys in a history. `None` if there is no such history.
+    #[doc(hidden)]
+    pub fn change_log(&self, history: &str) -> Option<ChangeLog<'_>> {
+        let history = self.histories.iter().find(|one| one.name() == history)?;
+        Some(ChangeLog { remote: &self.remote, history })
     }
 
     /// Describes unreadable heads, histories without a complete checkpoint, and jumps of the writers' clocks.

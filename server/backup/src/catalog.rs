@@ -34,7 +34,7 @@ pub(crate) struct Catalog {
     pub(crate) history: String,
     /// Oldest first, including incomplete ones.
     pub(crate) checkpoints: Vec<Checkpoint>,
-    log: Vec<Listed>,
+    pub(crate) log: Vec<Listed>,
     /// Oldest first.
     heads: Vec<StoredObject>,
     clock_readings: Vec<StoredObject>,

@@ -27,6 +27,7 @@ mod aws_profile;
 mod backoff;
 mod buffer;
 mod catalog;
+mod changes;
 mod checkpoint;
 mod checkpointer;
 mod clock;
@@ -71,6 +72,8 @@ mod verify;
 
 pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
+#[doc(hidden)]
+pub use changes::ChangeLog;
 #[doc(hidden)]
 pub use deprecated::*;
 pub use error::Error;

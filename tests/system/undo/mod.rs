@@ -2,7 +2,9 @@
 
 mod clusters;
 mod load;
+mod namespaces;
 mod plans;
+mod scopes;
 mod sources;
 mod times;
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod bucket;
+mod changes;
 mod clocks;
 mod copies;
 mod machine;

@@ -3,18 +3,22 @@
 use admin_api::gravenpb::{RevisionTimesRequest, TimeBounds};
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
-use backup::Time;
+use backup::{ChangeLog, Time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
+use kubernetes::ManagedFields;
 use serde_json::json;
 
 use super::super::exit::{Code, Exit};
-use super::super::flags::{Flag, Kind};
+use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::{Format, write_out};
+use super::super::range::Extent;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
+use super::backup_log;
 use super::history::{Events, Prefix, Replayed, revision_of};
+use crate::cli::backup_flags;
 use crate::cli::output::{note, printable};
 
 pub(super) static CHANGES: Command = Command {
@@ -22,12 +26,14 @@ pub(super) static CHANGES: Command = Command {
     short: "Lists what changed below a prefix, and when",
     long: "Lists the keys that were created, updated and deleted after a revision or a time, oldest first.
 A change was made within the shown period. A member of etcd knows no times.
+With --backup-url, the changes that are compacted come from the continuous backup.
 
-The exit code is 7 if some of the changes are compacted.
+The exit code is 7 if some of the changes are compacted, and not in the backup.
 ",
     examples: "  {ctl} changes /registry/deployments/ --since 10m
   {ctl} changes /config/ --since 2026-01-31T14:05:00Z
-  {ctl} changes /config/ --since 48211 -w json",
+  {ctl} changes /config/ --since 48211 -w json
+  {ctl} changes /registry/deployments/shop/web --exact --decode --since 6h --backup-url s3://backups/graven",
     group: Some(Group::KeyValue),
     flags: &[
         Flag::new(
@@ -36,6 +42,13 @@ The exit code is 7 if some of the changes are compacted.
             "a revision, a time such as 2026-01-31T14:05:00Z, or a duration such as 10m",
         ),
         Flag::new("all", Kind::Bool(false), "list every key of a revision, not only the first 10"),
+        Flag::new("exact", Kind::Bool(false), "take the argument as one key, not as a prefix"),
+        Flag::new("decode", Kind::Bool(false), "show the written values, and Kubernetes' objects as YAML"),
+        Flag::new("show-managed-fields", Kind::Bool(false), "with --decode, show managedFields in full"),
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
+        Flag::new("history", Kind::Text(""), "The history of the backup, if it has several"),
     ],
     usage_error: Code::BadArgs,
     action: Action::Run(run),
@@ -52,44 +65,110 @@ enum Since {
     MicrosAgo(i64),
 }
 
+struct Printer {
+    is_json: bool,
+    /// The keys that are listed of each revision.
+    listed: usize,
+    /// `None` shows no values.
+    decode: Option<ManagedFields>,
+    has_header: bool,
+}
+
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [prefix] =
         invocation.args.clone().try_into().map_err(|_| Exit::bad_args("changes takes one prefix"))?;
     let since = Since::parse(invocation.flags.text("since"))?;
+    backup_log::check_flags(&invocation.flags)?;
     let session = Session::open(&mut invocation)?;
-    let listed = if invocation.flags.bool("all") { usize::MAX } else { LISTED_KEYS };
-    let is_json = match session.style.format {
-        Format::Simple => false,
-        Format::Json => true,
-        format => return Err(format.unsupported()),
-    };
-    let prefix = Prefix::new(&session, &prefix);
+    let flags = &invocation.flags;
+    let mut printer = Printer::new(session.style.format, flags)?;
+    let prefix =
+        Prefix::new(&session, &prefix, if flags.bool("exact") { Extent::One } else { Extent::Prefix });
     let until = prefix.header()?.revision;
-    let mut after = since.revision(&prefix, until)?;
-    let (mut is_first, mut result) = (true, Ok(()));
-    let mut print = |events: &[Event]| {
+    let archive = flags.is_changed("backup-url").then(|| backup_flags::open(&invocation)).transpose()?;
+    let log = archive.as_ref().map(|archive| backup_log::of_cluster(archive, &prefix)).transpose()?;
+    let (mut after, mut result) = (since.revision(&prefix, log.as_ref(), until)?, Ok(()));
+    loop {
+        let replayed = prefix.replay(after, until, Events::All, |events| {
+            after = events.last().map_or(after, revision_of);
+            printer.print_history(&prefix, events)
+        })?;
+        let Replayed::CompactedAt(revision) = replayed else { return result };
+        let compacted = (revision - 1).max(after + 1).min(until);
+        let missing = match &log {
+            Some(log) => printer.print_backup(&prefix, log, after, compacted)?,
+            None => vec![format!(
+                "the changes before revision {revision} are compacted, and are left out; --backup-url may have them"
+            )],
+        };
+        for text in missing {
+            note(&text);
+            result = Err(Exit::silent(Code::Incomplete));
+        }
+        after = compacted;
+    }
+}
+
+impl Printer {
+    fn new(format: Format, flags: &Flags) -> Result<Printer, Exit> {
+        if !matches!(format, Format::Simple | Format::Json) {
+            return Err(format.unsupported());
+        }
+        let decode = match (flags.bool("decode"), flags.bool("show-managed-fields")) {
+            (false, true) => return Err(Exit::bad_args("--show-managed-fields needs --decode")),
+            (false, false) => None,
+            (true, false) => Some(ManagedFields::Folded),
+            (true, true) => Some(ManagedFields::Shown),
+        };
+        let listed = if flags.bool("all") { usize::MAX } else { LISTED_KEYS };
+        Ok(Printer { is_json: format == Format::Json, listed, decode, has_header: false })
+    }
+
+    fn print_history(&mut self, prefix: &Prefix<'_>, events: &[Event]) -> Result<(), Exit> {
         let revisions: Vec<&[Event]> = events.chunk_by(|a, b| revision_of(a) == revision_of(b)).collect();
         for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
             let numbers = revisions.iter().map(|events| revision_of(&events[0])).collect();
             let times = prefix.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
             let mut times = times.unwrap_or_default().times.into_iter();
-            let mut out = String::new();
-            if std::mem::take(&mut is_first) && !is_json {
-                out += &row("REVISION", "TIME", "CHANGE", "KEY");
-            }
-            for events in revisions {
-                let time = times.next().unwrap_or_default();
-                out += &if is_json { as_json(events, time) } else { as_text(events, time, listed) };
-            }
-            write_out(out.as_bytes());
+            let texts = revisions.iter().map(|events| self.format(events, times.next().unwrap_or_default()));
+            write_out(texts.collect::<String>().as_bytes());
         }
         Ok(())
-    };
-    while let Replayed::CompactedAt(revision) = prefix.replay(after, until, Events::All, &mut print)? {
-        note(&format!("the changes before revision {revision} are compacted, and are left out"));
-        (after, result) = ((revision - 1).max(after + 1), Err(Exit::silent(Code::Incomplete)));
     }
-    result
+
+    /// Returns a note for each range of revisions that the backup lacks.
+    fn print_backup(
+        &mut self,
+        prefix: &Prefix<'_>,
+        log: &ChangeLog<'_>,
+        after: i64,
+        until: i64,
+    ) -> Result<Vec<String>, Exit> {
+        let gaps = log.read(after, until, &mut |events, period| {
+            let events: Vec<Event> = events.iter().filter(|event| prefix.covers(event)).cloned().collect();
+            let time =
+                TimeBounds { earliest_ms: period.start().0 / 1000, latest_ms: period.end().0 / 1000 + 1 };
+            if !events.is_empty() {
+                write_out(self.format(&events, time).as_bytes());
+            }
+        });
+        let describe = |(first, last)| {
+            format!("revisions {first} to {last} are compacted and not in the backup, and are left out")
+        };
+        Ok(gaps.map_err(Exit::error)?.into_iter().map(|gap| describe(gap.into_inner())).collect())
+    }
+
+    /// The events of one revision.
+    fn format(&mut self, events: &[Event], time: TimeBounds) -> String {
+        if self.is_json {
+            return as_json(events, time, self.decode);
+        }
+        let text = as_text(events, time, self.listed, self.decode);
+        match std::mem::replace(&mut self.has_header, true) {
+            true => text,
+            false => row("REVISION", "TIME", "CHANGE", "KEY") + &text,
+        }
+    }
 }
 
 impl Since {
@@ -108,7 +187,7 @@ impl Since {
     }
 
     /// For a time, the list may begin a little early, but never late.
-    fn revision(self, prefix: &Prefix<'_>, current: i64) -> Result<i64, Exit> {
+    fn revision(self, prefix: &Prefix<'_>, log: Option<&ChangeLog<'_>>, current: i64) -> Result<i64, Exit> {
         let time = match self {
             Since::Revision(revision) if revision > current => {
                 return Err(Exit::error(format_args!("--since: the cluster is only at revision {current}")));
@@ -117,7 +196,7 @@ impl Since {
             Since::Time(time) => time,
             Since::MicrosAgo(micros) => Time(prefix.now()?.0.saturating_sub(micros)),
         };
-        Ok(prefix.revisions_at(time)?.at_least)
+        Ok(prefix.revisions_at(time)?.at_least.max(log.map_or(0, |log| log.revision_before(time))))
     }
 }
 
@@ -140,7 +219,7 @@ fn row(revision: &str, time: &str, change: &str, key: &str) -> String {
 }
 
 /// The events of one revision.
-fn as_text(events: &[Event], time: TimeBounds, listed: usize) -> String {
+fn as_text(events: &[Event], time: TimeBounds, listed: usize, decode: Option<ManagedFields>) -> String {
     let seconds = time.latest_ms.saturating_sub(time.earliest_ms) as f64 / 1000.0;
     let time = match (date(time.earliest_ms), date(time.latest_ms)) {
         (Some(earliest), Some(_)) => format!("{earliest} +{seconds:.1}s"),
@@ -151,7 +230,17 @@ fn as_text(events: &[Event], time: TimeBounds, listed: usize) -> String {
     let revision = revision_of(&events[0]).to_string();
     let (shown, rest) = events.split_at(listed.min(events.len()));
     let key = |event: &Event| event.kv.as_ref().map(|kv| printable(&kv.key)).unwrap_or_default();
-    let mut out: String = shown.iter().map(|event| row(&revision, &time, kind(event), &key(event))).collect();
+    let mut out = String::new();
+    for event in shown {
+        out += &row(&revision, &time, kind(event), &key(event));
+        if let (Some(managed_fields), EventType::Put, Some(kv)) = (decode, event.r#type(), &event.kv) {
+            let value = match kubernetes::decode(&kv.value) {
+                Ok(object) => object.to_yaml(managed_fields),
+                Err(_) => printable(&kv.value),
+            };
+            out.extend(value.lines().flat_map(|line| ["    ", line, "\n"]));
+        }
+    }
     for change in ["created", "updated", "deleted"] {
         let count = rest.iter().filter(|event| kind(event) == change).count();
         if count > 0 {
@@ -161,11 +250,11 @@ fn as_text(events: &[Event], time: TimeBounds, listed: usize) -> String {
     out
 }
 
-fn as_json(events: &[Event], time: TimeBounds) -> String {
+fn as_json(events: &[Event], time: TimeBounds, decode: Option<ManagedFields>) -> String {
     let (earliest, latest) = (date(time.earliest_ms), date(time.latest_ms));
     let line = |event: &Event| {
         let kv = event.kv.as_ref()?;
-        let change = json!({
+        let mut change = json!({
             "revision": kv.mod_revision,
             "earliest": earliest,
             "latest": latest,
@@ -174,6 +263,12 @@ fn as_json(events: &[Event], time: TimeBounds) -> String {
             "value_bytes": kv.value.len(),
             "lease": kv.lease,
         });
+        if decode.is_some() && event.r#type() == EventType::Put {
+            match kubernetes::decode(&kv.value) {
+                Ok(object) => change["object"] = object.tree().clone(),
+                Err(_) => change["value"] = STANDARD.encode(&kv.value).into(),
+            }
+        }
         Some(format!("{change}\n"))
     };
     events.iter().filter_map(line).collect()

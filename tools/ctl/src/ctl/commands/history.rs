@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::super::client::{CallError, Retry, StatusText};
 use super::super::exit::Exit;
-use super::super::range::{Extent, bounds};
+use super::super::range::{Extent, ZERO, bounds};
 use super::super::session::Session;
 use super::watch_stream::WatchStream;
 
@@ -28,6 +28,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Above the largest value that a member can store with sensible limits.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
+/// The keys below a prefix, or one key if `range_end` is empty.
 pub(super) struct Prefix<'s> {
     pub(super) session: &'s Session,
     pub(super) key: Bytes,
@@ -49,9 +50,15 @@ pub(super) enum Replayed {
 }
 
 impl<'s> Prefix<'s> {
-    pub(super) fn new(session: &'s Session, prefix: &[u8]) -> Prefix<'s> {
-        let (key, range_end) = bounds(prefix, Extent::Prefix);
+    pub(super) fn new(session: &'s Session, key: &[u8], extent: Extent<'_>) -> Prefix<'s> {
+        let (key, range_end) = bounds(key, extent);
         Prefix { session, key, range_end }
+    }
+
+    pub(super) fn covers(&self, event: &Event) -> bool {
+        event.kv.as_ref().is_some_and(|kv| {
+            kv.key == self.key || kv.key > self.key && (self.range_end == ZERO || kv.key < self.range_end)
+        })
     }
 
     pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {

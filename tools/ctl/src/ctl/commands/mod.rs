@@ -2,6 +2,7 @@
 
 mod alarm;
 mod auth;
+mod backup_log;
 mod changes;
 mod check;
 mod child;

@@ -12,6 +12,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
+use bytes::Bytes;
 use prost::Message as _;
 
 use super::super::super::client::{CallError, Retry};
@@ -19,15 +20,15 @@ use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrent
 use super::super::super::exit::Exit;
 use super::super::history::{Events, Prefix, Replayed};
 use super::pages::Pages;
-use super::plan::{ExpiredLeases, Fingerprint, Plan, Step, fingerprint};
+use super::plan::{ExpiredLeases, Fingerprint, Plan, Rules, Step, fingerprint};
 use super::report::{Outcome, Report};
 
-const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
+pub(super) const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 struct Writer<'a> {
     prefix: &'a Prefix<'a>,
-    expired_leases: ExpiredLeases,
+    rules: Rules<'a>,
     report: &'a mut Report,
     /// The revisions that this run has written, in ascending order.
     own: Vec<RangeInclusive<i64>>,
@@ -51,12 +52,12 @@ pub(super) fn check_permission(prefix: &Prefix<'_>) -> Result<(), Exit> {
 pub(super) fn apply(
     prefix: &Prefix<'_>,
     mut plan: Plan,
-    expired_leases: ExpiredLeases,
+    rules: Rules<'_>,
     report: &mut Report,
 ) -> Result<Option<i64>, Exit> {
     let mut writer = Writer {
         prefix,
-        expired_leases,
+        rules,
         report,
         own: Vec::new(),
         left_out: std::mem::take(&mut plan.left_out),
@@ -80,13 +81,7 @@ pub(super) fn apply(
 impl Writer<'_> {
     /// Writes the steps concurrently, and then repeats those that failed, one by one.
     fn write(&mut self, steps: &[Step]) -> Result<(), Exit> {
-        let session = self.prefix.session;
-        let max_bytes = session.client.limits().1;
-        let txn = |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max_bytes).txn(request).await
-        };
-        let requests = steps.iter().map(guarded).collect();
-        let responses = session.run(try_concurrently(&session.client, session.deadline(), requests, txn));
+        let responses = send_all(self.prefix, steps.iter().map(guarded).collect());
         // Report all written keys first, because a repeated step may end the run.
         let (mut revisions, mut failed) = (Vec::new(), Vec::new());
         for (step, response) in steps.iter().zip(responses) {
@@ -114,12 +109,10 @@ impl Writer<'_> {
             Ok(response) => return Ok(self.record(step, &response)),
             Err(failure) => failure,
         };
-        let is_too_large = failure.has_message("etcdserver: request is too large")
-            || failure.to_string().contains("message larger than max");
-        let outcome = if is_too_large {
+        let outcome = if is_too_large(&failure) {
             Outcome::TooLarge
         } else if step.lease != 0 && failure.has_message(LEASE_NOT_FOUND) {
-            match self.expired_leases {
+            match self.rules.expired_leases {
                 ExpiredLeases::Skip => Outcome::Expired,
                 ExpiredLeases::Detach => return self.write_one(&Step { lease: 0, ..step.clone() }),
             }
@@ -164,9 +157,8 @@ impl Writer<'_> {
             return Ok(Some(until));
         }
         // A watch of the puts would return every value that this run has written.
-        let mut keys = Pages::keys_only(prefix, until);
-        while let Some(kv) = keys.peek()?.cloned() {
-            keys.take(&kv.key);
+        let mut keys = Pages::new(prefix, None, until).without_values();
+        while let Some(kv) = keys.next()? {
             if kv.mod_revision > after {
                 self.report_unless_own(&kv);
             }
@@ -181,6 +173,7 @@ impl Writer<'_> {
     fn report_unless_own(&mut self, change: &KeyValue) {
         let at = self.own.partition_point(|range| *range.end() < change.mod_revision);
         if !self.own.get(at).is_some_and(|range| range.contains(&change.mod_revision))
+            && !self.rules.excludes(&change.key)
             && self.found_done.get(&fingerprint(&change.key)).is_none_or(|at| *at < change.mod_revision)
         {
             self.leave_out(Outcome::Conflict, &change.key);
@@ -189,7 +182,7 @@ impl Writer<'_> {
 }
 
 /// Writes the key if it is unchanged, and otherwise reads it.
-fn guarded(step: &Step) -> pb::TxnRequest {
+pub(super) fn guarded(step: &Step) -> pb::TxnRequest {
     let key = || step.key.clone();
     let write = match step.value.clone() {
         Some(value) => {
@@ -198,13 +191,7 @@ fn guarded(step: &Step) -> pb::TxnRequest {
         None => Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key(), ..Default::default() }),
     };
     pb::TxnRequest {
-        compare: vec![pb::Compare {
-            key: key(),
-            target: CompareTarget::Mod.into(),
-            result: CompareResult::Equal.into(),
-            target_union: Some(TargetUnion::ModRevision(step.guard)),
-            ..Default::default()
-        }],
+        compare: vec![has_revision(key(), step.guard)],
         success: vec![operation(write)],
         failure: vec![operation(Request::RequestRange(pb::RangeRequest {
             key: key(),
@@ -213,11 +200,37 @@ fn guarded(step: &Step) -> pb::TxnRequest {
     }
 }
 
+/// A missing key has mod revision 0.
+pub(super) fn has_revision(key: Bytes, mod_revision: i64) -> pb::Compare {
+    pb::Compare {
+        key,
+        target: CompareTarget::Mod.into(),
+        result: CompareResult::Equal.into(),
+        target_union: Some(TargetUnion::ModRevision(mod_revision)),
+        ..Default::default()
+    }
+}
+
+pub(super) fn is_too_large(failure: &CallError) -> bool {
+    failure.has_message("etcdserver: request is too large")
+        || failure.to_string().contains("message larger than max")
+}
+
 fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-fn send(prefix: &Prefix<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
+/// Tries each request once, concurrently. `None` is a failure, whose outcome may be unknown.
+pub(super) fn send_all(prefix: &Prefix<'_>, requests: Vec<pb::TxnRequest>) -> Vec<Option<pb::TxnResponse>> {
+    let session = prefix.session;
+    let max_bytes = session.client.limits().1;
+    let txn = |channel, request| async move {
+        KvClient::new(channel).max_decoding_message_size(max_bytes).txn(request).await
+    };
+    session.run(try_concurrently(&session.client, session.deadline(), requests, txn))
+}
+
+pub(super) fn send(prefix: &Prefix<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
     let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
     client.check_size(request)?;
     prefix.session.call(Retry::Yes, deadline, async |channel| {

@@ -58,8 +58,7 @@ impl Identity {
         for &revision in revisions {
             let mut pages = Pages::new(prefix, None, revision);
             for _ in 0..SAMPLE_KEYS {
-                let Some(kv) = pages.peek()?.cloned() else { break };
-                pages.take(&kv.key);
+                let Some(kv) = pages.next()? else { break };
                 sample.extend(fingerprint(&kv.encode_to_vec()));
             }
         }

@@ -8,7 +8,8 @@
 //!
 //! `source` opens the earlier state. `plan` compares it with the current one, key by key, and `apply` writes each
 //! difference under the guard that the key is still as the plan saw it. `report` prints, and `rerun` builds the command
-//! that repeats the plan, which `identity` binds to this cluster.
+//! that repeats the plan, which `identity` binds to this cluster. `scope` says which keys are meant. A namespace of
+//! Kubernetes has a plan and an order of its own, in `namespace`.
 //!
 //! # Why an interruption is harmless
 //!
@@ -18,29 +19,34 @@
 
 mod apply;
 mod identity;
+mod namespace;
 mod pages;
 mod plan;
 mod report;
 mod rerun;
+mod scope;
 mod source;
 
 use backup::Target;
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
+use super::super::range::Extent;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
+use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
 use identity::Identity;
 use plan::{ExpiredLeases, LaterDeletions, Plan, Rules};
 use report::Report;
 use rerun::Rerun;
+use scope::Scope;
 use source::{Origin, Source};
 
 pub(super) static UNDO: Command = Command {
-    usage: "undo <prefix> (--to-revision <n> | --to-time <time>) [options]",
-    short: "Returns the keys below a prefix to an earlier state",
+    usage: "undo [prefix] (--to-revision <n> | --to-time <time> | --namespace <name>) [options]",
+    short: "Returns a prefix, a key or a deleted Kubernetes namespace to an earlier state",
     long: "Shows what it would take to return the keys below a prefix to an earlier state, and does it only with --yes.
 Deleted keys are created again, changed keys get their old values, and keys created since are deleted. The state comes
 from the cluster's history or, if that is compacted, from --backup-url or --snapshot.
@@ -48,15 +54,27 @@ from the cluster's history or, if that is compacted, from --backup-url or --snap
 A key that another client changes after the plan's revision (--as-of) is a conflict: it is reported and not overwritten.
 Use the command that the plan prints, also to continue after an interruption. It is rejected by any other cluster.
 
+With --namespace instead of a prefix, it finds the deletion of a Kubernetes namespace, and restores its objects in an
+order that is safe while the controllers run.
+
 The exit code is 7 if --yes has left out keys.
 ",
     examples: "  {ctl} undo /config/ --to-revision 48211
   {ctl} undo /config/ --to-revision 48211 --as-of 48990 --yes
-  {ctl} undo /config/ --to-time 2026-01-31T14:05:00Z --backup-url s3://backups/graven",
+  {ctl} undo /config/ --to-time 2026-01-31T14:05:00Z --backup-url s3://backups/graven
+  {ctl} undo /config/limits --exact --to-revision 48211
+  {ctl} undo --namespace shop --exclude jobs/migrate",
     group: Some(Group::KeyValue),
     flags: &[
         Flag::new("to-revision", Kind::Int(0), "Return to the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
+        Flag::new("exact", Kind::Bool(false), "Take the argument as one key, not as a prefix"),
+        Flag::new("exclude", Kind::List(&[]), "Leave alone this key and those below it; with --namespace also resource[/name]"),
+        Flag::new("namespace", Kind::Text(""), "Bring back this deleted namespace of Kubernetes"),
+        Flag::new("registry-prefix", Kind::Text("/registry"), "With --namespace: the API server's --etcd-prefix"),
+        Flag::new("pause", Kind::Duration(2_000_000_000), "With --namespace: the time for controllers to see each stage"),
+        Flag::new("controllers-stopped", Kind::Bool(false), "With --namespace: no kube-controller-manager is running"),
+        Flag::new("trust-encryption-keys", Kind::Bool(false), "With --namespace: the API server still has the earlier keys"),
         Flag::new("as-of", Kind::Int(0), "Keep all changes after this revision; the default is the current one"),
         Flag::new("expect-cluster", Kind::Text(""), "Fail on any other cluster: the value from a plan, or a cluster ID"),
         Flag::new("yes", Kind::Bool(false), "Write the changes instead of showing them"),
@@ -77,16 +95,16 @@ The exit code is 7 if --yes has left out keys.
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [prefix] = invocation.args.clone().try_into().map_err(|_| Exit::bad_args("undo takes one prefix"))?;
-    let (target, expired_leases) = parse(&invocation.flags, &prefix)?;
+    let scope = Scope::parse(&invocation)?;
+    let (target, expired_leases) = parse(&invocation.flags, &scope.key)?;
     let expected = invocation.flags.is_changed("expect-cluster");
     let expected = expected.then(|| invocation.flags.text("expect-cluster").parse()).transpose()?;
     // Before the environment is merged into the flags.
-    let rerun = Rerun::new(&invocation, &prefix);
+    let rerun = Rerun::new(&invocation);
     let session = Session::open(&mut invocation)?;
     let flags = &invocation.flags;
     let mut report = Report::new(session.style.format, flags)?;
-    let prefix = Prefix::new(&session, &prefix);
+    let prefix = Prefix::new(&session, &scope.key, scope.extent);
 
     let began = prefix.header()?;
     let mut identity = Identity::of_cluster(&prefix, began.cluster_id, expected)?;
@@ -95,9 +113,16 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(Exit::error(format_args!("--as-of: the cluster is only at revision {}", began.revision)));
     }
     if flags.bool("yes") {
-        apply::check_permission(&prefix)?;
+        let root = scope.namespace.as_ref().map(|namespace| namespace.root.as_bytes());
+        let registry = root.map(|root| Prefix::new(&session, root, Extent::Prefix));
+        apply::check_permission(registry.as_ref().unwrap_or(&prefix))?;
     }
-    let source = Source::open(&invocation, &prefix, target, &mut report.progress)?;
+    let source = match &scope.namespace {
+        Some(namespace) if target == Target::Newest && !flags.is_changed("snapshot") => {
+            namespace::state_before_deletion(&invocation, namespace, &prefix, &mut report.progress)?
+        }
+        _ => Source::open(&invocation, &prefix, target, &mut report.progress)?,
+    };
     if source.revision > as_of && !flags.bool("allow-other-cluster") {
         return Err(Exit::error(format_args!(
             "revision {} is after the plan's revision {as_of}",
@@ -109,16 +134,19 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ if identity::is_compacted(&prefix, as_of) => {}
         _ => identity.add_keys(&prefix, &[as_of], expected)?,
     }
+    let command = rerun.command(&source, as_of, identity);
+    if let Some(namespace) = &scope.namespace {
+        return namespace.undo(&prefix, &source, &scope.exclusions, as_of, &command, &mut report);
+    }
     let later_deletions =
         if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
-    let rules = Rules { as_of, expired_leases, later_deletions };
+    let rules = Rules { as_of, expired_leases, later_deletions, exclusions: &scope.exclusions };
     let plan = Plan::make(&prefix, &source, rules, &mut report)?;
-    let command = rerun.command(&source, as_of, identity);
     report.planned(&source, &plan, as_of, &command);
     if !flags.bool("yes") {
         return Ok(());
     }
-    let revision = apply::apply(&prefix, plan, expired_leases, &mut report)
+    let revision = apply::apply(&prefix, plan, rules, &mut report)
         .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
     report.applied(source.revision, as_of, revision)
 }
@@ -131,10 +159,7 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     if given("snapshot") && given("backup-url") {
         return Err(Exit::bad_args("give only one of --snapshot and --backup-url"));
     }
-    let of_backup = ["backup-key-file", "backup-ca-file", "history", "ignore-clock-jumps"];
-    if let Some(name) = of_backup.into_iter().find(|name| given(name) && !given("backup-url")) {
-        return Err(Exit::bad_args(format_args!("--{name} needs --backup-url")));
-    }
+    backup_log::check_flags(flags)?;
     if given("allow-other-cluster") && !given("snapshot") && !given("backup-url") {
         return Err(Exit::bad_args("--allow-other-cluster needs --snapshot or --backup-url"));
     }
@@ -147,7 +172,7 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     let target = match (given("to-revision"), given("to-time")) {
         (true, false) => Target::Revision(flags.int("to-revision")),
         (false, true) => Target::Time(flags.text("to-time").parse().map_err(bad_flag("to-time"))?),
-        (false, false) if given("snapshot") => Target::Newest,
+        (false, false) if given("snapshot") || given("namespace") => Target::Newest,
         _ => return Err(Exit::bad_args("give one of --to-revision and --to-time")),
     };
     match flags.text("expired-leases") {

@@ -33,9 +33,13 @@ impl<'a> Pages<'a> {
         Pages { prefix, view, revision, keys_only: false, page, next, limit: FIRST_PAGE_KEYS }
     }
 
-    /// The cluster's keys without their values.
-    pub(super) fn keys_only(prefix: &'a Prefix<'a>, revision: i64) -> Pages<'a> {
-        Pages { keys_only: true, ..Pages::new(prefix, None, revision) }
+    pub(super) fn without_values(self) -> Pages<'a> {
+        Pages { keys_only: true, ..self }
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<KeyValue>, Exit> {
+        self.peek()?;
+        Ok(self.page.next())
     }
 
     pub(super) fn peek(&mut self) -> Result<Option<&KeyValue>, Exit> {
@@ -44,6 +48,7 @@ impl<'a> Pages<'a> {
                 Some(view) => self.read_view(view, key).map_err(Exit::error)?,
                 None => self.read_cluster(key)?,
             };
+            let has_more = has_more && !self.prefix.range_end.is_empty();
             self.next = page.last().filter(|_| has_more).map(|last| [&last.key[..], b"\0"].concat().into());
             self.page = page.into_iter();
         }
@@ -89,7 +94,10 @@ impl<'a> Pages<'a> {
         while let Some(item) = range.try_next()? {
             let kv = KeyValue {
                 key: Bytes::copy_from_slice(item.key),
-                value: Bytes::copy_from_slice(item.read_key_value(&mut Vec::new())?.value),
+                value: match self.keys_only {
+                    true => Bytes::new(),
+                    false => Bytes::copy_from_slice(item.read_key_value(&mut Vec::new())?.value),
+                },
                 create_revision: item.head.create,
                 mod_revision: item.head.modified,
                 version: item.head.version,

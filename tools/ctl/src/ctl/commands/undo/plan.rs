@@ -15,9 +15,11 @@ use tempfile::SpooledTempFile;
 
 use super::super::super::client::Retry;
 use super::super::super::exit::Exit;
+use super::super::super::session::Session;
 use super::super::history::{Events, Prefix, Replayed};
 use super::pages::Pages;
 use super::report::{Outcome, Report};
+use super::scope::Exclusion;
 use super::source::Source;
 
 /// A larger plan moves to an unlinked file.
@@ -39,11 +41,12 @@ pub(super) enum LaterDeletions {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct Rules<'a> {
     /// A key that has changed after this revision is a conflict.
     pub(super) as_of: i64,
     pub(super) expired_leases: ExpiredLeases,
     pub(super) later_deletions: LaterDeletions,
+    pub(super) exclusions: &'a [Exclusion],
 }
 
 /// One guarded write.
@@ -86,6 +89,12 @@ pub(super) struct LeaseCounts {
     pub(super) taken: u64,
 }
 
+impl Rules<'_> {
+    pub(super) fn excludes(&self, key: &[u8]) -> bool {
+        self.exclusions.iter().any(|exclusion| exclusion.matches(key))
+    }
+}
+
 impl Step {
     pub(super) fn outcome(&self) -> Outcome {
         match (&self.value, self.guard) {
@@ -105,7 +114,7 @@ impl Plan {
     pub(super) fn make(
         prefix: &Prefix<'_>,
         source: &Source,
-        rules: Rules,
+        rules: Rules<'_>,
         report: &mut Report,
     ) -> Result<Plan, Exit> {
         let revision = prefix.header()?.revision;
@@ -128,8 +137,13 @@ impl Plan {
                 lease: earlier.as_ref().map_or(0, |kv| kv.lease),
                 value: earlier.map(|kv| kv.value),
             };
-            let is_expired =
-                step.lease != 0 && !step.is_done(current) && !is_alive(prefix, &mut alive, step.lease)?;
+            if rules.excludes(&step.key) {
+                report.excluded += u64::from(!step.is_done(current));
+                continue;
+            }
+            let is_expired = step.lease != 0
+                && !step.is_done(current)
+                && !is_alive(prefix.session, &mut alive, step.lease)?;
             if is_expired && rules.expired_leases == ExpiredLeases::Detach {
                 step.lease = 0;
             }
@@ -176,7 +190,7 @@ pub(super) fn fingerprint(key: &[u8]) -> Fingerprint {
 }
 
 /// A missing key has no revision that tells when it was deleted. Only the history does.
-fn later_deletions(prefix: &Prefix<'_>, rules: Rules, until: i64) -> Result<HashSet<Fingerprint>, Exit> {
+fn later_deletions(prefix: &Prefix<'_>, rules: Rules<'_>, until: i64) -> Result<HashSet<Fingerprint>, Exit> {
     let mut deleted = HashSet::new();
     if rules.later_deletions == LaterDeletions::Undo {
         return Ok(deleted);
@@ -195,16 +209,16 @@ fn later_deletions(prefix: &Prefix<'_>, rules: Rules, until: i64) -> Result<Hash
     }
 }
 
-fn is_alive(prefix: &Prefix<'_>, cache: &mut HashMap<i64, bool>, id: i64) -> Result<bool, Exit> {
+pub(super) fn is_alive(session: &Session, cache: &mut HashMap<i64, bool>, id: i64) -> Result<bool, Exit> {
     if let Some(is_alive) = cache.get(&id) {
         return Ok(*is_alive);
     }
-    let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
+    let (client, deadline) = (&session.client, session.deadline());
     let send = async |channel| {
         let request = client.request(pb::LeaseTimeToLiveRequest { id, keys: false }, deadline);
         LeaseClient::new(channel).lease_time_to_live(request).await
     };
-    let is_alive = prefix.session.call(Retry::Yes, deadline, send).map_err(Exit::error)?.ttl >= 0;
+    let is_alive = session.call(Retry::Yes, deadline, send).map_err(Exit::error)?.ttl >= 0;
     if cache.len() == MAX_CACHED_LEASES {
         cache.clear();
     }

@@ -8,7 +8,7 @@ use super::super::super::exit::{Code, Exit};
 use super::super::super::flags::Flags;
 use super::super::super::print::{Format, write_out};
 use super::plan::{Plan, Step};
-use super::source::{Origin, Source};
+use super::source::Source;
 use crate::cli::output::printable;
 use crate::cli::progress::Progress;
 
@@ -38,8 +38,12 @@ type Counts = [u64; NAMES.len()];
 pub(super) struct Report {
     pub(super) progress: Progress,
     pub(super) is_applying: bool,
-    is_json: bool,
-    lists_all: bool,
+    pub(super) is_json: bool,
+    pub(super) lists_all: bool,
+    /// The keys that differ from the earlier state, and match `--exclude`.
+    pub(super) excluded: u64,
+    /// What the undo covers, for the last line.
+    subject: &'static str,
     /// The steps of the plan.
     planned: Counts,
     /// The keys that were written or left out.
@@ -56,6 +60,12 @@ impl Report {
             is_applying: flags.bool("yes"),
             is_json: format == Format::Json,
             lists_all: format == Format::Json || flags.bool("all"),
+            excluded: 0,
+            subject: match (flags.bool("exact"), flags.is_changed("exclude")) {
+                (true, _) => "the key",
+                (_, true) => "the prefix, less the exclusions,",
+                _ => "the prefix",
+            },
             planned: Counts::default(),
             actual: Counts::default(),
         })
@@ -85,17 +95,14 @@ impl Report {
     pub(super) fn planned(&mut self, source: &Source, plan: &Plan, as_of: i64, command: &str) {
         let counts: Counts = std::array::from_fn(|outcome| self.planned[outcome] + self.actual[outcome]);
         let (revision, leases) = (source.revision, plan.leases);
-        let origin = match &source.origin {
-            Origin::Cluster => "the cluster's history".to_owned(),
-            Origin::Snapshot => "the snapshot".to_owned(),
-            Origin::Backup { history } => format!("history {history} of the backup"),
-        };
+        let origin = source.origin.to_string();
         if self.is_json {
             let plan = json!({
                 "to_revision": revision,
                 "as_of": as_of,
                 "source": origin,
                 "keys": named(counts),
+                "excluded": self.excluded,
                 "leases": leases,
                 "command": command,
             });
@@ -114,14 +121,20 @@ impl Report {
             (leases.attached, "of these: attached to the earlier lease, which is alive"),
             (leases.detached, "of these: without the earlier lease, which is gone; they will not expire"),
             (leases.taken, "of these: taken from a live lease, whose owner is not told"),
+            (self.excluded, "excluded, and left as they are"),
         ]);
         out += &left_out(counts);
-        out += &match (plan.steps, self.is_applying) {
+        out += &self.next_step(plan.steps, command);
+        self.print(&out);
+    }
+
+    /// The end of a plan's text.
+    pub(super) fn next_step(&self, writes: u64, command: &str) -> String {
+        match (writes, self.is_applying) {
             (0, _) => "There is nothing to write.\n".to_owned(),
             (_, false) => format!("Nothing was changed. To apply this plan:\n  {command}\n"),
             (_, true) => format!("If this is interrupted, continue with:\n  {command}\n"),
-        };
-        self.print(&out);
+        }
     }
 
     /// `revision` is the result of `apply`.
@@ -134,7 +147,7 @@ impl Report {
         } else {
             let verdict = match revision {
                 Some(now) if is_complete => {
-                    format!("At revision {now} the prefix is as it was at revision {target}.")
+                    format!("At revision {now} {} is as it was at revision {target}.", self.subject)
                 }
                 Some(now) => {
                     format!("At revision {now} all other keys are as they were at revision {target}.")
@@ -159,7 +172,7 @@ impl Report {
         });
     }
 
-    fn print(&mut self, text: &str) {
+    pub(super) fn print(&mut self, text: &str) {
         self.progress.erase();
         write_out(text.as_bytes());
     }
@@ -180,7 +193,7 @@ fn left_out([.., conflict, expired, too_large, denied]: Counts) -> String {
     ])
 }
 
-fn lines(counts: &[(u64, &str)]) -> String {
+pub(super) fn lines(counts: &[(u64, &str)]) -> String {
     counts
         .iter()
         .filter(|(count, _)| *count > 0)

@@ -21,19 +21,25 @@ const LEFT_OUT: [&str; 10] = [
 
 pub(super) struct Rerun {
     program: &'static str,
-    prefix: Vec<u8>,
+    /// `None` with `--namespace`.
+    prefix: Option<Vec<u8>>,
     /// Each after a space.
     flags: String,
 }
 
 impl Rerun {
-    pub(super) fn new(invocation: &Invocation<'_>, prefix: &[u8]) -> Rerun {
+    pub(super) fn new(invocation: &Invocation<'_>) -> Rerun {
         let known = invocation.path.command().flags.iter().chain(invocation.path.inherited());
         let given =
             known.filter(|flag| invocation.flags.is_changed(flag.name) && !LEFT_OUT.contains(&flag.name));
         let flags = given.map(|flag| {
             let value = match flag.name {
                 "endpoints" => invocation.flags.list(flag.name).join(","),
+                "exclude" => {
+                    let quoted =
+                        |item: &String| if item.contains(',') { format!("\"{item}\"") } else { item.clone() };
+                    invocation.flags.list(flag.name).iter().map(quoted).collect::<Vec<_>>().join(",")
+                }
                 "user" => invocation.flags.text(flag.name).split(':').next().unwrap_or_default().to_owned(),
                 name => invocation.flags.shown(name),
             };
@@ -42,7 +48,11 @@ impl Rerun {
                 false => format!(" --{}={}", flag.name, quote(value.as_bytes())),
             }
         });
-        Rerun { program: invocation.path.program.name, prefix: prefix.to_vec(), flags: flags.collect() }
+        Rerun {
+            program: invocation.path.program.name,
+            prefix: invocation.args.first().cloned(),
+            flags: flags.collect(),
+        }
     }
 
     pub(super) fn command(&self, source: &Source, as_of: i64, identity: Identity) -> String {
@@ -54,10 +64,13 @@ impl Rerun {
             "--to-revision {} --as-of {as_of}{}{history} --expect-cluster {identity} --yes",
             source.revision, self.flags
         );
-        let (program, prefix) = (self.program, quote(&self.prefix));
-        match self.prefix.starts_with(b"-") {
-            true => format!("{program} undo {flags} -- {prefix}"),
-            false => format!("{program} undo {prefix} {flags}"),
+        let program = self.program;
+        match &self.prefix {
+            None => format!("{program} undo {flags}"),
+            Some(prefix) if prefix.starts_with(b"-") => {
+                format!("{program} undo {flags} -- {}", quote(prefix))
+            }
+            Some(prefix) => format!("{program} undo {} {flags}", quote(prefix)),
         }
     }
 }

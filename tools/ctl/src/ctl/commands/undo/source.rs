@@ -41,6 +41,16 @@ pub(super) enum Origin {
     Backup { history: String },
 }
 
+impl std::fmt::Display for Origin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Origin::Cluster => f.write_str("the cluster's history"),
+            Origin::Snapshot => f.write_str("the snapshot"),
+            Origin::Backup { history } => write!(f, "history {history} of the backup"),
+        }
+    }
+}
+
 impl Source {
     pub(super) fn open(
         invocation: &Invocation<'_>,

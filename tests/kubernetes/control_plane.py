@@ -1,0 +1,106 @@
+"""A member with a continuous backup, an API server and a controller manager, all on loopback and with kubeadm's
+certificates. There is no kubelet.
+"""
+
+import base64
+import http.client
+import json
+import os
+import re
+import ssl
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from programs import ProcessGroup, free_ports, member_flags, wait_until
+
+# kubeadm rejects a loopback address here. Nothing connects to this one.
+ADVERTISED = "192.0.2.1"
+
+
+class ControlPlane:
+    """`encrypted` names the resources that the API server encrypts."""
+
+    def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str]) -> None:
+        self.directory, self.graven = directory, graven
+        self.port, member_port = free_ports(2)
+        self.run_kubeadm(kubernetes / "kubeadm")
+        pki, url = directory / "pki", f"https://127.0.0.1:{member_port}"
+        (directory / "backup").mkdir()
+        self.backup = f"--backup-url={directory}/backup"
+        self.ctl_flags = (f"--endpoints={url} --cacert={pki}/etcd/ca.crt --cert={pki}/etcd/healthcheck-client.crt "
+                          f"--key={pki}/etcd/healthcheck-client.key --command-timeout=60s --dial-timeout=60s")
+        programs.start("the member", [
+            f"{graven}/graven", *member_flags(directory / "member", url), self.backup, "--backup-max-lag=1s",
+            f"--cert-file={pki}/etcd/server.crt", f"--key-file={pki}/etcd/server.key", "--client-cert-auth",
+            f"--trusted-ca-file={pki}/etcd/ca.crt", "--watch-progress-notify-interval=5s"])
+        keys = [{"name": "key1", "secret": base64.b64encode(os.urandom(32)).decode()}]
+        (directory / "encryption.json").write_text(json.dumps({
+            "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+            "resources": [{"resources": encrypted, "providers": [{"aesgcm": {"keys": keys}}]}]}))
+        programs.start("the API server", [
+            f"{kubernetes}/kube-apiserver", f"--etcd-servers={url}", f"--etcd-cafile={pki}/etcd/ca.crt",
+            f"--etcd-certfile={pki}/apiserver-etcd-client.crt", f"--etcd-keyfile={pki}/apiserver-etcd-client.key",
+            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
+            f"--secure-port={self.port}", f"--client-ca-file={pki}/ca.crt", f"--tls-cert-file={pki}/apiserver.crt",
+            f"--tls-private-key-file={pki}/apiserver.key", "--authorization-mode=Node,RBAC",
+            "--service-account-issuer=https://localhost", f"--service-account-key-file={pki}/sa.pub",
+            f"--service-account-signing-key-file={pki}/sa.key", "--service-cluster-ip-range=10.96.0.0/12",
+            f"--encryption-provider-config={directory}/encryption.json"])
+        self.context = ssl.create_default_context(cafile=pki / "ca.crt")
+        self.context.load_cert_chain(directory / "admin.pem")
+        wait_until("the API server is ready", lambda: self.request("GET", "/readyz")[0] == 200,
+                   lambda error: isinstance(error, OSError), interval=1)
+        self.controllers = programs.start("the controller manager", [
+            f"{kubernetes}/kube-controller-manager", f"--kubeconfig={directory}/controller-manager.conf", "--secure-port=0",
+            f"--root-ca-file={pki}/ca.crt", f"--service-account-private-key-file={pki}/sa.key",
+            "--use-service-account-credentials", f"--flex-volume-plugin-dir={directory}/plugins",
+            # A busy machine must not cost it the leadership.
+            "--leader-elect-lease-duration=60s", "--leader-elect-renew-deadline=50s"])
+
+    def run_kubeadm(self, kubeadm: Path) -> None:
+        directory, api = self.directory, {"apiVersion": "kubeadm.k8s.io/v1beta4"}
+        version = subprocess.check_output([kubeadm, "version", "-o", "short"], text=True).strip()
+        (directory / "kubeadm.yaml").write_text("".join(f"---\n{json.dumps(part)}\n" for part in [
+            {**api, "kind": "InitConfiguration", "localAPIEndpoint": {"advertiseAddress": ADVERTISED, "bindPort": self.port},
+             "nodeRegistration": {"name": "node", "criSocket": f"unix://{directory}/unused.sock"}},
+            {**api, "kind": "ClusterConfiguration", "kubernetesVersion": version, "certificatesDir": f"{directory}/pki",
+             "apiServer": {"certSANs": ["127.0.0.1"]}}]))
+        users = [["kubeconfig", user, f"--kubeconfig-dir={directory}"] for user in ("super-admin", "controller-manager")]
+        for phase in [["certs", "all"], *users]:
+            subprocess.run([kubeadm, "init", "phase", *phase, f"--config={directory}/kubeadm.yaml"], check=True,
+                           stdout=subprocess.DEVNULL)
+        for config in directory.glob("*.conf"):
+            config.write_text(config.read_text().replace(ADVERTISED, "127.0.0.1"))
+        parts = re.findall(r"client-\w+-data: (\S+)", (directory / "super-admin.conf").read_text())
+        (directory / "admin.pem").write_bytes(b"".join(map(base64.b64decode, parts)))
+
+    def request(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
+        """Returns the status and body of the response."""
+        connection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=120, context=self.context)
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        try:
+            connection.request(method, path, body and json.dumps(body), {"Content-Type": kind})
+            response = connection.getresponse()
+            text = response.read()
+        finally:
+            connection.close()
+        return response.status, json.loads(text) if text[:1] == b"{" else text.decode()
+
+    def call(self, method: str, path: str, body: object = None) -> Any:
+        status, response = self.request(method, path, body)
+        assert status < 300, f"{method} {path}: {response}"
+        return response
+
+    def shell(self, line: str, code: int = 0) -> str:
+        """Runs a command as an operator pastes it, and checks its exit code."""
+        done = subprocess.run(["bash", "-c", line], env={"PATH": f"{self.graven}:{os.environ['PATH']}"}, check=False,
+                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        assert done.returncode == code, f"{line}: exit {done.returncode}\n{done.stdout}"
+        return done.stdout
+
+    def ctl(self, line: str, code: int = 0) -> str:
+        return self.shell(f"gravenctl {self.ctl_flags} {line}", code)
+
+    def revision(self) -> int:
+        return json.loads(self.ctl("get any -w json"))["header"]["revision"]

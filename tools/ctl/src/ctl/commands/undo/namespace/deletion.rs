@@ -1,0 +1,198 @@
+//! Finds the last deletion of a namespace, and decides whether the namespace can be restored now.
+//!
+//! A deletion begins with the write that gives the Namespace a `deletionTimestamp`. The namespace controller then
+//! deletes its objects, updates it a few times, and at last removes its key.
+
+use api::mvccpb::Event;
+use api::mvccpb::event::EventType;
+use backup::Target;
+
+use super::super::identity::is_compacted;
+use super::super::source::Source;
+use super::object::{Metadata, Object};
+use super::registry::Registry;
+use super::{Namespace, rejected};
+use crate::cli::backup_flags;
+use crate::cli::exit::Exit;
+use crate::cli::progress::Progress;
+use crate::cli::tree::Invocation;
+use crate::ctl::commands::backup_log;
+use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+
+/// The backup is searched backward, in ranges of revisions that double from this length.
+const FIRST_SEARCH_REVISIONS: i64 = 10_000;
+
+/// The state of the Namespace object when a run begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Deleted,
+    /// With its mod revision.
+    Terminating(i64),
+    /// An earlier run of this plan has written it.
+    Restored,
+}
+
+/// Follows the events of a Namespace's key.
+#[derive(Default)]
+struct Search {
+    /// The first seen revision of the last deletion. That deletion may have begun before the events.
+    found: Option<i64>,
+    is_terminating: bool,
+}
+
+impl Search {
+    fn add(&mut self, event: &Event) {
+        let metadata = event.kv.as_ref().and_then(|kv| Metadata::of(&kv.value));
+        let is_terminating = metadata.is_some_and(|metadata| metadata.is_terminating);
+        if !self.is_terminating && (is_terminating || event.r#type() == EventType::Delete) {
+            self.found = Some(revision_of(event));
+        }
+        self.is_terminating = is_terminating;
+    }
+}
+
+/// Opens the state just before the last deletion began.
+pub(in super::super) fn state_before_deletion(
+    invocation: &Invocation<'_>,
+    namespace: &Namespace,
+    key: &Prefix<'_>,
+    progress: &mut Progress,
+) -> Result<Source, Exit> {
+    progress.line(|| "searching for the deletion".to_owned());
+    let (name, mut began) = (&namespace.name, search(invocation, namespace, key)?);
+    loop {
+        if !invocation.flags.is_changed("backup-url") && is_compacted(key, began - 1) {
+            return Err(rejected(format_args!(
+                "namespace {name} was deleted at revision {began} or earlier, and the state before that is compacted: \
+                 add --backup-url or --snapshot"
+            )));
+        }
+        let source = Source::open(invocation, key, Target::Revision(began - 1), progress)?;
+        match Registry::earlier(key.session, &namespace.root, &source).get_key(&key.key)? {
+            Some(object) if object.is_terminating() => began = object.kv.mod_revision,
+            Some(Object { metadata: None, .. }) => {
+                return Err(rejected(format_args!(
+                    "the Namespace object is encrypted or cannot be decoded, so it is unknown which of its updates began \
+                     the deletion. List them with `changes {} --exact --since 0`, and give the revision before that \
+                     update as --to-revision",
+                    namespace.key()
+                )));
+            }
+            _ => return Ok(source),
+        }
+    }
+}
+
+/// A revision of the last deletion.
+fn search(invocation: &Invocation<'_>, namespace: &Namespace, key: &Prefix<'_>) -> Result<i64, Exit> {
+    let (name, current) = (&namespace.name, Registry::current(key, &namespace.root)?);
+    let (mut search, object) = (Search::default(), current.get_key(&key.key)?);
+    let compacted = replay(key, 0, current.revision, |event| search.add(event))?;
+    match (search.found, object) {
+        (Some(revision), _) => return Ok(revision),
+        (None, Some(object)) if object.is_terminating() => return Ok(object.kv.mod_revision),
+        (None, Some(_)) if !invocation.flags.is_changed("backup-url") => {
+            return Err(rejected(format_args!(
+                "namespace {name} exists, and the cluster's history has no deletion of it"
+            )));
+        }
+        _ => {}
+    }
+    let mut advice = "check the name and --registry-prefix".to_owned();
+    if invocation.flags.is_changed("backup-url") {
+        let archive = backup_flags::open(invocation)?;
+        let log = backup_log::of_cluster(&archive, key)?;
+        // etcd's compaction may have removed a deletion at the compact revision itself.
+        let (mut until, mut length) = (compacted + 1, FIRST_SEARCH_REVISIONS);
+        while until > 1 {
+            let after = until.saturating_sub(length).max(0);
+            let gaps = log.read(after, until, &mut |events, _| {
+                events.iter().filter(|event| key.covers(event)).for_each(|event| search.add(event));
+            });
+            // The last deletion may be in a gap, and an earlier one must not be taken for it.
+            match (gaps.map_err(Exit::error)?.last(), search.found) {
+                (Some(gap), found) if found < Some(*gap.end()) => {
+                    let (first, last) = (gap.start(), gap.end());
+                    advice = format!(
+                        "the backup lacks revisions {first} to {last}; {advice}, or give --to-revision"
+                    );
+                    break;
+                }
+                (_, Some(revision)) => return Ok(revision),
+                _ => (until, length) = (after, length.saturating_mul(2)),
+            }
+        }
+    } else if compacted > 0 {
+        advice = format!(
+            "the history up to revision {compacted} is compacted; add --backup-url or --snapshot, or {advice}"
+        );
+    }
+    Err(rejected(format_args!("found no deletion of namespace {name}: {advice}")))
+}
+
+/// Passes the events that the cluster still has to `each`. Returns the revision after which none is missing.
+fn replay(key: &Prefix<'_>, mut after: i64, until: i64, mut each: impl FnMut(&Event)) -> Result<i64, Exit> {
+    let mut pass = |events: &[Event]| {
+        events.iter().for_each(&mut each);
+        Ok(())
+    };
+    while let Replayed::CompactedAt(revision) = key.replay(after, until, Events::All, &mut pass)? {
+        after = (revision - 1).max(after + 1);
+    }
+    Ok(after)
+}
+
+/// Fails unless the Namespace was active in the earlier state, and can be written now.
+pub(super) fn phase(
+    namespace: &Namespace,
+    key: &Prefix<'_>,
+    earlier: &Registry<'_>,
+    current: &Registry<'_>,
+    as_of: i64,
+) -> Result<Phase, Exit> {
+    let (name, revision) = (&namespace.name, earlier.revision);
+    let reject = |why: &str| Err(rejected(format_args!("namespace {name} {why}")));
+    let Some(then) = earlier.get_key(&key.key)? else {
+        return reject(&format!("did not exist at revision {revision}"));
+    };
+    if then.is_terminating() {
+        return reject(&format!("was already being deleted at revision {revision}: choose an earlier state"));
+    }
+    let phase = match current.get_key(&key.key)? {
+        None => Phase::Deleted,
+        Some(now) if now.is_terminating() && namespace.are_controllers_stopped => {
+            Phase::Terminating(now.kv.mod_revision)
+        }
+        Some(now) if now.is_terminating() => {
+            return reject(&format!(
+                "is still being deleted, and the namespace controller would delete the restored objects. Wait until it \
+                 is gone, or stop every kube-controller-manager and add --controllers-stopped. Without a continuous \
+                 backup, run `snapshot save` now, before revision {revision} is compacted"
+            ));
+        }
+        Some(now) if then.is_present_as(&now.kv.value) => {
+            return match now.kv.create_revision > as_of {
+                true => Ok(Phase::Restored),
+                false => reject("exists: it was not deleted, or is already restored"),
+            };
+        }
+        Some(Object { metadata: None, .. }) => {
+            return reject("exists: if it is being deleted, wait until it is gone");
+        }
+        Some(now) => {
+            return reject(&format!(
+                "was created again at revision {}, and its controllers would compete with the undo. To replace it with \
+                 the old one, delete it, and then add --to-revision {revision}",
+                now.kv.create_revision
+            ));
+        }
+    };
+    let mut was_created = false;
+    replay(key, as_of, current.revision, |event| {
+        was_created |= event.kv.as_ref().is_some_and(|kv| kv.create_revision > as_of);
+    })?;
+    match was_created {
+        true => reject(&format!("was deleted again after the plan's revision {as_of}: make a new plan")),
+        false => Ok(phase),
+    }
+}
