@@ -46,7 +46,7 @@ class ControlPlane:
             f"--tls-private-key-file={pki}/apiserver.key", "--authorization-mode=Node,RBAC",
             "--service-account-issuer=https://localhost", f"--service-account-key-file={pki}/sa.pub",
             f"--service-account-signing-key-file={pki}/sa.key", "--service-cluster-ip-range=10.96.0.0/12",
-            f"--encryption-provider-config={directory}/encryption.json"])
+            f"--encryption-provider-config={directory}/encryption.json", "--delete-collection-workers=16"])
         self.context = ssl.create_default_context(cafile=pki / "ca.crt")
         self.context.load_cert_chain(directory / "admin.pem")
         wait_until("the API server is ready", lambda: self.request("GET", "/readyz")[0] == 200,

@@ -2,7 +2,7 @@
 """Deletes namespaces and undoes that, under a real API server and controller manager, while another team works.
 
 Each round has a namespace of 30 Deployments with 240 pods, Services, encrypted Secrets, a volume and a custom resource.
-Every third round reads the backup after a compaction. After the undo and again five minutes later, all objects must be
+Half of the rounds read the backup after a compaction. After the undo and again five minutes later, all objects must be
 equal, and none may have been created or deleted in between. Two more namespaces lose addresses and a volume, and are
 stuck on a finalizer.
 """
@@ -27,6 +27,8 @@ from programs import ProcessGroup, wait_until
 
 REPLICAS = 8
 INCOMPLETE = 7
+# For work on all pods, in seconds. A controller sends 20 requests a second.
+LONG_TIMEOUT = 600
 # The API and resource of each kind in a namespace.
 KINDS = {kind: (api, kind.lower().removesuffix("s") + "s") for api, kinds in {
     "v1": "Pod Service Endpoints Secret ConfigMap ServiceAccount PersistentVolumeClaim",
@@ -45,8 +47,11 @@ def metadata(name: str, owner: Object | None = None) -> Object:
 
 
 def workload(name: str, replicas: int) -> Object:
+    """The pods are on a node without a kubelet, so they must tolerate its taints and need no confirmation to end."""
+    pod = {"containers": [{"name": "app", "image": "app"}], "nodeName": "node", "tolerations": [{"operator": "Exists"}],
+           "terminationGracePeriodSeconds": 0}
     return {"replicas": replicas, "selector": {"matchLabels": {"app": name}},
-            "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "app", "image": "app"}]}}}
+            "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}
 
 
 class Namespace:
@@ -83,11 +88,12 @@ class Namespace:
                 self.create("Secret", name, owner, stringData={"password": name})
                 self.create("Service", name, spec={"selector": {"app": name}, "ports": [{"port": 80}],
                                                    "type": "ClusterIP" if number else "NodePort", "publishNotReadyAddresses": True})
-        wait_until("all pods", lambda: all(one["status"].get("replicas") == REPLICAS for one in self.items("Deployment")), interval=2)
+        wait_until("all pods", lambda: all(one["status"].get("replicas") == REPLICAS for one in self.items("Deployment")),
+                   interval=4, timeout=LONG_TIMEOUT)
         # In place of a kubelet, so that a Service has endpoints.
         for number, pod in enumerate(self.plane.call("GET", self.path("Pod") + "?labelSelector=app=web-0")["items"]):
             self.plane.call("PATCH", self.path("Pod", pod["metadata"]["name"]) + "/status", {"status": {
-                "phase": "Running", "podIP": f"10.244.0.{number + 1}", "conditions": [{"type": "Ready", "status": "True"}]}})
+                "phase": "Running", "podIP": f"10.244.0.{number + 1}"}})
         wait_until("the claim is bound", lambda: self.items("PersistentVolumeClaim")[0]["status"]["phase"] == "Bound", interval=1)
 
     def objects(self) -> dict[str, Object]:
@@ -102,14 +108,15 @@ class Namespace:
             previous, self.before = self.before, self.objects()
             return previous == self.before
 
-        wait_until("the controllers are idle", is_stable, interval=2)
+        wait_until("the controllers are idle", is_stable, interval=4, timeout=LONG_TIMEOUT)
         self.revision_before = self.plane.revision()
         self.plane.call("DELETE", f"{NAMESPACES}/{self.name}")
 
     def delete(self) -> None:
         self.begin_deletion()
         for path in (NAMESPACES, ROLES):
-            wait_until("the deletion", lambda path=path: self.plane.request("GET", f"{path}/{self.name}")[0] == 404, interval=1)
+            wait_until("the deletion", lambda path=path: self.plane.request("GET", f"{path}/{self.name}")[0] == 404,
+                       interval=2, timeout=LONG_TIMEOUT)
         self.revision_deleted = self.plane.revision()
 
     def undo(self, flags: str = "", code: int = 0) -> str:
@@ -150,28 +157,34 @@ def work(team: Namespace, stop: threading.Event) -> int:
     return 2 * (count + count // 5)
 
 
-def check_round(plane: ControlPlane, number: int, pause: str) -> Namespace:
-    shop = Namespace(plane, f"shop-{number}" if number else "shop")
-    shop.fill(30)
-    shop.delete()
-    flags = f"--pause {pause}" if pause else ""
-    if number % 3 == 1:
-        wait_until("later writes", lambda: plane.revision() > shop.revision_deleted + 5, interval=1)
-        plane.ctl(f"compaction {shop.revision_deleted + 1}")
-        assert "compacted" in plane.ctl(f"undo --namespace {shop.name}", 1)
-        flags += f" {plane.backup}"
-    began = time.monotonic()
-    shop.undo(flags)
-    seconds = time.monotonic() - began
-    shop.assert_equal()
-    shop.assert_bound()
-    print(f"{shop.name}: {len(shop.before)} objects are equal after a plan and an undo of {seconds:.0f} s", flush=True)
-    return shop
+def check_rounds(plane: ControlPlane, numbers: range, pause: str, *, from_backup: bool) -> list[Namespace]:
+    """Runs these rounds at the same time."""
+    def undo(shop: Namespace) -> None:
+        began = time.monotonic()
+        shop.undo(f"{pause and '--pause=' + pause} {plane.backup if from_backup else ''}")
+        seconds = time.monotonic() - began
+        shop.assert_equal()
+        shop.assert_bound()
+        print(f"{shop.name}: {len(shop.before)} objects are equal after a plan and an undo of {seconds:.0f} s", flush=True)
+
+    shops = [Namespace(plane, f"shop-{number}" if number else "shop") for number in numbers]
+    with ThreadPoolExecutor(len(shops)) as pool:
+        list(pool.map(lambda shop: shop.fill(30), shops))
+        list(pool.map(Namespace.delete, shops))
+        if from_backup:
+            revision = plane.revision()
+            wait_until("later writes", lambda: plane.revision() > revision + 5, interval=1)
+            plane.ctl(f"compaction {revision + 1}")
+            assert "compacted" in plane.ctl(f"undo --namespace {shops[0].name}", 1)
+            wait_until("the backup has it", lambda: plane.ctl(f"changes /registry/ --since {revision - 1} {plane.backup}"),
+                       lambda error: "not in the backup" in str(error), interval=1)
+        list(pool.map(undo, shops))
+    return shops
 
 
 def check_later(plane: ControlPlane, shops: list[Namespace]) -> None:
     """The history shows duplicates and deletions that a controller has since corrected, too."""
-    lines = plane.ctl(f"changes /registry/ --since {shops[0].revision_deleted} -w json {plane.backup}").splitlines()
+    lines = plane.ctl(f"changes /registry/ --since {min(shop.revision_deleted for shop in shops)} -w json {plane.backup}").splitlines()
     changes = [(base64.b64decode(change["key"]).decode(), change) for change in map(json.loads, lines)]
     for shop in shops:
         shop.assert_equal()
@@ -228,27 +241,29 @@ def check_stuck(plane: ControlPlane) -> None:
     shop.assert_equal()
 
 
-def check(plane: ControlPlane, flags: argparse.Namespace) -> str:
-    """Runs the test and returns a summary. Raises AssertionError on failure."""
+def check(plane: ControlPlane, flags: argparse.Namespace) -> None:
+    """Raises AssertionError on failure."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {**metadata("widgets.example.com"), "spec": {
         "group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+    plane.call("POST", "/api/v1/nodes", metadata("node"))
     team, stop = Namespace(plane, "shop-staging"), threading.Event()
     wait_until("Widgets are served", lambda: plane.request("GET", team.path("Widget"))[0] == 200)
     with ThreadPoolExecutor() as pool:
         writes = pool.submit(work, team, stop)
         try:
-            shops = [check_round(plane, number, flags.pause) for number in range(flags.rounds)]
-            end = time.monotonic() + flags.wait
-            check_losses(plane, team)
+            shops: list[Namespace] = []
+            for group, first in enumerate(range(0, flags.rounds, flags.parallel)):
+                shops += check_rounds(plane, range(first, flags.rounds)[:flags.parallel], flags.pause, from_backup=group % 2 == 1)
+            losses = pool.submit(check_losses, plane, team)
+            time.sleep(flags.wait)
         finally:
             stop.set()
-    summary = f"{len(shops)} rounds, equal {flags.wait} s later, beside {writes.result()} writes of another team"
-    time.sleep(max(0, end - time.monotonic()))
     check_later(plane, shops)
+    print(f"{len(shops)} namespaces are equal {flags.wait} s later, beside {writes.result()} writes of another team", flush=True)
+    losses.result()
     check_stuck(plane)
-    return summary
 
 
 def main() -> None:
@@ -257,6 +272,7 @@ def main() -> None:
     parser.add_argument("kubernetes", type=Path, help="the directory of Kubernetes' programs")
     parser.add_argument("graven", type=Path, help="the directory of Graven's programs")
     parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--parallel", type=int, default=1, help="the rounds that run at the same time")
     parser.add_argument("--wait", type=int, default=300, help="the seconds from the last undo to the second comparison")
     parser.add_argument("--pause", default="", help="the undo's --pause")
     parser.add_argument("--encrypt", default="secrets", help="the resources to encrypt, with commas")
@@ -264,7 +280,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         try:
             plane = ControlPlane(programs, Path(directory), flags.kubernetes, flags.graven.resolve(), flags.encrypt.split(","))
-            print(f"undo --namespace: passed: {check(plane, flags)}")
+            check(plane, flags)
+            print("undo --namespace: passed")
         except AssertionError as error:
             sys.exit(f"{programs.tails()}\nundo --namespace: FAILED: {error}")
 

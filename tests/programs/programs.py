@@ -35,9 +35,9 @@ def free_ports(count: int) -> list[int]:
 
 
 def wait_until(what: str, ready: Callable[[], T], retry_if: Callable[[Exception], bool] = lambda _: False, *,
-               interval: float = 0.1) -> T:
+               interval: float = 0.1, timeout: float = TIMEOUT) -> T:
     """Polls until `ready` returns a truthy value, and returns that value. `retry_if` selects exceptions to ignore."""
-    deadline = time.monotonic() + TIMEOUT
+    deadline = time.monotonic() + timeout
     failure = ""
     while True:
         try:
@@ -47,7 +47,7 @@ def wait_until(what: str, ready: Callable[[], T], retry_if: Callable[[Exception]
             if not retry_if(error):
                 raise
             failure = f"\n{error}"
-        assert time.monotonic() < deadline, f"{TIMEOUT} s timeout: {what}{failure}"
+        assert time.monotonic() < deadline, f"{timeout} s timeout: {what}{failure}"
         time.sleep(interval)
 
 
