@@ -126,6 +126,19 @@ fn the_last_deletion_is_found_in_the_backup() {
 }
 
 #[test]
+fn a_snapshot_from_before_or_after_the_deletion_gives_the_namespace() {
+    let (cluster, dir) = (Fixture::start(&[]).with_shop(), test_support::memory_dir());
+    let dir = dir.path().display();
+    cluster.ctl(&format!("snapshot save {dir}/before"));
+    let before = cluster.delete_shop();
+    cluster.ctl(&format!("snapshot save {dir}/after"));
+    cluster.ctl(&format!("compaction {}", cluster.revision()));
+    cluster.expect(&format!("{UNDO} --snapshot {dir}/before"), 0, &["to revision 5 "]);
+    assert_eq!(paste(&cluster.ctl(&format!("{UNDO} --snapshot {dir}/after"))).1, 0);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
 fn a_fully_encrypted_namespace_needs_its_revision_and_is_ordered_by_resource() {
     let cluster = Fixture::start(&[]);
     let custom = ["x.io/trees/shop/a", "x.io/leaves/shop/a"];

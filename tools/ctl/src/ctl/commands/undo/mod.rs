@@ -118,7 +118,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         apply::check_permission(registry.as_ref().unwrap_or(&prefix))?;
     }
     let source = match &scope.namespace {
-        Some(namespace) if target == Target::Newest && !flags.is_changed("snapshot") => {
+        Some(namespace) if target == Target::Newest => {
             namespace::state_before_deletion(&invocation, namespace, &prefix, &mut report.progress)?
         }
         _ => Source::open(&invocation, &prefix, target, &mut report.progress)?,

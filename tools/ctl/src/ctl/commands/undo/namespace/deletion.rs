@@ -3,9 +3,10 @@
 //! A deletion begins with the write that gives the Namespace a `deletionTimestamp`. The namespace controller then
 //! deletes its objects, updates it a few times, and at last removes its key.
 
-use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
 use backup::Target;
+use prost::Message as _;
 
 use super::super::identity::is_compacted;
 use super::super::source::Source;
@@ -58,6 +59,9 @@ pub(in super::super) fn state_before_deletion(
     key: &Prefix<'_>,
     progress: &mut Progress,
 ) -> Result<Source, Exit> {
+    if invocation.flags.is_changed("snapshot") {
+        return state_in_snapshot(Source::open(invocation, key, Target::Newest, progress)?, namespace, key);
+    }
     progress.line(|| "searching for the deletion".to_owned());
     let (name, mut began) = (&namespace.name, search(invocation, namespace, key)?);
     loop {
@@ -81,6 +85,32 @@ pub(in super::super) fn state_before_deletion(
             _ => return Ok(source),
         }
     }
+}
+
+/// The snapshot's newest state with an active namespace. If there is none, [`phase`] rejects the result.
+fn state_in_snapshot(mut source: Source, namespace: &Namespace, key: &Prefix<'_>) -> Result<Source, Exit> {
+    let view = source.view.as_ref().expect("a snapshot has a view");
+    let (mut is_active, mut revision) = (false, source.revision);
+    let mut records = view.export_records().map_err(Exit::error)?;
+    while let Some(record) = records.try_next().map_err(Exit::error)? {
+        let Some(kv) = KeyValue::decode(record.stored).ok().filter(|kv| kv.key == key.key) else { continue };
+        let was_active = is_active;
+        is_active = Metadata::of(&kv.value).is_some_and(|metadata| !metadata.is_terminating);
+        if is_active {
+            revision = source.revision;
+        } else if was_active {
+            revision = record.revision.main - 1;
+        }
+    }
+    drop(records);
+    if revision < view.compact_revision() {
+        return Err(rejected(format_args!(
+            "the snapshot's history begins after the deletion of namespace {}",
+            namespace.name
+        )));
+    }
+    source.revision = revision;
+    Ok(source)
 }
 
 /// A revision of the last deletion.
