@@ -83,7 +83,8 @@ class Namespace:
         self.create("PersistentVolumeClaim", "data", spec={**storage, "resources": {"requests": {"storage": "1Gi"}}})
         for number in range(deployments):
             name, owner = f"web-{number}", None if number % 2 else widget
-            self.create("Deployment", name, owner, spec=workload(name, REPLICAS))
+            # The pods never become ready, so the default deadline would change the status after ten minutes.
+            self.create("Deployment", name, owner, spec={**workload(name, REPLICAS), "progressDeadlineSeconds": 86400})
             if number < 10:
                 self.create("Secret", name, owner, stringData={"password": name})
                 self.create("Service", name, spec={"selector": {"app": name}, "ports": [{"port": 80}],
