@@ -36,6 +36,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/support/dial", ""),
     ("server/support/discovery", "api dial text tls"),
     ("server/support/grpc", ""),
+    ("server/support/kubernetes", "text"),
     ("server/support/listen", "files tls"),
     ("server/support/pflag", "text"),
     ("server/support/resolver", ""),
