@@ -14,7 +14,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("replication/protobuf-build", ""),
     (
         "server",
-        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front listen mutants peers proxy replication resolver snapshot spans state text tls usage wal",
+        "admin-api api backup bolt console convert diagnosis discovery engine etcd files front kubernetes limiter listen mutants peers proxy replication resolver snapshot spans state text tls usage wal",
     ),
     ("server/admin-api", "api"),
     ("server/api", ""),
@@ -30,6 +30,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/front/http2", ""),
     // The server only with the feature `server`.
     ("server/library", "api engine files server snapshot state"),
+    ("server/limiter", "admin-api engine grpc kubernetes state text"),
     ("server/peers", "dial front replication tls wal"),
     ("server/proxy", "api dial discovery front listen pflag text tls"),
     ("server/state", "api engine files grpc mutants replication snapshot text wal"),

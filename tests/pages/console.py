@@ -93,6 +93,16 @@ def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait_for_text("#slow-requests", "Txn")
 
 
+def test_limits_are_shown(tab, members):
+    target = {"name": prefix_range("/<s>limited/")["key"], "scope": "EACH_CHILD"}
+    put(members[0], {"/<s>limited/<s>a/1": "v"})
+    members[0].request("graven/limits/set", target=target, bounds=[{"measure": "KEYS", "max": 4321}])
+    tab.go("#/usage")
+    tab.wait_for_text("#limits", 'each child of "/<s>limited/"', "4,321", "/<s>limited/<s>a/")
+    members[0].request("graven/limits/remove", target=target)
+    members[0].request("kv/deleterange", **prefix_range("/<s>limited/"))
+
+
 def test_a_value_is_shown_in_its_forms_with_its_history(tab, _):
     tab.go(key_route(POD))
     tab.wait_for_text(".facts", "Pod v1", "shop", "web-1")

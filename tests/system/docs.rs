@@ -106,7 +106,7 @@ fn the_manual_has_the_flags_of_the_program() {
 
 #[test]
 fn the_manual_has_the_metrics_of_a_member() {
-    // The metrics of certificates and of the backup exist only where those are used.
+    // The metrics of certificates, limits and the backup exist only where those are used.
     let dir = tempfile::tempdir().unwrap();
     let backup = format!("--backup-url={}", dir.path().display());
     let flags = ["--metrics=extensive", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0", &backup];
@@ -114,13 +114,15 @@ fn the_manual_has_the_metrics_of_a_member() {
     // On a busy disk, the probe of the write methods may run out of time before its first sample.
     test_support::wait_until("a member has measured its disk", || {
         let server = Server::start(&flags).unwrap();
+        let limit = r#"{"target":{"name":"aw=="},"bounds":[{}]}"#;
+        http::call(server.endpoint(), "POST", "/v3/graven/limits/set", &[], limit).unwrap();
         all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
         all.contains("graven_wal_probe_median_seconds")
     });
     // A member without peers has no sample of this one.
     all.insert("graven_peer_clock_drift_seconds".to_owned());
     let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
-    let headings = ["## Metrics that etcd does not have", "### With continuous backup"];
+    let headings = ["## Metrics that etcd does not have", "### With continuous backup", "### With limits"];
     let listed: BTreeSet<String> =
         headings.iter().flat_map(|heading| rows(&page(METRICS), heading)).collect();
     assert_eq!(listed, own, "left: {METRICS}, right: a member");

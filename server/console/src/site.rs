@@ -14,7 +14,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 
 /// All that the page can call, each as a name below `/console/api/` and a path of the JSON gateway. None changes a key,
 /// a user or a member.
-const CALLS: [(&str, &str); 11] = [
+const CALLS: [(&str, &str); 12] = [
     ("login", "/v3/auth/authenticate"),
     ("range", "/v3/kv/range"),
     ("diagnose", "/v3/graven/doctor/diagnose"),
@@ -24,6 +24,7 @@ const CALLS: [(&str, &str); 11] = [
     ("space", "/v3/graven/usage/space"),
     ("traffic", "/v3/graven/usage/traffic"),
     ("clients", "/v3/graven/usage/clients"),
+    ("limits", "/v3/graven/limits/list"),
     ("slow-requests", "/v3/graven/usage/slowrequests"),
     ("revision-times", "/v3/graven/usage/revisiontimes"),
 ];

@@ -18,7 +18,7 @@ mod words;
 
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
-pub use loads::summarize_loads;
+pub use loads::{FIELD_MANAGER, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 pub use scrape::Scrape;
 pub use words::{display_name, duration};

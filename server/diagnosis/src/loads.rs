@@ -10,11 +10,15 @@ const LARGE_RESPONSE_BYTES: u64 = 100_000;
 /// The prefix of a load covers at least this share of its bytes.
 const COVERED_PERCENT: u64 = 80;
 
+/// In the client of a load, this precedes the writer that Kubernetes has recorded in `managedFields`.
+#[doc(hidden)]
+pub const FIELD_MANAGER: &str = " for field manager ";
+
 /// One load for each client's writes, and one for its large reads, largest first. Loads without a client stay apart.
 pub fn summarize_loads<'a>(loads: impl IntoIterator<Item = &'a LoadFacts>) -> Vec<LoadFacts> {
     let mut groups = BTreeMap::<_, Vec<LoadFacts>>::new();
     for (at, load) in loads.into_iter().enumerate() {
-        let client = (&load.client, load.client.is_empty().then_some(at));
+        let client = (load.client.split(FIELD_MANAGER).next(), load.client.is_empty().then_some(at));
         if load.write_bytes > 0 {
             groups.entry((client, "writes")).or_default().push(LoadFacts {
                 reads: 0,

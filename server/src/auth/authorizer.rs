@@ -12,9 +12,11 @@ use engine::{KeyRange, Reader};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
+use limiter::limit_roles;
 use ring::rand::SystemRandom;
 use state::kv::{Failure, Header};
 use state::lease::Clock;
+use tokio::sync::Notify;
 
 use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
@@ -43,6 +45,8 @@ pub struct Authorizer {
     tokens: Tokens,
     rejections: LogRateLimiter,
     pub(crate) passwords: Passwords,
+    /// Notified after the roles that store limits have changed.
+    pub(crate) limits_changed: Notify,
 }
 
 enum Kind {
@@ -141,6 +145,7 @@ impl Authorizer {
             rejections: LogRateLimiter::default(),
             tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
             passwords: Passwords::new(config.bcrypt_cost, clock),
+            limits_changed: Notify::new(),
         })
     }
 
@@ -153,8 +158,11 @@ impl Authorizer {
     pub(crate) fn publish(&self, policy: Arc<AuthPolicy>) -> bool {
         let (is_on, revocations) = (policy.enabled, policy.revocations);
         self.revision.store(policy.revision, Ordering::Release);
-        self.policy.store(policy);
+        let previous = self.policy.swap(Arc::clone(&policy));
         self.is_on.store(is_on, Ordering::Release);
+        if limit_roles(&previous).ne(limit_roles(&policy)) {
+            self.limits_changed.notify_one();
+        }
         self.revocations.swap(revocations, Ordering::Release) != revocations
     }
 

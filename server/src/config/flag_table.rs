@@ -367,6 +367,12 @@ pub const FLAGS: &[Flag] = &[
     own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
+        "auto-compaction-before-quota",
+        Bool,
+        "false",
+        "Compact the oldest history at 90% of the backend quota, instead of raising NOSPACE.",
+    ),
+    own(
         "auto-defragment",
         Bool,
         "true",

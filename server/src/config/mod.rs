@@ -107,6 +107,8 @@ pub struct Config {
     pub backup: Option<Backup>,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
+    /// Whether the oldest history is compacted when the quota is nearly used up.
+    pub compact_before_quota: bool,
     /// Logging settings.
     pub logging: Logging,
     /// Thresholds for slow-request warnings.
@@ -159,6 +161,7 @@ impl Config {
             backup: Backup::from_flags(flags, &storage.data_dir)?,
             storage,
             auto_compaction,
+            compact_before_quota: flags.bool("auto-compaction-before-quota"),
             logging,
             slow: SlowThresholds::from_flags(flags),
             traces,

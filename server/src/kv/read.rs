@@ -16,6 +16,9 @@ use super::request_log::{Measure, Outline};
 use crate::metrics::Operations;
 
 pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
+    /// The ranges of all branches.
+    fn all_ranges(&self) -> impl Iterator<Item = &RangeRequest>;
+
     /// Appends the response, unless it exceeds the allowance.
     fn append(
         &self,
@@ -55,6 +58,10 @@ impl<'r> Layout<'r> {
 }
 
 impl KeyRead for RangeRequest {
+    fn all_ranges(&self) -> impl Iterator<Item = &RangeRequest> {
+        std::iter::once(self)
+    }
+
     #[inline]
     fn append(
         &self,
@@ -85,6 +92,13 @@ impl KeyRead for RangeRequest {
 
 /// Only for a transaction that `is_read_only`.
 impl KeyRead for Txn {
+    fn all_ranges(&self) -> impl Iterator<Item = &RangeRequest> {
+        self.operations().filter_map(|op| match op {
+            Op::Range(range) => Some(range),
+            _ => None,
+        })
+    }
+
     fn append(
         &self,
         view: Contents<'_>,

@@ -16,6 +16,7 @@ use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
 use replication::ReadGate;
 use state::kv::{Allowance, Failure};
 
+use super::limit_checks::ReadLimits;
 use super::read_index::ReadCaller;
 use super::read_threads::Start;
 use crate::Member;
@@ -45,6 +46,7 @@ struct Read<Q> {
     call: ReadCaller,
     request: Q,
     caller: Caller,
+    limits: ReadLimits,
 }
 
 impl Member {
@@ -55,10 +57,15 @@ impl Member {
         request: Q,
         caller: Caller,
     ) -> Outcome {
+        let limits = match self.admit_read(&call, &caller, &request) {
+            Ok(limits) => limits,
+            Err(status) => return status.into(),
+        };
         let read = Read {
             call: ReadCaller { id: call.id, kind: Some(kind), received_at: call.now },
             request,
             caller,
+            limits,
         };
         if consistency == Consistency::Linearizable
             && let ReadGate::Wait(waiter) = self.reads.read_index()
@@ -114,7 +121,11 @@ impl Member {
         }
         self.metrics.report_operations(counted);
         let response = response.map_err(|failure| self.status_of(failure));
-        Some(response.and_then(|frame| self.authorizer.confirm(&read.caller).map(|()| frame)))
+        Some(response.and_then(|frame| {
+            self.authorizer.confirm(&read.caller)?;
+            self.admit_response(&read.limits, &read.request, frame.len(), read.call.received_at)?;
+            Ok(frame)
+        }))
     }
 
     #[cold]
@@ -206,7 +217,9 @@ impl Member {
                 }
             }
             let memory = if rows.is_some() { PieceMemory::Reserved } else { PieceMemory::Claimed };
-            let (sender, frame) = PieceSender::new(budget, memory, response.measure().await?);
+            let length = response.measure().await?;
+            self.admit_response(&read.limits, &read.request, length, started)?;
+            let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame), Some(response.outline()), started);
             let write =
                 async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::Member;
 use crate::config::FeatureGate;
-use crate::metrics::{init_for_member, init_for_peer, render_wal_sync};
+use crate::metrics::{init_for_member, init_for_peer, render_limits, render_wal_sync};
 
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
@@ -31,6 +31,8 @@ impl Member {
             }
         });
         self.show_budget();
+        let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(&self.clock));
+        metrics.on_render(move |text| render_limits(&limiter.list(clock()), text));
         let quota_used_bytes = metrics.private.quota_used_bytes.clone();
         let dropped = metrics.private.peer_messages_dropped_total.clone();
         let resent = metrics.private.proposals_resent_total.clone();

@@ -15,6 +15,7 @@ use super::availability::Availability;
 use super::environment::Environment;
 use super::health_history::HealthHistory;
 use super::peer_requests::ForwardLimiter;
+use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
 use super::small_writes::SmallWriteReserve;
 use super::task_queue::TaskQueue;
@@ -26,6 +27,9 @@ use crate::watch::Hub;
 /// What handlers and tasks use. It dereferences to the [`Handles`] that it shares with the state machine.
 pub(crate) struct Member {
     pub(crate) limits: RequestLimits,
+    /// The limits of `gravenctl limit`.
+    pub(crate) limiter: Arc<limiter::Limiter>,
+    pub(super) quota_compaction: QuotaCompaction,
     /// Generates ids for proposals and leases.
     pub(crate) ids: RequestIds,
     pub(crate) proposer: Proposer<Waiter>,
@@ -91,6 +95,8 @@ impl Member {
     ) -> Member {
         Member {
             limits,
+            limiter: Arc::default(),
+            quota_compaction: QuotaCompaction::default(),
             small_writes: SmallWriteReserve::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),
             proposer: raft.proposer,

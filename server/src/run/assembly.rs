@@ -161,6 +161,9 @@ pub(super) fn assemble(
     let _accounts = super::accounts::start(config, &member, &data_dir)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
+    if config.compact_before_quota {
+        member.start_quota_compaction();
+    }
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
     member.start_health_history(config);

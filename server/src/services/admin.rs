@@ -6,7 +6,7 @@ use state::auth::Access;
 use super::admission::{Admission, no_validation};
 use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
-use super::{about, doctor};
+use super::{about, doctor, limit_admin};
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
@@ -25,6 +25,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Keys", "Changes") => {
             admission.admit_unary(console::check_changes, |_| Access::Identity, key_queries::changes)
         }
+        ("Limits", "Set") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::set),
+        ("Limits", "Remove") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::remove),
+        ("Limits", "List") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::list),
         ("Usage", "Space") => admission.admit_unary(usage::check_space, |_| Access::Identity, usage_space),
         ("Usage", "Traffic") => {
             admission.admit_unary(usage::check_traffic, |_| Access::Identity, usage_traffic)

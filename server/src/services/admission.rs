@@ -11,7 +11,7 @@ use prost::Message;
 use state::auth::Access;
 use state::kv::{QuotaCost, Txn};
 
-use super::auth_retry::{lags_behind_token, may_lag, retry_after_catch_up};
+use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up};
 use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::auth::{Caller, Credentials};
@@ -88,7 +88,12 @@ impl Admission<'_> {
     ) -> Outcome {
         match M::decode(self.request.clone()) {
             Ok(request) if !self.member.quota.has_capacity(request.cost()) => {
-                self.member.reject_over_quota(self.call.id)
+                if !self.member.compacts_before_quota() {
+                    return self.member.reject_over_quota(self.call.id);
+                }
+                let cost = request.cost();
+                let wait = async move |member: Arc<Member>| member.make_room(cost).await;
+                retry_after(self.member, &self.call, self.request, self.attempt, wait)
             }
             Ok(request) => self.admit(request, check, access, handler),
             Err(status) => status.into(),

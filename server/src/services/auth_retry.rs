@@ -31,6 +31,17 @@ pub(super) fn lags_behind_token(member: &Member, metadata: &Metadata) -> bool {
 
 /// Catches up, then admits the call again.
 pub(super) fn retry_after_catch_up(member: &Arc<Member>, call: &Call<'_>, request: Bytes) -> Outcome {
+    retry_after(member, call, request, Attempt::Last, async |member| member.catch_up().await)
+}
+
+/// Admits the call again once `wait` has succeeded.
+pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'static>(
+    member: &Arc<Member>,
+    call: &Call<'_>,
+    request: Bytes,
+    attempt: Attempt,
+    wait: impl FnOnce(Arc<Member>) -> F,
+) -> Outcome {
     let Call { method, id, address, .. } = *call;
     let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
     let retry = move |member: &Arc<Member>| {
@@ -39,15 +50,14 @@ pub(super) fn retry_after_catch_up(member: &Arc<Member>, call: &Call<'_>, reques
         let now = member.now();
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        if let Outcome::Ready(response) =
-            dispatch(Admission { member, call, request, attempt: Attempt::Last })
-        {
+        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt }) {
             member.completions.complete(id, response);
         }
     };
+    let wait = wait(Arc::clone(member));
     let owned = Arc::clone(member);
     member.tasks.spawn_for_call(id, async move {
-        match owned.catch_up().await {
+        match wait.await {
             Ok(()) => owned.resume_on_loop(id, retry),
             Err(status) => owned.completions.complete(id, Err(status)),
         }

@@ -26,6 +26,10 @@ pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ran
 
 pub(super) fn put(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
     tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
+    let PutRequest { key, value, .. } = &admitted.request;
+    if let Err(status) = member.admit_puts(&call, &admitted.caller, &[(key, value)]) {
+        return status.into();
+    }
     member.propose(call, &admitted.caller, Operation::Put, &admitted.request.canonical(&admitted.bytes))
 }
 
@@ -61,6 +65,9 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
         }
         if let Err(failure) = request.check_room(|| member.reader.view()) {
             return member.status_of(failure).into();
+        }
+        if let Err(status) = member.admit_txn(&call, &caller, &request) {
+            return status.into();
         }
         let bytes = request.canonical(&bytes);
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };

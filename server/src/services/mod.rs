@@ -19,6 +19,7 @@ mod keep_alive;
 mod key_queries;
 mod kv;
 mod lease;
+mod limit_admin;
 mod maintenance;
 mod peer_http;
 mod probes;

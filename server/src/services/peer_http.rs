@@ -17,7 +17,7 @@ use super::probes::http_version;
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
-use crate::tasks::{RevisionBody, local_hash};
+use crate::tasks::{LIMIT_REPORT_PATH, RevisionBody, local_hash};
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -68,6 +68,10 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         }
         ("GET", FACTS_PATH) => Ok(protobuf(&facts_for_peer(member, request).await)),
         ("POST", "/leases") => renew(member, request).await,
+        ("POST", LIMIT_REPORT_PATH) => {
+            member.limiter.add_report(&request.body, member.now()).map_err(|_| bad_request())?;
+            Ok(HttpResponse::text(200, ""))
+        }
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {
             let known = PROMOTION_ERRORS.into_iter().find(|(known, ..)| *known == status);

@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use engine::{Contents, KeyRange};
-use front::grpc::{self, CallId, Frame, Reservation, Status, StreamOut, Timeout};
+use front::grpc::{self, Call, CallId, Frame, Reservation, Status, StreamOut, Timeout};
+use limiter::ClientLimit;
 use spans::Span;
 use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
 use state::wire;
@@ -45,6 +46,9 @@ pub(crate) struct RangeStream {
     member: Arc<Member>,
     id: CallId,
     caller: Caller,
+    common_name: Option<Box<str>>,
+    /// The key and the range end under which the chunks count, if there are limits.
+    limits: Option<(Bytes, Bytes, ClientLimit)>,
     span: Option<Span>,
     state: State,
 }
@@ -61,8 +65,16 @@ enum State {
 }
 
 impl RangeStream {
-    pub(crate) fn new(member: Arc<Member>, id: CallId, span: Option<Span>) -> RangeStream {
-        RangeStream { member, id, caller: Caller::default(), span, state: State::Idle }
+    pub(crate) fn new(member: Arc<Member>, call: &Call<'_>, span: Option<Span>) -> RangeStream {
+        RangeStream {
+            member,
+            id: call.id,
+            caller: Caller::default(),
+            common_name: call.common_name.map(Box::from),
+            limits: None,
+            span,
+            state: State::Idle,
+        }
     }
 
     /// Starts to read the next chunk, if the client is ready for it.
@@ -111,6 +123,15 @@ impl Handler<RangeRequest> for RangeStream {
         tracing_spans::begin_stream(self.span.as_ref(), "range_streaming", || {
             tracing_spans::range_stream(&request)
         });
+        if self.member.limiter.is_active() {
+            let client = self.member.client_limit(&self.caller, self.common_name.as_deref());
+            let ranges = std::iter::once((&request.key[..], &request.range_end[..]));
+            if let Err(status) = self.member.limiter.admit_read(ranges, &client, 0, out.now()) {
+                self.state = State::Ended;
+                return out.finish(status);
+            }
+            self.limits = Some((request.key.clone(), request.range_end.clone(), client));
+        }
         let timeout = if request.serializable { None } else { self.member.wait_for_read_index(self.id) };
         match timeout {
             None => self.continue_at(Some(Cursor::new(request)), out),
@@ -128,6 +149,9 @@ impl Handler<RangeRequest> for RangeStream {
             (State::Reading(mut receiver), chunk) => {
                 let (next, took) = receiver.try_recv().unwrap_or_default();
                 self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), took);
+                if let (Ok(frame), Some((key, end, client))) = (&chunk, &self.limits) {
+                    self.member.limiter.count_read((key, end), client, frame.len(), out.now());
+                }
                 match chunk {
                     Ok(frame) => out.send(frame),
                     Err(status) => return out.finish(status),

@@ -81,7 +81,7 @@ impl Router {
                 Ok(admission.guard(no_validation, |r| Access::Lease(r.id), handler))
             }
             Method::RangeStream => {
-                let handler = RangeStream::new(Arc::clone(member), call.id, span);
+                let handler = RangeStream::new(Arc::clone(member), &call, span);
                 Ok(admission.guard(check_range_stream, |r| Access::Range(r), handler))
             }
             Method::Lock => self.steps(admission, &call, waker, concurrency::lock),

@@ -115,7 +115,7 @@ async fn space(member: &Member, request: pb::SpaceRequest, caller: &Caller) -> R
 }
 
 /// Builds a response on a read thread.
-fn report<Q: Send + 'static, R: Message + 'static>(
+pub(super) fn report<Q: Send + 'static, R: Message + 'static>(
     member: &Arc<Member>,
     call: Call<'_>,
     Admitted { request, caller, .. }: Admitted<Q>,

@@ -4,8 +4,8 @@
 //!   `auto_compaction` and the NOSPACE alarm.
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
-//!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, and the futures that requests spawn
-//!   through `Member::tasks`.
+//!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, `limit_counters`, and the futures
+//!   that requests spawn through `Member::tasks`.
 //!
 //! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
 //! simulation steps the first and polls the second in its own time.
@@ -15,6 +15,7 @@ mod corruption_check;
 mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
+mod limit_counters;
 mod publish;
 mod versions;
 
@@ -35,6 +36,7 @@ use corruption_check::{monitor_compaction_hashes, monitor_hashes};
 use lease_checkpoint::checkpoint_leases;
 pub(crate) use lease_checkpoint::clear_checkpoints_before_stop;
 use lease_expiry::LeaseExpiry;
+pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
@@ -90,7 +92,7 @@ impl LocalTasks {
     /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
     pub(crate) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let next_revocation = self.expiry.step(member, now);
-        if member.quota.take_exceeded() {
+        if !member.compacts_before_quota() && member.quota.take_exceeded() {
             member.raise_no_space();
         }
         next_revocation.min(self.compactor.step(member, now))
@@ -128,6 +130,7 @@ impl ClusterThread {
 async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
     tokio::join!(
         run_cluster_tasks(member, attributes),
+        maintain_limits(member),
         member.monitor_leader(),
         member.monitor_availability(),
         descriptor_usage::monitor(),

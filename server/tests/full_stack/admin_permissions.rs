@@ -11,7 +11,7 @@ use crate::untrusted_input::send;
 use crate::users::Users;
 
 /// Each method with what it needs, and a valid request in JSON. In protobuf the request is empty, or has `k` in its
-/// first field if the JSON is not.
+/// first field if the JSON has.
 const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Keys/Search", Requirement::Identity, r#"{"text":"aw=="}"#),
     ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
@@ -19,6 +19,9 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
+    ("/gravenpb.Limits/Set", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),
+    ("/gravenpb.Limits/Remove", Requirement::Root, r#"{"target":{"name":"bA=="}}"#),
+    ("/gravenpb.Limits/List", Requirement::Root, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
     ("/gravenpb.Usage/SlowRequests", Requirement::Identity, "{}"),
@@ -44,7 +47,7 @@ fn s04_every_admin_method_with_every_identity() {
             let metadata = token.map_or_else(Metadata::default, Metadata::with_token);
             let later = Duration::from_secs(if identity == Identity::OldToken { 301 } else { 0 });
             for &(path, requirement, json) in REQUIREMENTS {
-                let request: &[u8] = if json == "{}" { b"" } else { b"\x0a\x01k" };
+                let request: &[u8] = if json.contains("aw==") { b"\x0a\x01k" } else { b"" };
                 let (metadata, now) = (metadata.clone().with_extension(path), Instant::now() + later);
                 let (_, ended) = response(&member.services, Method::EXTENSION, request, &metadata, now);
                 let (rejected, expected) =

@@ -14,6 +14,7 @@ mod etcd;
 mod hpack;
 mod http;
 mod http2_server;
+mod limits;
 mod log;
 mod peers;
 mod recording;
@@ -64,6 +65,7 @@ pub const ALL: &[Target] = &[
         examples: backup::parsers::examples,
         rounds: 30_000,
     },
+    Target { name: "limits", feed: limits::read, examples: limits::examples, rounds: 10_000 },
     Target { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
     Target { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
     Target { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },

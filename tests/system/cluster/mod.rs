@@ -11,6 +11,7 @@ mod copies;
 mod corruption;
 mod forwarding;
 mod leader_transfer;
+mod limits;
 mod log_lines;
 mod metrics;
 mod offline_check;

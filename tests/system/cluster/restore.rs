@@ -11,7 +11,12 @@ use test_support::{binary, server_binary};
 use super::snapshots::etcd;
 
 /// Restores member `n` with `tools[n]` and starts the cluster. Returns the stderr of the last tool.
-async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&str]) -> Result<String> {
+pub(super) async fn restore(
+    cluster: &mut Cluster,
+    tools: &[&Path],
+    file: &Path,
+    flags: &[&str],
+) -> Result<String> {
     cluster.iter_mut().try_for_each(Member::kill)?;
     let (initial, mut stderr) = (cluster.initial_cluster(0..tools.len()), String::new());
     for (member, tool) in cluster.iter_mut().zip(tools) {

@@ -1,6 +1,7 @@
 //! `gravenctl` against a member. This file tests typed input, files in various encodings and exit codes.
 
 mod graven_version;
+mod limit;
 mod long_running;
 mod tls;
 mod usage;

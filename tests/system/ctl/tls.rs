@@ -118,3 +118,25 @@ fn backs_off_when_the_member_rejects_its_handshake() {
     let attempts = member.log().matches("rejected connection").count();
     assert!(attempts <= 8, "{attempts} attempts");
 }
+
+#[test]
+fn a_limit_applies_to_the_name_in_a_certificate() {
+    let dir = memory_dir();
+    certificates(dir.path());
+    let flags = [
+        "--cert-file=server.crt",
+        "--key-file=server.key",
+        "--trusted-ca-file=ours.pem",
+        "--client-cert-auth",
+    ];
+    let (_member, address) = start(dir.path(), &flags);
+    let run_as = |name: &str, line: &str| {
+        let line = format!(
+            "--endpoints=https://{address} --cacert=ours.pem --cert={name}.crt --key={name}.key {line}"
+        );
+        run(dir.path(), &line.split(' ').collect::<Vec<_>>())
+    };
+    assert_eq!(run_as("client", "limit set --client client --writes 0").2, 0);
+    assert!(run_as("client", "put k v").1.contains(r#"client "client" is limited"#));
+    assert_eq!(run_as("server", "put k v").2, 0);
+}

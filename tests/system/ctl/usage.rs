@@ -24,19 +24,19 @@ use super::TIMEOUTS;
 /// Makes every request slow.
 const ALL_SLOW: &str = "--warning-unary-request-duration=1ns";
 
-fn run(server: &Server, line: &str) -> (String, String, i32) {
+pub(super) fn run(server: &Server, line: &str) -> (String, String, i32) {
     let words: Vec<_> = line.split(' ').collect();
     let (stdout, stderr, code) = super::run(&binary("gravenctl"), server, &words, b"");
     (String::from_utf8(stdout).unwrap(), stderr, code)
 }
 
-fn ctl(server: &Server, line: &str) -> String {
+pub(super) fn ctl(server: &Server, line: &str) -> String {
     let (stdout, stderr, code) = run(server, line);
     assert_eq!(code, 0, "{line}: {stderr}");
     stdout
 }
 
-fn report(server: &Server, line: &str) -> Value {
+pub(super) fn report(server: &Server, line: &str) -> Value {
     serde_json::from_str(&ctl(server, &format!("{line} -w json"))).unwrap()
 }
 

@@ -62,6 +62,10 @@ export type SearchMatch = Message<{ key: Base64; excerpt: Base64 }>;
 export type KeyVersion = Message<{ revision: Int; is_deletion: boolean; version: Int; lease: Int; value_bytes: Int }>;
 export type RevisionChange = Message<{ revision: Int; prefix: Base64; is_key: boolean; puts: Int; deletions: Int }>;
 
+type LimitBound = Message<{ measure: "WRITES" | "WRITE_BYTES" | "READ_BYTES" | "BYTES" | "KEYS"; max: Int }>;
+type LimitUsage = Message<{ bound: LimitBound; used: Int; child: Base64; rejected: Int }>;
+export type LimitStatus = Message<{ description: string; usage: LimitUsage[] }>;
+
 /** By the name of the call below `api/`. */
 export interface Responses {
   login: Response<{ token: string }>;
@@ -79,6 +83,7 @@ export interface Responses {
   space: Response<{ children: SpaceChild[]; next: Base64; total: SpaceSums; direct: SpaceSums; others: SpaceSums }>;
   traffic: Response<{ rows: TrafficRow[]; total: TrafficRow; start_ms: Int; duration_ms: Int; step_ms: Int }>;
   clients: Response<{ clients: ClientUsage[]; all: ClientUsage; client_count: Int; recent_ms: Int }>;
+  limits: Response<{ limits: LimitStatus[] }>;
   "slow-requests": Response<{ requests: SlowRequest[]; threshold_us: Int }>;
   "revision-times": Response<{ times: Message<{ earliest_ms: Int; latest_ms: Int }>[] }>;
 }

@@ -5,6 +5,7 @@ import { currentRoute, link } from "../lib/route.js";
 import { breadcrumbs } from "../parts/card.js";
 import { clients } from "../parts/clients.js";
 import { heatMap } from "../parts/heat-map.js";
+import { limits } from "../parts/limits.js";
 import { slowRequests } from "../parts/slow-requests.js";
 import { spaceMap, spaceTable } from "../parts/space-map.js";
 
@@ -20,6 +21,7 @@ export function usageView() {
     html("div.columns", {}, spaceMap(prefix), spaceTable(prefix)),
     heatMap(prefix, "full"),
     clients(),
+    limits(),
     slowRequests(),
   ];
 }

@@ -5,8 +5,8 @@ use admin_api::gravenpb::{LoadFacts, MemberFacts};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem, recent};
-use crate::summarize_loads;
 use crate::words::{client, millis, under};
+use crate::{FIELD_MANAGER, summarize_loads};
 
 /// Growth is a finding if it fills the quota within two of Kubernetes' compaction intervals.
 const FILL_HORIZON_MS: u64 = 10 * 60 * 1000;
@@ -14,6 +14,10 @@ const FILL_HORIZON_MS: u64 = 10 * 60 * 1000;
 const MIN_GROWTH_WINDOW_MS: u64 = 5000;
 const MIN_GROWTH_REVISIONS: u64 = 50;
 const ETCD_FILE_STEP_BYTES: u64 = 17 << 20;
+/// At the suggested limit, a writer needs at least this long to fill the quota.
+const LIMITED_FILL_SECONDS: u64 = 2 * 3600;
+/// The prefix of a load is cut at this length.
+const MAX_PREFIX_BYTES: usize = 128;
 /// A reader hammers if it receives this much a second in large responses.
 const HAMMER_BYTES_PER_SECOND: u64 = 5_000_000;
 /// A watcher that starts in the past is behind for a moment too.
@@ -46,26 +50,42 @@ fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
     Some((left.saturating_mul(1000).checked_div(per_second)?, per_second))
 }
 
+/// Whether the data stays near the quota only because it is compacted as fast as `load` writes.
+fn displaces_history(facts: &MemberFacts, load: &LoadFacts) -> bool {
+    facts.quota_bytes > 0
+        && facts.quota_used_bytes >= facts.quota_bytes / 4 * 3
+        && facts.compacted_at_ms > 0
+        && facts.time_ms.abs_diff(facts.compacted_at_ms) <= FILL_HORIZON_MS / 10
+        && load.write_bytes >= facts.quota_bytes / (FILL_HORIZON_MS / 1000)
+}
+
 fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
     // A follower also grows quickly while it catches up.
-    let estimate =
-        cluster.examined().find(|(member, _)| member.is_leader).and_then(|(_, facts)| time_to_fill(facts));
-    let Some((left_ms, per_second)) = estimate.filter(|(left_ms, _)| *left_ms <= FILL_HORIZON_MS) else {
-        return;
-    };
-    let effect = format!(
-        "the data grows by {}/s, and reaches the quota in about {}",
-        byte_size(per_second),
-        millis(left_ms)
-    );
+    let Some((_, facts)) = cluster.examined().find(|(member, _)| member.is_leader) else { return };
     let all = loads.iter().fold(0_u64, |sum, load| sum.saturating_add(load.write_bytes));
-    let problem = match loads.iter().find(|load| load.write_bytes > all / 2) {
+    let writer = loads.iter().find(|load| load.write_bytes > all / 2);
+    let effect = match time_to_fill(facts) {
+        _ if writer.is_some_and(|load| displaces_history(facts, load)) => {
+            "only compactions keep the data below the quota".to_owned()
+        }
+        Some((left_ms, per_second)) if left_ms <= FILL_HORIZON_MS => format!(
+            "the data grows by {}/s, and reaches the quota in about {}",
+            byte_size(per_second),
+            millis(left_ms)
+        ),
+        _ => return,
+    };
+    let problem = match writer {
         Some(load) => {
             let (who, place, bytes) =
                 (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
             let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
-            let remedy =
-                "Stop or fix that client, or revoke its permission. Then delete what it wrote, and compact.";
+            let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
+            let remedy = format!(
+                "Slow it down with `{}`, then stop or fix it. A compaction frees what it has overwritten, but also \
+                 discards the history that `gravenctl undo` needs.",
+                limit_command(load, "--write-bytes", rate)
+            );
             Problem::new(Warning, "runaway-writer", cause, remedy)
         }
         None => {
@@ -83,9 +103,42 @@ fn hammering(load: &LoadFacts) -> Option<Problem> {
         let (who, place) = (client(&load.client), under(&load.prefix));
         let (bytes, average) = (byte_size(load.read_bytes), byte_size(average));
         let cause = format!("{who} reads {bytes}/s{place}, in responses of about {average}");
-        let remedy = "A client that lists a range again and again should list it once and then watch it.";
+        let remedy = format!(
+            "A client that lists a range again and again should list it once and then watch it. Until it does, slow \
+             it down with `{}`.",
+            limit_command(load, "--read-bytes", load.read_bytes / 10)
+        );
         Problem::new(Warning, "hammering-reader", cause, remedy)
     })
+}
+
+/// The command that limits a load to about `bytes` a second.
+fn limit_command(load: &LoadFacts, flag: &str, bytes: u64) -> String {
+    let kilobytes = (bytes / 1000).max(1);
+    let bound = format!("{flag} {}kB", kilobytes - kilobytes % 10_u64.pow(kilobytes.ilog10()));
+    // An argument cannot contain a zero byte.
+    let prefix = load.prefix.split(|byte| *byte == 0).next().unwrap_or_default();
+    let is_object =
+        prefix.starts_with(b"/registry/") && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES;
+    let client = load.client.split(FIELD_MANAGER).next().unwrap_or_default();
+    let arguments = match (prefix, client.rsplit_once(" at ")) {
+        ([], Some((user, _))) => format!("--client {} {bound}", shell_word(user.as_bytes())),
+        ([], None) => format!("PREFIX {bound}"),
+        ([b'-', ..], _) => format!("{bound} -- {}", shell_word(prefix)),
+        _ if is_object => format!("{} --exact {bound}", shell_word(prefix)),
+        _ => format!("{} {bound}", shell_word(prefix)),
+    };
+    format!("gravenctl limit set {arguments}")
+}
+
+/// One word for bash, without spaces or backticks, so that it stays intact in a wrapped sentence.
+fn shell_word(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| match byte.is_ascii_alphanumeric() || b"/._-:@".contains(byte) {
+        true => char::from(*byte).to_string(),
+        false => format!("\\x{byte:02x}"),
+    };
+    let word: String = bytes.iter().map(escape).collect();
+    if word.len() == bytes.len() { word } else { format!("$'{word}'") }
 }
 
 fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
@@ -122,4 +175,25 @@ fn wrong_passwords(facts: &MemberFacts) -> Option<Problem> {
         let remedy = "A client may be guessing passwords. The member's log names the user.";
         Problem::new(Warning, "wrong-passwords", cause, remedy)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_command_is_safe_to_paste() {
+        for (prefix, arguments) in [
+            ("/registry/configmaps/ci/cache", "/registry/configmaps/ci/cache --exact --write-bytes 200kB"),
+            ("/registry/events/", "/registry/events/ --write-bytes 200kB"),
+            ("-a '`$\0b", r"--write-bytes 200kB -- $'-a\x20\x27\x60\x24'"),
+            ("", "--client app --write-bytes 200kB"),
+        ] {
+            let load = LoadFacts { prefix: prefix.into(), client: "app at ::1".into(), ..Default::default() };
+            assert_eq!(
+                limit_command(&load, "--write-bytes", 298_000),
+                format!("gravenctl limit set {arguments}")
+            );
+        }
+    }
 }

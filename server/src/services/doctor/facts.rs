@@ -13,6 +13,7 @@ use state::alarm::AlarmName;
 use usage::Scope;
 use wal::NextSegment;
 
+use super::field_manager::with_field_manager;
 use crate::Member;
 use crate::services::usage::clients;
 
@@ -83,7 +84,7 @@ fn loads(member: &Member) -> Vec<LoadFacts> {
             write_bytes: rate(sums.write_bytes),
         }
     });
-    summarize_loads(&loads.collect::<Vec<_>>())
+    with_field_manager(summarize_loads(&loads.collect::<Vec<_>>()), &member.reader.view())
 }
 
 fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {

@@ -4,6 +4,7 @@
 //! of the member list.
 
 mod facts;
+mod field_manager;
 
 use std::collections::HashMap;
 use std::sync::Arc;

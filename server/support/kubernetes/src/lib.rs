@@ -6,6 +6,7 @@
 //!
 //! This crate is public only for the other crates of the workspace.
 
+mod deletion;
 mod error;
 mod object;
 mod protobuf;
@@ -13,6 +14,8 @@ mod schema;
 mod wire;
 mod yaml;
 
+#[doc(hidden)]
+pub use deletion::is_being_deleted;
 #[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]

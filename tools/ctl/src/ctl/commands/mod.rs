@@ -18,6 +18,7 @@ mod help;
 mod history;
 mod input;
 mod lease;
+mod limit;
 mod lock;
 mod make_mirror;
 mod member;
@@ -115,7 +116,14 @@ macro_rules! commands {
 }
 
 pub(crate) static ROOT: Command = Command {
-    subcommands: commands![&changes::CHANGES, &doctor::DOCTOR, &du::DU, &top::TOP, &undo::UNDO],
+    subcommands: commands![
+        &changes::CHANGES,
+        &doctor::DOCTOR,
+        &du::DU,
+        &limit::LIMIT,
+        &top::TOP,
+        &undo::UNDO
+    ],
     etcd_variant: Some(&ETCDCTL),
     ..COMMON
 };

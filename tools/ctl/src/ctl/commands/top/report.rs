@@ -2,6 +2,7 @@
 
 use super::super::super::client::{CallError, Client, Deadline, Retry};
 use super::super::du::explain;
+use super::super::limit;
 use super::Members;
 use crate::cli::output::printable;
 use admin_api::gravenpb::{self as pb, clients_request::Order, usage_client::UsageClient};
@@ -33,6 +34,8 @@ pub(super) struct Report {
     pub(super) prefixes: Vec<Prefix>,
     /// `None` without the root role.
     pub(super) clients: Option<Vec<ClientRow>>,
+    /// Empty without the root role.
+    pub(super) limits: Vec<limit::Row>,
     pub(super) slow_threshold_us: u64,
     pub(super) slow_requests: Vec<Slow>,
 }
@@ -92,7 +95,8 @@ pub(super) struct Slow {
     pub(super) send_us: u64,
 }
 
-type Responses = (pb::TrafficResponse, Option<pb::ClientsResponse>, pb::SlowRequestsResponse);
+type Responses =
+    (pb::TrafficResponse, Option<pb::ClientsResponse>, pb::SlowRequestsResponse, Vec<limit::Row>);
 
 impl Report {
     /// Asks all members at once. Call it within a `LocalSet`.
@@ -111,11 +115,15 @@ impl Report {
             report
                 .endpoints
                 .push(Endpoint { endpoint: endpoint.clone(), error: responses.as_ref().err().map(explain) });
-            let Ok((traffic, of_clients, slow)) = responses else { continue };
+            let Ok((traffic, of_clients, slow, limits)) = responses else { continue };
             let header = traffic.header.unwrap_or_default();
             // Two endpoints may lead to one member.
             if !asked.insert(header.member_id) {
                 continue;
+            }
+            // Each member knows the figures of the whole cluster.
+            if report.limits.is_empty() {
+                report.limits = largest(limits.into_iter(), limit::Row::rank, query.limit);
             }
             report.revision = report.revision.max(header.revision);
             report.total.add(&traffic.total.unwrap_or_default(), traffic.duration_ms);
@@ -170,7 +178,17 @@ async fn ask(client: &Client, query: Query, deadline: Deadline) -> Result<Respon
     let request = pb::SlowRequestsRequest { limit };
     let send =
         async |channel| UsageClient::new(channel).slow_requests(client.request(request, deadline)).await;
-    Ok((traffic, clients, client.call(Retry::Yes, deadline, send).await?))
+    let slow = client.call(Retry::Yes, deadline, send).await?;
+    let limits = match clients {
+        Some(_) => limit::fetch(client, deadline).await,
+        None => Ok(Vec::new()),
+    };
+    match limits {
+        Err(CallError::Status(status)) if status.code == tonic::Code::Unimplemented => {
+            Ok((traffic, clients, slow, Vec::new()))
+        }
+        limits => Ok((traffic, clients, slow, limits?)),
+    }
 }
 
 fn largest<T>(all: impl Iterator<Item = T>, size: impl Fn(&T) -> f64, limit: u32) -> Vec<T> {

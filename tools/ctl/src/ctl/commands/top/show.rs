@@ -1,5 +1,6 @@
 //! A report as lines of text or as JSON.
 
+use super::super::limit;
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
 use crate::cli::columns::{align, count};
 use chrono::{DateTime, Local};
@@ -14,7 +15,11 @@ pub(super) fn json(report: &Report) -> serde_json::Value {
 /// With a height, the lines are a live screen: they fit, and have the failures and the keys too.
 pub(super) fn lines(report: &Report, height: Option<usize>) -> Vec<String> {
     let mut lines = summary(report);
-    let mut tables = [prefixes(&report.prefixes), clients(report.clients.as_deref()), slow_requests(report)];
+    let mut tables =
+        vec![prefixes(&report.prefixes), clients(report.clients.as_deref()), slow_requests(report)];
+    if !report.limits.is_empty() {
+        tables.insert(2, limit::table(&report.limits));
+    }
     if let Some(height) = height {
         lines.extend(report.failures());
         lines.push(KEYS.to_owned());

@@ -1,0 +1,55 @@
+// The limits of the cluster, with what is used and what was rejected.
+
+import { bytesOf, numberOf } from "../lib/api.js";
+import { visible } from "../lib/bytes.js";
+import { html } from "../lib/dom.js";
+import { count, size } from "../lib/format.js";
+import { query } from "../lib/resources.js";
+import { link } from "../lib/route.js";
+import { badge, card, empty, keyName, loaded, meter, table } from "./card.js";
+
+/** @import { LimitStatus } from "../lib/messages.js" */
+
+const REFRESH_MS = 2000;
+const ROWS = 50;
+const MEASURES = {
+  WRITES: { name: "Writes/s", format: count },
+  WRITE_BYTES: { name: "Written/s", format: size },
+  READ_BYTES: { name: "Read/s", format: size },
+  BYTES: { name: "Live bytes", format: size },
+  KEYS: { name: "Keys", format: count },
+};
+
+/** One row for each bound. @param {LimitStatus} limit */
+function rowsOf({ description = "", usage = [] }) {
+  return usage.map(({ bound, used, child, rejected }) => {
+    const { name, format } = MEASURES[bound?.measure ?? "WRITES"];
+    const share = Math.min(1, numberOf(used) / Math.max(1, numberOf(bound?.max)));
+    const cells = [
+      html("span.key", { title: visible(description) }, visible(description)),
+      name,
+      format(numberOf(bound?.max)),
+      format(numberOf(used)),
+      meter(share),
+      child && keyName(bytesOf(child), link("keys", { prefix: bytesOf(child) })),
+      rejected ? badge(count(numberOf(rejected)), "warning") : "0",
+    ];
+    return { cells, rank: share + (rejected ? 1 : 0) };
+  });
+}
+
+export function limits() {
+  const found = query("limits", {}, REFRESH_MS);
+  const rows = (found.data?.limits ?? []).flatMap(rowsOf).sort((one, other) => other.rank - one.rank);
+  const note = rows.length > ROWS ? `the ${ROWS} most used of ${count(rows.length)} bounds` : "for the whole cluster";
+  return card(
+    { id: "limits", title: "Limits", note },
+    loaded(found, () => {
+      if (rows.length === 0) return empty("No limit is set. Add one with gravenctl limit set.");
+      return table(
+        ["Target", "Measure", "#Limit", "#Used", "Share", "Most by", "#Rejected"],
+        rows.slice(0, ROWS).map((row) => row.cells),
+      );
+    }),
+  );
+}

@@ -1,0 +1,35 @@
+//! The limits of `gravenctl limit`. The member that receives a request checks it before it proposes it, so limits are no
+//! input of apply.
+//!
+//! ```text
+//!   stored   as the names of roles without permissions, which etcd replicates and hashes like Graven     role.rs
+//!   rates    each member has the whole allowance, and subtracts what its peers report                    rate.rs, report.rs
+//!   sizes    each member measures its own store, and reserves space for its writes in flight             space.rs, measure.rs
+//! ```
+//!
+//! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
+
+mod admit;
+mod limit;
+mod limiter;
+mod lock;
+mod measure;
+mod rate;
+mod report;
+mod role;
+mod rule;
+mod space;
+mod table;
+mod target;
+
+#[doc(hidden)]
+pub use {
+    admit::{Put, Write},
+    limit::{Limit, measure_name},
+    limiter::{ClientLimit, Limiter},
+    role::{StoredLimit, limit_roles},
+    target::Target,
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! A member's limits, as its threads share them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use admin_api::gravenpb::LimitStatus;
+use arc_swap::ArcSwap;
+
+use crate::rule::Rule;
+use crate::table::Table;
+use crate::target::Target;
+
+/// The limits in force, and their counters.
+#[derive(Default)]
+pub struct Limiter {
+    is_active: AtomicBool,
+    pub(crate) table: ArcSwap<Table>,
+    /// The revision up to which changes have been added to the sizes; 0 before the first scan. Measured sizes and
+    /// reservations grow only under this lock. Take it before the locks of a rule.
+    pub(crate) followed: Mutex<i64>,
+}
+
+/// The limit of a request's client, if it has one.
+#[derive(Clone, Default)]
+pub struct ClientLimit(pub(crate) Option<Arc<Rule>>);
+
+impl Limiter {
+    /// Whether there is any limit. If not, a request needs no other call.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Puts the limits of these sorted roles in force. Call it on one thread only.
+    pub fn load<'r>(&self, roles: impl Iterator<Item = &'r Arc<str>>, now: Instant) {
+        let table = Table::new(roles, &self.table.load(), now);
+        self.is_active.store(!table.rules.is_empty(), Ordering::Relaxed);
+        self.table.store(Arc::new(table));
+    }
+
+    /// Finds the limit of a user or certificate name.
+    pub fn client(&self, name: &str) -> ClientLimit {
+        match name {
+            "" => ClientLimit(None),
+            name => ClientLimit(self.table.load().clients.get(name.as_bytes()).cloned()),
+        }
+    }
+
+    /// Frees the counters and reservations that have expired. Call it about once a second.
+    pub fn sweep(&self, now: Instant) {
+        self.table.load().rules.iter().for_each(|rule| rule.sweep(now));
+    }
+
+    /// All limits, by the names of their targets. This visits every child.
+    pub fn list(&self, now: Instant) -> Vec<LimitStatus> {
+        self.table.load().rules.iter().map(|rule| rule.status(now)).collect()
+    }
+
+    /// The limit of one target.
+    pub fn status(&self, target: &Target, now: Instant) -> Option<LimitStatus> {
+        self.table.load().rules.iter().find(|rule| rule.limit.target == *target).map(|rule| rule.status(now))
+    }
+}

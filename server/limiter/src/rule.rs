@@ -1,0 +1,215 @@
+//! A limit in force: the counters of its target, or of each child.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use admin_api::gravenpb::limit_bound::Measure;
+use admin_api::gravenpb::{LimitBound, LimitStatus, LimitUsage};
+use bytes::Bytes;
+use grpc::{Code, Status};
+use text::{byte_size, quote};
+
+use crate::limit::{Limit, MEASURES, RATES};
+use crate::lock::lock;
+use crate::rate::Bucket;
+use crate::role::{StoredLimit, role_start};
+use crate::space::{Size, Space};
+
+/// A pass over all children locks only a part of them at a time.
+const SHARDS: usize = 16;
+/// Peers learn of a child's requests once they add up to this fraction of a rate.
+const REPORT_DIVISOR: u64 = 100;
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) buckets: [Bucket; RATES],
+    /// What this member has taken since its last report.
+    pub(crate) unreported: [u64; RATES],
+    /// Whether the child is in [`Rule::to_report`].
+    pub(crate) is_queued: bool,
+    pub(crate) space: Space,
+}
+
+type Shard = Mutex<HashMap<Box<[u8]>, Box<Counters>>>;
+
+#[derive(Default)]
+pub(crate) struct Rejections {
+    pub(crate) here: AtomicU64,
+    /// The part of `here` that peers know.
+    pub(crate) reported: AtomicU64,
+    pub(crate) by_peers: AtomicU64,
+}
+
+pub(crate) struct Rule {
+    pub(crate) role: Arc<str>,
+    pub(crate) limit: Limit,
+    pub(crate) version: u64,
+    description: String,
+    loaded_at: Instant,
+    /// For a target without children.
+    whole: Mutex<Counters>,
+    children: Vec<Shard>,
+    pub(crate) to_report: Mutex<Vec<Bytes>>,
+    pub(crate) rejections: [Rejections; MEASURES.len()],
+    /// The sizes are unknown or inexact until the keys are read.
+    pub(crate) needs_scan: AtomicBool,
+    /// The sizes already include the changes up to this revision.
+    pub(crate) measured_at: AtomicI64,
+}
+
+impl Rule {
+    pub(crate) fn new(role: Arc<str>, StoredLimit { limit, version }: StoredLimit, now: Instant) -> Rule {
+        let shards = if limit.target.has_children() { SHARDS } else { 0 };
+        Rule {
+            role,
+            description: limit.target.to_string(),
+            limit,
+            version,
+            loaded_at: now,
+            whole: Mutex::default(),
+            children: (0..shards).map(|_| Shard::default()).collect(),
+            to_report: Mutex::default(),
+            rejections: Default::default(),
+            needs_scan: AtomicBool::new(true),
+            measured_at: AtomicI64::new(0),
+        }
+    }
+
+    pub(crate) fn seconds(&self, now: Instant) -> f64 {
+        now.saturating_duration_since(self.loaded_at).as_secs_f64()
+    }
+
+    pub(crate) fn with<T>(&self, child: &[u8], work: impl FnOnce(&mut Counters) -> T) -> T {
+        if self.children.is_empty() {
+            return work(&mut lock(&self.whole));
+        }
+        let mut shard = lock(&self.children[crc32fast::hash(child) as usize % SHARDS]);
+        match shard.get_mut(child) {
+            Some(counters) => work(counters),
+            None => work(shard.entry(child.into()).or_default()),
+        }
+    }
+
+    /// Visits all counters, and drops those of the children for which `keep` returns false.
+    pub(crate) fn retain(&self, mut keep: impl FnMut(&[u8], &mut Counters) -> bool) {
+        if self.children.is_empty() {
+            keep(&[], &mut lock(&self.whole));
+        }
+        for shard in &self.children {
+            let mut shard = lock(shard);
+            shard.retain(|child, counters| keep(child, counters));
+            let capacity = 4 * shard.len();
+            shard.shrink_to(capacity);
+        }
+    }
+
+    /// The first of these rates that has nothing left.
+    pub(crate) fn exhausted(&self, counters: &mut Counters, rates: &[Measure], now: f64) -> Option<Measure> {
+        rates.iter().copied().find(|measure| {
+            self.limit.max(*measure).is_some_and(|max| {
+                let bucket = &mut counters.buckets[*measure as usize];
+                bucket.advance(max as f64, now);
+                !bucket.admits(max as f64)
+            })
+        })
+    }
+
+    /// Counts a request of this member, after [`Rule::exhausted`].
+    pub(crate) fn take(&self, child: &[u8], counters: &mut Counters, measure: Measure, amount: u64) {
+        let Some(max) = self.limit.max(measure) else { return };
+        counters.buckets[measure as usize].take(max as f64, amount as f64);
+        counters.unreported[measure as usize] += amount;
+        if counters.unreported[measure as usize] > max / REPORT_DIVISOR && !counters.is_queued {
+            counters.is_queued = true;
+            lock(&self.to_report).push(Bytes::copy_from_slice(child));
+        }
+    }
+
+    pub(crate) fn take_write(&self, child: &[u8], counters: &mut Counters, size: Size) {
+        self.take(child, counters, Measure::Writes, 1);
+        self.take(child, counters, Measure::WriteBytes, size.bytes.unsigned_abs());
+    }
+
+    /// Counts a rejection, and returns its error. etcd's clients do not retry this code.
+    #[cold]
+    pub(crate) fn reject(&self, child: &[u8], measure: Measure) -> Status {
+        self.rejections[measure as usize].here.fetch_add(1, Ordering::Relaxed);
+        let max = self.limit.max(measure).unwrap_or(0);
+        let plural = if max == 1 { "" } else { "s" };
+        let bound = match measure {
+            Measure::Writes => format!("{max} write{plural} a second"),
+            Measure::WriteBytes => format!("{} written a second", byte_size(max)),
+            Measure::ReadBytes => format!("{} read a second", byte_size(max)),
+            Measure::Bytes => byte_size(max),
+            Measure::Keys => format!("{max} key{plural}"),
+        };
+        // Clients limit the size of the header that carries the message.
+        let place = match &child[..child.len().min(200)] {
+            [] => String::new(),
+            child => format!(" at {}", quote(child)),
+        };
+        let message = format!("graven: limit exceeded{place}: {} is limited to {bound}", self.description);
+        Status::new(Code::ResourceExhausted, message)
+    }
+
+    /// Ends old reservations, and forgets the children that use nothing.
+    pub(crate) fn sweep(&self, now: Instant) {
+        let now = self.seconds(now);
+        self.retain(|_, counters| {
+            counters.space.expire(now);
+            counters.is_queued
+                || !counters.space.is_empty()
+                || !self.buckets_at(counters, now).iter().all(Bucket::is_idle)
+        });
+    }
+
+    fn buckets_at(&self, counters: &Counters, now: f64) -> [Bucket; RATES] {
+        let mut buckets = counters.buckets;
+        for (bucket, measure) in buckets.iter_mut().zip(MEASURES) {
+            bucket.advance(self.limit.max(measure).unwrap_or(0) as f64, now);
+        }
+        buckets
+    }
+
+    pub(crate) fn status(&self, now: Instant) -> LimitStatus {
+        let unused = |(measure, max): (Measure, u64)| {
+            let rejections = &self.rejections[measure as usize];
+            let rejected_here = rejections.here.load(Ordering::Relaxed);
+            LimitUsage {
+                bound: Some(LimitBound { measure: measure.into(), max }),
+                rejected: rejected_here.saturating_add(rejections.by_peers.load(Ordering::Relaxed)),
+                rejected_here,
+                ..LimitUsage::default()
+            }
+        };
+        let mut usage: Vec<_> = self.limit.bounds().map(unused).collect();
+        let now = self.seconds(now);
+        self.retain(|child, counters| {
+            let buckets = self.buckets_at(counters, now);
+            for (largest, (measure, _)) in usage.iter_mut().zip(self.limit.bounds()) {
+                let size = || counters.space.used.get(measure).max(0).cast_unsigned();
+                let used = buckets.get(measure as usize).map_or_else(size, Bucket::rate);
+                if used > largest.used || (used == largest.used && child < &largest.child[..]) {
+                    largest.used = used;
+                    largest.child = Bytes::copy_from_slice(child);
+                }
+            }
+            true
+        });
+        let target = &self.limit.target;
+        LimitStatus {
+            id: format!("{:012x}", fnv_1a(role_start(target).as_bytes()) >> 16),
+            target: Some(target.to_message()),
+            description: self.description.clone(),
+            usage,
+        }
+    }
+}
+
+fn fnv_1a(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}

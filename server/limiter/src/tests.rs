@@ -1,0 +1,304 @@
+//! Limiters over a real store, on a clock that the tests move.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::limit_bound::Measure;
+use admin_api::gravenpb::{LimitBound, LimitTarget};
+use engine::{KeyRange, Options, OsFile, Store};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use state::auth::AuthPolicy;
+use state::kv::Failure;
+
+use crate::{Limit, Limiter, Put, StoredLimit, Write, limit_roles};
+
+/// Members that share one store, as if replication took no time.
+struct Cluster {
+    store: Store,
+    members: Vec<Limiter>,
+    now: Instant,
+}
+
+impl Cluster {
+    fn new(members: usize, limits: &[&str]) -> Cluster {
+        let store = Store::open(Arc::new(OsFile::new(fake_disk::memory_file())), Options::default()).unwrap();
+        let members = (0..members).map(|_| Limiter::default()).collect();
+        let cluster = Cluster { store, members, now: Instant::now() };
+        cluster.load(limits);
+        cluster.tick();
+        cluster
+    }
+
+    /// A later limit has a higher version.
+    fn load(&self, limits: &[&str]) {
+        let mut policy = AuthPolicy::default();
+        for (limit, version) in limits.iter().zip(9..) {
+            let role = format!("graven-limit:{limit},version={version}");
+            assert!(StoredLimit::parse(&role).is_some(), "{role}");
+            policy.roles.insert(role.into(), Arc::default());
+        }
+        self.members.iter().for_each(|member| member.load(limit_roles(&policy), self.now));
+    }
+
+    fn tick(&self) {
+        for member in &self.members {
+            member.measure(&self.store.reader(), || ControlFlow::Continue(())).unwrap();
+            member.sweep(self.now);
+            for report in member.take_reports() {
+                assert!(report.len() < 64 << 10);
+                let peers = self.members.iter().filter(|peer| !std::ptr::eq(*peer, member));
+                peers.for_each(|peer| peer.add_report(&report, self.now).unwrap());
+            }
+        }
+    }
+
+    fn admit(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
+        let (limiter, reader) = (&self.members[member], &self.store.reader());
+        let (client, members) = (&limiter.client("app"), &|| self.members.len());
+        match limiter.admit_write(&Write { puts, client, reader, members, now: self.now }) {
+            Ok(()) => Ok(()),
+            Err(Failure::Rejected(status)) => Err(status.message.into()),
+            Err(Failure::Storage(error)) => panic!("{error}"),
+        }
+    }
+
+    fn put(&mut self, key: &str, value: impl AsRef<[u8]>) -> Result<(), String> {
+        self.admit(0, &[(key.as_bytes(), value.as_ref())])?;
+        apply(&mut self.store, key, Some(value.as_ref()));
+        Ok(())
+    }
+
+    fn reads(&self, key: &[u8], end: &[u8], bytes: usize) -> bool {
+        let limiter = &self.members[0];
+        limiter.admit_read([(key, end)].into_iter(), &limiter.client("app"), bytes, self.now).is_ok()
+    }
+
+    /// The first bound of each limit.
+    fn used(&self) -> Vec<u64> {
+        self.members[0].list(self.now).iter().map(|limit| limit.usage[0].used).collect()
+    }
+}
+
+fn apply(store: &mut Store, key: &str, value: Option<&[u8]>) {
+    let mut write = store.begin();
+    match value {
+        Some(value) => _ = write.put(key.as_bytes(), value, 0).unwrap(),
+        None => _ = write.delete(key.as_bytes()).unwrap(),
+    }
+    write.finish().unwrap();
+    store.publish();
+}
+
+#[test]
+fn a_client_at_ten_times_its_rate_gets_the_rate_through_any_number_of_members() {
+    for (members, rate) in [(1, 100), (3, 10), (3, 100), (3, 1000), (5, 100)] {
+        let mut cluster = Cluster::new(members, &[&format!("prefix=/,writes={rate}")]);
+        let mut seconds = [0; 8];
+        for request in 0..80 * rate {
+            seconds[request / (10 * rate)] +=
+                usize::from(cluster.admit(request % members, &[(b"/k", b"")]).is_ok());
+            cluster.now += Duration::from_millis(100) / rate as u32;
+            if request % (rate / 5) == 0 {
+                cluster.tick();
+            }
+        }
+        println!("{members} members, {rate} a second: {seconds:?}");
+        for length in 3..=8 {
+            let (sum, allowed) = (seconds[..length].iter().sum::<usize>(), length * rate);
+            assert!(sum.abs_diff(allowed) <= allowed / 10, "{sum} in {length} s");
+        }
+        assert!(rate < 100 || seconds[1..].iter().all(|admitted| *admitted <= rate + rate / 10));
+        cluster.tick();
+        let rejected = cluster.members[0].list(cluster.now)[0].usage[0].rejected;
+        assert_eq!(rejected as usize + seconds.iter().sum::<usize>(), 80 * rate);
+    }
+}
+
+#[test]
+fn a_client_within_its_rate_may_send_bursts() {
+    let mut cluster = Cluster::new(3, &["client=app,writes=50"]);
+    for second in 0..10 {
+        (0..50).for_each(|_| cluster.admit(second % 3, &[(b"k", b"")]).unwrap());
+        cluster.tick();
+        cluster.now += Duration::from_secs(1);
+    }
+}
+
+#[test]
+fn a_value_above_the_rate_passes_and_delays_the_next() {
+    let mut cluster = Cluster::new(1, &["each-key=/,write-bytes=1000"]);
+    let admitted = (0..550).filter(|_| {
+        cluster.now += Duration::from_millis(100);
+        cluster.tick();
+        cluster.put("/k", [0; 9998]).is_ok()
+    });
+    assert_eq!(admitted.count(), 6);
+    cluster.put("/other", "").unwrap();
+}
+
+#[test]
+fn a_rejected_write_uses_up_no_other_limit() {
+    let limits = ["prefix=/,writes=4", "each-child=/,depth=1,separator=/,writes=2", "key=/b/k,bytes=0"];
+    let mut cluster = Cluster::new(1, &limits);
+    assert_eq!((0..9).filter(|key| cluster.put(&format!("/a/{key}"), "").is_ok()).count(), 2);
+    assert_eq!(
+        cluster.put("/a/k", "").unwrap_err(),
+        r#"graven: limit exceeded at "/a/": each child of "/" is limited to 2 writes a second"#
+    );
+    let results = ["/b/k", "/b/k2", "/c/k", "/d/k", "other"].map(|key| cluster.put(key, "").is_ok());
+    assert_eq!(results, [false, true, true, false, true]);
+}
+
+#[test]
+fn only_growth_beyond_a_size_is_rejected() {
+    let mut cluster = Cluster::new(3, &["prefix=/,bytes=20,keys=2", "each-key=e,bytes=3"]);
+    assert!(cluster.admit(0, &[(b"/a", b""), (b"/b", b""), (b"/c", b"")]).is_err());
+    cluster.put("/a", [0; 8]).unwrap();
+    cluster.put("/b", [0; 4]).unwrap();
+    assert!(cluster.put("/c", "").unwrap_err().ends_with("2 keys"));
+    cluster.put("/b", [0; 8]).unwrap();
+    assert!(cluster.put("/b", [0; 9]).unwrap_err().ends_with("20 B"));
+    cluster.put("/b", [1; 8]).unwrap();
+    apply(&mut cluster.store, "/a", None);
+    // This write is never applied.
+    cluster.admit(0, &[(b"/lost", b"")]).unwrap();
+    assert!(cluster.put("/c", "").is_err());
+    cluster.now += Duration::from_secs(2);
+    cluster.tick();
+    cluster.put("/c", "").unwrap();
+    assert_eq!(["12", "123"].map(|value| cluster.put("e", value).is_ok()), [true, false]);
+}
+
+#[test]
+fn concurrent_writes_through_all_members_stay_near_a_size() {
+    for in_flight in [1, 30, 700, 3000] {
+        let mut cluster = Cluster::new(3, &["prefix=/,keys=1000"]);
+        for batch in Vec::from_iter(0..3000).chunks(in_flight) {
+            let admit = |at: usize| {
+                Some(format!("/{at}")).filter(|key| cluster.admit(at % 3, &[(key.as_bytes(), b"")]).is_ok())
+            };
+            for key in batch.iter().copied().filter_map(admit).collect::<Vec<_>>() {
+                apply(&mut cluster.store, &key, Some(b""));
+            }
+        }
+        cluster.tick();
+        assert!((1000..=1100).contains(&cluster.used()[0]), "{in_flight}: {:?}", cluster.used());
+    }
+}
+
+#[test]
+fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
+    let limits = ["prefix=/,bytes=1", "prefix=/1,bytes=1", "prefix=/11,bytes=1", "prefix=/2,bytes=1"];
+    let (rng, mut cluster) = (&mut ChaCha8Rng::seed_from_u64(1), Cluster::new(1, &[]));
+    for round in 0..60 {
+        let count = rng.random_range(1..=4);
+        cluster.load(&limits[..count]);
+        let Cluster { store, members, now } = &mut cluster;
+        let (limiter, reader) = (&members[0], &store.reader());
+        let mut change = || {
+            let value = rng.random_bool(0.7).then(|| vec![0; rng.random_range(0..50)]);
+            apply(store, &format!("/{}", rng.random_range(0..30)), value.as_deref());
+            match rng.random_range(0..100) {
+                0 => _ = store.compact(store.revision()),
+                1..20 => {
+                    let (puts, client) = (&[(&b"/new"[..], &b""[..])], &limiter.client(""));
+                    assert!(
+                        limiter
+                            .admit_write(&Write { puts, client, reader, members: &|| 1, now: *now })
+                            .is_err()
+                    );
+                }
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        };
+        (0..20).for_each(|_| _ = change());
+        limiter.measure(reader, change).unwrap();
+        cluster.tick();
+        let view = cluster.store.reader().view();
+        let sum = |prefix: &str| {
+            let mut sum = 0;
+            let add = |_: &[u8], sizes: engine::KeySizes| {
+                sum += sizes.live_bytes.cast_unsigned();
+                ControlFlow::Continue(())
+            };
+            _ = view.contents().key_sizes(&KeyRange::prefix(prefix.as_bytes()), add).unwrap();
+            sum
+        };
+        assert_eq!(cluster.used(), ["/", "/1", "/11", "/2"].map(sum)[..count], "round {round}");
+    }
+}
+
+#[test]
+fn a_read_counts_under_the_limits_that_cover_all_of_it() {
+    let cluster =
+        Cluster::new(1, &["prefix=/a/,read-bytes=100", "prefix=b%FF,read-bytes=0", "key=k,read-bytes=0"]);
+    assert!(cluster.reads(b"/a/", b"/a0", 500));
+    for (key, end) in
+        [(&b"/a/k"[..], &b""[..]), (b"/a/k\0", b"/a0"), (b"/a/b", b"/a/x"), (b"b\xff", b"c"), (b"k", b"")]
+    {
+        assert!(!cluster.reads(key, end, 0), "{key:?}");
+    }
+    for (key, end) in [("/", "0"), ("/a/", "/b"), ("/a/", "\0"), ("/b", ""), ("k", "l"), ("k2", "")] {
+        assert!(cluster.reads(key.as_bytes(), end.as_bytes(), 500), "{key} {end}");
+    }
+    cluster.load(&["client=app,read-bytes=0"]);
+    assert_eq!(
+        ["health", "/registry/health", "k"].map(|key| cluster.reads(key.as_bytes(), b"", 30)),
+        [true, true, false]
+    );
+}
+
+#[test]
+fn kubernetes_can_mark_an_object_as_deleted() {
+    let json = br#"{"apiVersion":"a/v1","kind":"A","metadata":{"deletionTimestamp":"2030-01-01T00:00:00Z"}}"#;
+    for marked in [&b"k8s\0\x12\x06\x0a\x04\x4a\x02\x08\x01"[..], json] {
+        for bound in ["writes", "bytes"] {
+            let mut cluster = Cluster::new(1, &[&format!("prefix=/,{bound}=0")]);
+            apply(&mut cluster.store, "/registry/pods/a", Some(b"k8s\0"));
+            assert!(cluster.put("/registry/pods/a", b"k8s\0\x12\x02\x0a\0").is_err());
+            assert!(cluster.put("/registry/pods/new", marked).is_err());
+            cluster.put("/registry/pods/a", marked).unwrap();
+            assert_eq!(cluster.put("/registry/pods/a", marked).is_ok(), bound == "bytes");
+        }
+    }
+}
+
+#[test]
+fn the_highest_version_holds() {
+    let mut cluster = Cluster::new(1, &["prefix=/,writes=0", "prefix=/,keys=1"]);
+    assert_eq!(["/a", "/b"].map(|key| cluster.put(key, "").is_ok()), [true, false]);
+    cluster.load(&[]);
+    assert!(!cluster.members[0].is_active());
+}
+
+#[test]
+fn idle_children_are_forgotten() {
+    let mut cluster = Cluster::new(2, &["each-key=,writes=1"]);
+    (0..3000_u32).for_each(|key| cluster.admit(0, &[(&key.to_be_bytes(), b"")]).unwrap());
+    cluster.tick();
+    assert!(cluster.admit(1, &[(&2999_u32.to_be_bytes(), b"")]).is_err());
+    cluster.now += Duration::from_secs(2);
+    cluster.tick();
+    cluster.members[1].table.load().rules[0].retain(|child, _| panic!("{child:?}"));
+}
+
+#[test]
+fn any_prefix_has_a_role_and_invalid_limits_have_none() {
+    let target = LimitTarget { name: (0..=255).collect(), ..LimitTarget::default() };
+    let limit = Limit::new(Some(&target), &[LimitBound { measure: Measure::Keys.into(), max: 0 }]).unwrap();
+    let stored = StoredLimit::after(None, limit).unwrap();
+    assert_eq!(StoredLimit::parse(&stored.role()), Some(stored));
+    for limit in [
+        "prefix=/",
+        "prefix=%2,keys=1",
+        "key=,writes=1",
+        "key=k,keys=1",
+        "prefix=/,keys=1,keys=1",
+        "prefix=/,new=1",
+    ] {
+        assert_eq!(StoredLimit::parse(&format!("graven-limit:{limit},version=1")), None, "{limit}");
+    }
+}

@@ -1,0 +1,151 @@
+//! The service `gravenpb.Limits`. A change proposes etcd's own requests that add and delete roles.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::gravenpb as pb;
+use api::etcdserverpb::{AuthRoleAddRequest, AuthRoleDeleteRequest};
+use front::grpc::{self, Call, Code, Outcome, Status};
+use limiter::{Limit, StoredLimit, Target, limit_roles};
+use state::auth::Access;
+use state::kv::Operation;
+use usage::Scope;
+
+use super::admission::Admitted;
+use crate::Member;
+use crate::auth::Caller;
+
+const MAX_LIMITS: usize = 10_000;
+/// `Set` waits this long for the first measurement of a size.
+const SCAN_WAIT: Duration = Duration::from_secs(2);
+const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::SetLimitRequest>) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    member.respond_from_task(call.id, async move |member| {
+        let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
+        let target = limit.target.clone();
+        if !request.confirmed {
+            check_kubernetes(&member, &target)?;
+        }
+        member.with_timeout(store(&member, &caller, limit)).await?;
+        let scanned = async {
+            while member.limiter.needs_scan() {
+                member.sleep(SCAN_POLL_INTERVAL).await;
+            }
+        };
+        member.within(SCAN_WAIT, scanned).await;
+        Ok(pb::SetLimitResponse {
+            header: Some(member.header_now()),
+            limit: member.limiter.status(&target, member.now()),
+            may_have_etcd: member.members.may_have_etcd(member.member_id),
+        })
+    })
+}
+
+pub(super) fn remove(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::RemoveLimitRequest>,
+) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    member.respond_from_task(call.id, async move |member| {
+        let target = Target::new(request.target.as_ref())?;
+        let versions = current_versions(&member, &caller, &target).await?;
+        member.with_timeout(delete(&member, &versions)).await?;
+        if !versions.is_empty() {
+            tracing::info!(user = caller.name(), limit = %target, "removed a limit");
+        }
+        Ok(pb::RemoveLimitResponse { header: Some(member.header_now()), removed: !versions.is_empty() })
+    })
+}
+
+pub(super) fn list(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::ListLimitsRequest>,
+) -> Outcome {
+    super::usage::report(member, call, admitted, |member, _, _| {
+        Ok(pb::ListLimitsResponse {
+            header: Some(member.header_now()),
+            limits: member.limiter.list(member.now()),
+        })
+    })
+}
+
+async fn current_versions(
+    member: &Member,
+    caller: &Caller,
+    target: &Target,
+) -> Result<Vec<StoredLimit>, Status> {
+    member.catch_up().await?;
+    // The member proposes as root, so apply does not check the caller.
+    member
+        .authorizer
+        .recheck(caller, Access::Admin, &member.reader)
+        .map_err(|failure| member.status_of(failure))?;
+    Ok(StoredLimit::versions(&member.authorizer.policy(), target))
+}
+
+/// Repeats until the version that holds has the bounds, because a concurrent change may take the same number.
+async fn store(member: &Member, caller: &Caller, limit: Limit) -> Result<(), Status> {
+    loop {
+        let versions = current_versions(member, caller, &limit.target).await?;
+        let Some(next) = StoredLimit::after(versions.last(), limit.clone()) else {
+            return delete(member, &versions[..versions.len() - 1]).await;
+        };
+        if versions.is_empty() && limit_roles(&member.authorizer.policy()).count() >= MAX_LIMITS {
+            return Err(Status::new(
+                Code::OutOfRange,
+                format!("graven: a cluster has at most {MAX_LIMITS} limits"),
+            ));
+        }
+        let request = AuthRoleAddRequest { name: next.role() };
+        match member.propose_and_wait(Operation::AuthRoleAdd, &request, None).await {
+            Ok(()) => tracing::info!(user = caller.name(), role = request.name, "set a limit"),
+            Err(status) if status == grpc::ROLE_ALREADY_EXIST && !versions.contains(&next) => {}
+            Err(status) => return Err(status),
+        }
+    }
+}
+
+/// Oldest first, so that an interruption brings no older version back.
+async fn delete(member: &Member, versions: &[StoredLimit]) -> Result<(), Status> {
+    for version in versions {
+        let request = AuthRoleDeleteRequest { role: version.role() };
+        match member.propose_and_wait(Operation::AuthRoleDelete, &request, None).await {
+            Err(status) if status != grpc::ROLE_NOT_FOUND => return Err(status),
+            _ => {}
+        }
+    }
+    member.load_limits();
+    Ok(())
+}
+
+fn check_kubernetes(member: &Member, target: &Target) -> Result<(), Status> {
+    let reason = match target.client() {
+        Some(name) if is_api_server(member, &String::from_utf8_lossy(name)) => {
+            "all its requests come from that client"
+        }
+        None if target.includes_kubernetes_leases() => {
+            "it includes the leases of nodes, controllers or API servers"
+        }
+        _ => return Ok(()),
+    };
+    Err(Status::new(
+        Code::FailedPrecondition,
+        format!("graven: a limit on {target} can stop Kubernetes: {reason}"),
+    ))
+}
+
+/// Goes by the usual names, and by who has used Kubernetes' keys through this member.
+fn is_api_server(member: &Member, name: &str) -> bool {
+    let request =
+        pb::TrafficRequest { prefix: "/registry/".into(), depth: 1, seconds: 120, ..Default::default() };
+    let rows = member.metrics.accounts.traffic(&request, &Scope::ROOT).rows;
+    name.contains("apiserver")
+        || rows.iter().any(|row| {
+            row.prefix.ends_with(b"leases/")
+                && row.top_client.as_ref().is_some_and(|client| client.user == name)
+        })
+}

@@ -1,0 +1,74 @@
+//! Limits as a table or as JSON, for `limit` and `top`. All text in a row is escaped.
+
+use super::amount;
+use crate::cli::columns::{align, count};
+use crate::cli::output::printable;
+use admin_api::gravenpb::{LimitStatus, limit_bound::Measure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+/// One bound of a limit.
+#[derive(Serialize)]
+pub(crate) struct Row {
+    id: String,
+    target: String,
+    scope: String,
+    name: String,
+    name_base64: String,
+    #[serde(skip)]
+    kind: Measure,
+    measure: &'static str,
+    max: u64,
+    used: u64,
+    /// The child that `used` is about.
+    child: String,
+    rejected: u64,
+}
+
+impl Row {
+    /// Higher for a bound that has rejected requests, and then for one that is nearly used up.
+    pub(crate) fn rank(&self) -> f64 {
+        f64::from(self.rejected > 0) + (self.used as f64 / self.max.max(1) as f64).min(1.0)
+    }
+}
+
+pub(crate) fn rows(limits: &[LimitStatus]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for limit in limits {
+        let target = limit.target.clone().unwrap_or_default();
+        for usage in &limit.usage {
+            let bound = usage.bound.unwrap_or_default();
+            rows.push(Row {
+                id: printable(&limit.id),
+                target: printable(&limit.description),
+                scope: target.scope().as_str_name().to_lowercase(),
+                name: printable(&target.name),
+                name_base64: STANDARD.encode(&target.name),
+                kind: bound.measure(),
+                measure: amount::flag(bound.measure()),
+                max: bound.max,
+                used: usage.used,
+                child: printable(&usage.child),
+                rejected: usage.rejected,
+            });
+        }
+    }
+    rows
+}
+
+pub(crate) fn table(rows: &[Row]) -> Vec<String> {
+    let cells = |row: &Row| {
+        let child = if row.child.is_empty() { String::new() } else { format!(", most by {}", row.child) };
+        let [max, used] = [row.max, row.used].map(|amount| amount::show(row.kind, amount));
+        vec![
+            max,
+            used,
+            count(row.rejected),
+            row.measure.to_owned(),
+            row.id.clone(),
+            format!("{}{child}", row.target),
+        ]
+    };
+    align(&["LIMIT", "USED", "REJECTED", "MEASURE", "ID", "TARGET"], 3, rows.iter().map(cells).collect())
+}
