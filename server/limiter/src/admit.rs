@@ -6,7 +6,7 @@ use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::limit_target::Scope;
 use engine::{Reader, View};
 use grpc::Status;
-use kubernetes::is_being_deleted;
+use kubernetes::deletion_timestamp;
 use state::kv::Failure;
 
 use crate::limiter::{ClientLimit, Limiter};
@@ -213,15 +213,15 @@ fn stored_size(view: &View, key: &[u8]) -> Result<Size, engine::Error> {
 /// The put of a write that updates an object which Kubernetes is deleting.
 fn deleted_object<'r>(write: &Write<'r>) -> Option<Put<'r>> {
     let &[(key, value)] = write.puts else { return None };
-    (key.starts_with(b"/registry/") && is_being_deleted(value)).then_some((key, value))
+    (key.starts_with(b"/registry/") && deletion_timestamp(value).is_some()).then_some((key, value))
 }
 
-/// Kubernetes deletes pods and objects with finalizers by puts: one marks the object, and others remove finalizers.
+/// Kubernetes deletes some objects by puts that set the time of deletion, bring it forward, and remove finalizers.
 fn advances_deletion(write: &Write<'_>) -> Result<bool, engine::Error> {
     let Some((key, value)) = deleted_object(write) else { return Ok(false) };
     let view = write.reader.view();
     let Some(item) = view.get(key, 0)? else { return Ok(false) };
-    Ok(value.len() < item.value_len()? || !is_being_deleted(item.value()?))
+    Ok(value.len() < item.value_len()? || deletion_timestamp(item.value()?) != deletion_timestamp(value))
 }
 
 /// The longest prefix of all keys from `key` to etcd's range end.

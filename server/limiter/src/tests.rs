@@ -262,6 +262,7 @@ fn kubernetes_can_mark_an_object_as_deleted() {
             assert!(cluster.put("/registry/pods/new", marked).is_err());
             cluster.put("/registry/pods/a", marked).unwrap();
             assert_eq!(cluster.put("/registry/pods/a", marked).is_ok(), bound == "bytes");
+            cluster.put("/registry/pods/a", b"k8s\0\x12\x06\x0a\x04\x4a\x02\x08\0").unwrap();
         }
     }
 }

@@ -6,14 +6,14 @@ use crate::wire::Raw;
 /// The fields `raw` of the envelope, `metadata` of an object, and `deletionTimestamp`.
 const PATH: [u64; 3] = [2, 1, 9];
 
-/// Whether a stored value has `metadata.deletionTimestamp`. False for ciphertext, and for anything but an object.
-pub fn is_being_deleted(value: &[u8]) -> bool {
+/// The encoded `metadata.deletionTimestamp` of a stored value. `None` also for ciphertext, and for anything but an object.
+pub fn deletion_timestamp(value: &[u8]) -> Option<Vec<u8>> {
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
-        return PATH
-            .into_iter()
-            .try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)
-            .is_some();
+        let time = PATH.into_iter().try_fold(Raw::Bytes(envelope), |raw, field| raw.field(field).ok()?)?;
+        return time.bytes().ok().map(Vec::from);
     }
-    str::from_utf8(value).is_ok_and(|text| text.contains("\"deletionTimestamp\""))
-        && decode(value).is_ok_and(|object| object.tree()["metadata"]["deletionTimestamp"].is_string())
+    if !str::from_utf8(value).ok()?.contains("\"deletionTimestamp\"") {
+        return None;
+    }
+    decode(value).ok()?.tree()["metadata"]["deletionTimestamp"].as_str().map(Vec::from)
 }

@@ -15,7 +15,7 @@ mod wire;
 mod yaml;
 
 #[doc(hidden)]
-pub use deletion::is_being_deleted;
+pub use deletion::deletion_timestamp;
 #[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]
