@@ -69,8 +69,7 @@ impl Store {
     /// Bytes of the leases and of the records that compaction has not dropped, published or not, before compression.
     /// etcd's file needs more than this for the same data. Cheap.
     pub fn data_bytes(&self) -> u64 {
-        let leases = self.tree.bucket(schema::LEASE).root.count;
-        self.state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+        data_bytes(&self.state, self.tree.bucket(schema::LEASE).root.count)
     }
 }
 
@@ -122,6 +121,10 @@ pub(super) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Err
     Ok(bytes.saturating_sub(state.dropped_bytes).saturating_add(state.saved_bytes))
 }
 
+pub(super) fn data_bytes(state: &State, leases: u64) -> u64 {
+    state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -169,6 +172,7 @@ mod tests {
             assert!((bytes..bytes + 33 * records).contains(&counted), "round {round}: {counted} for {bytes}");
             store = open();
             assert_eq!(store.data_bytes(), counted, "round {round}");
+            assert_eq!(store.reader().view().data_bytes(), counted, "round {round}");
         }
         let before = store.data_bytes();
         store.system_put(SystemBucket::Lease, b"12345678", b"").unwrap();

@@ -170,6 +170,15 @@ impl View {
     pub fn system_range(&self, bucket: SystemBucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.contents().system_range(bucket)
     }
+
+    /// [`Store::data_bytes`](crate::Store::data_bytes) in this view.
+    #[doc(hidden)]
+    pub fn data_bytes(&self) -> u64 {
+        super::data_bytes::data_bytes(
+            &self.published.state,
+            self.txn().bucket(crate::schema::LEASE).root.count,
+        )
+    }
 }
 
 /// The handle that returns the newest published view. Cheap to clone, and it never waits for the writer.

@@ -88,17 +88,16 @@ impl Member {
         }
     }
 
-    /// Returns false if there is too little history. After true, look at the size again.
+    /// `cost` is that of a waiting write, or 0. Returns false if there is too little history; after true, check again.
     async fn compact_oldest(&self, cost: u64) -> Result<bool, Status> {
-        // Another member may have compacted already. And the size is published shortly after the view.
+        // Another member may have compacted already. The size that the quota reads lags behind a compaction.
         self.catch_up().await?;
-        let before = self.reader.view().compact_revision();
-        let was_compacted = self.reader.view().is_compacted();
-        self.sleep(POLL_INTERVAL).await;
-        let used = self.sizes.data_bytes();
-        let quota = self.quota.bytes().unsigned_abs();
         let view = self.reader.view();
-        if !was_compacted || view.compact_revision() != before || used + cost < quota / 100 * START_PERCENT {
+        let (used, before) = (view.data_bytes(), view.compact_revision());
+        let quota = self.quota.bytes().unsigned_abs();
+        let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
+        if !view.is_compacted() || used + cost < enough_below {
+            self.sleep(POLL_INTERVAL).await;
             return Ok(true);
         }
         let (sender, result) = oneshot::channel();
