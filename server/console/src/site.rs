@@ -25,6 +25,7 @@ const CALLS: &[(&str, &str)] = &[
     ("space", "/v3/graven/usage/space"),
     ("traffic", "/v3/graven/usage/traffic"),
     ("clients", "/v3/graven/usage/clients"),
+    ("limits", "/v3/graven/limits/list"),
     ("slow-requests", "/v3/graven/usage/slowrequests"),
     ("revision-times", "/v3/graven/usage/revisiontimes"),
 ];

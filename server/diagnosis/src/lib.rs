@@ -19,7 +19,7 @@ mod words;
 
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
-pub use loads::summarize_loads;
+pub use loads::{FIELD_MANAGER, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};

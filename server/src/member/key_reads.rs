@@ -17,6 +17,7 @@ use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
 use replication::ReadGate;
 use state::kv::{Allowance, Failure};
 
+use super::limit_checks::ReadLimits;
 use super::read_index::ReadCaller;
 use super::read_threads::Start;
 use crate::Member;
@@ -46,6 +47,7 @@ struct Read<Q> {
     call: ReadCaller,
     request: Q,
     caller: Caller,
+    limits: ReadLimits,
 }
 
 /// The result of one pass. It has no effect before `conclude`, so it can be discarded.
@@ -62,10 +64,15 @@ impl Member {
         request: Q,
         caller: Caller,
     ) -> Outcome {
+        let limits = match self.admit_read(&call, &caller, &request) {
+            Ok(limits) => limits,
+            Err(status) => return status.into(),
+        };
         let read = Read {
             call: ReadCaller { id: call.id, kind: Some(kind), received_at: call.now },
             request,
             caller,
+            limits,
         };
         if consistency == Consistency::Linearizable
             && let ReadGate::Wait(waiter) = self.reads.read_index()
@@ -107,7 +114,11 @@ impl Member {
     }
 
     /// For a response that waits in a queue before its connection counts it. `None` if the budget has no room.
-    fn conclude_deferred<Q>(&self, read: &Read<Q>, pass: Option<Pass>) -> Option<Result<Frame, Status>> {
+    fn conclude_deferred<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        pass: Option<Pass>,
+    ) -> Option<Result<Frame, Status>> {
         match pass.map(|pass| self.conclude(read, pass)) {
             Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
                 let reservation = self.budget.overdraw(frame.len());
@@ -153,10 +164,16 @@ impl Member {
     }
 
     #[inline]
-    fn conclude<Q>(&self, read: &Read<Q>, Pass { response, counted }: Pass) -> Result<Frame, Status> {
+    fn conclude<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        Pass { response, counted }: Pass,
+    ) -> Result<Frame, Status> {
         self.metrics.report_operations(counted);
-        let response = response.map_err(|failure| self.status_of(failure));
-        response.and_then(|frame| self.authorizer.confirm(&read.caller).map(|()| frame))
+        let frame = response.map_err(|failure| self.status_of(failure))?;
+        self.authorizer.confirm(&read.caller)?;
+        self.admit_response(&read.limits, &read.request, frame.len(), read.call.received_at)?;
+        Ok(frame)
     }
 
     #[cold]
@@ -244,7 +261,9 @@ impl Member {
                 }
             }
             let memory = if rows.is_some() { PieceMemory::Reserved } else { PieceMemory::Claimed };
-            let (sender, frame) = PieceSender::new(budget, memory, response.measure().await?);
+            let length = response.measure().await?;
+            self.admit_response(&read.limits, &read.request, length, started)?;
+            let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame), Some(response.outline()), started);
             let write =
                 async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));

@@ -2,6 +2,7 @@
 
 mod graven_version;
 mod kubernetes;
+mod limit;
 mod long_running;
 mod tls;
 mod usage;

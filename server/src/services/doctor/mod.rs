@@ -5,6 +5,7 @@
 
 mod details;
 mod facts;
+mod field_manager;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -7,6 +7,7 @@
 //! This crate is public only for the other crates of the workspace.
 
 mod budget;
+mod deletion;
 mod error;
 mod object;
 mod protobuf;
@@ -14,6 +15,8 @@ mod schema;
 mod wire;
 mod yaml;
 
+#[doc(hidden)]
+pub use deletion::deletion_timestamp;
 #[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]

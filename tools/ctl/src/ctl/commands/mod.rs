@@ -21,6 +21,7 @@ mod help;
 mod history;
 mod input;
 mod lease;
+mod limit;
 mod lock;
 mod make_mirror;
 mod member;
@@ -124,6 +125,7 @@ pub(crate) static ROOT: Command = Command {
         &console::CONSOLE,
         &doctor::DOCTOR,
         &du::DU,
+        &limit::LIMIT,
         &top::TOP,
         &undo::UNDO
     ],
