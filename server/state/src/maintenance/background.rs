@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
 
@@ -33,6 +33,9 @@ pub(super) struct Background {
     hashing: bool,
     /// The hash to compute next.
     waiting: Option<Job>,
+    /// Since when compacted records have been waiting for their removal.
+    pending_since: Option<Instant>,
+    skips_hashes: bool,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -42,6 +45,9 @@ pub(super) enum Completion {
     /// Scrubbing found corruption and stopped.
     Damaged(Corruption, Box<Scrubber>),
 }
+
+/// After this time without a complete removal, further compactions get no hash.
+const MAX_REMOVAL_DELAY: Duration = Duration::from_secs(30);
 
 /// Longer than any member runs.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -70,7 +76,15 @@ impl Background {
     }
 
     fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
-        Background { jobs, done, hashing: false, waiting: None, thread: None }
+        Background {
+            jobs,
+            done,
+            hashing: false,
+            waiting: None,
+            pending_since: None,
+            skips_hashes: false,
+            thread: None,
+        }
     }
 
     /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
@@ -82,11 +96,26 @@ impl Background {
         revision: i64,
         hashes: Arc<CompactionHashes>,
     ) {
+        if self.skips_hashes {
+            return;
+        }
         let job = Job::Hash { before, reader, revision, hashes };
         if std::mem::replace(&mut self.hashing, true) {
             self.waiting = Some(job);
         } else {
             self.submit(job);
+        }
+    }
+
+    /// Call it in each step. If each hash took until the next compaction, no record would ever be removed, and the hashes
+    /// would take ever longer. So hashes are skipped while the removal is late.
+    pub(super) fn observe_removal(&mut self, is_pending: bool, clock: impl FnOnce() -> Instant) {
+        let now = is_pending.then(clock);
+        self.pending_since = now.and(self.pending_since.or(now));
+        self.skips_hashes =
+            now.zip(self.pending_since).is_some_and(|(now, since)| now - since >= MAX_REMOVAL_DELAY);
+        if self.skips_hashes {
+            self.waiting = None;
         }
     }
 
@@ -194,5 +223,25 @@ mod tests {
             assert!(background.collect().unwrap().is_none());
             assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
         }
+    }
+
+    #[test]
+    fn slow_hashes_do_not_delay_the_removal_forever() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
+        let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let ((jobs, _work), (report, done)) = (channel(), channel());
+        let (mut background, start) = (Background::with(jobs, done), Instant::now());
+        let compact = |background: &mut Background, is_pending, elapsed: Duration| {
+            background.observe_removal(is_pending, || start + elapsed);
+            background.hash(store.reader().view(), store.reader(), 1, Arc::default());
+        };
+        for elapsed in [Duration::ZERO, MAX_REMOVAL_DELAY / 2, MAX_REMOVAL_DELAY] {
+            compact(&mut background, true, elapsed);
+        }
+        report.send(Done::Hash(Ok(()))).unwrap();
+        assert!(background.collect().unwrap().is_none() && !background.is_hashing());
+        compact(&mut background, false, 2 * MAX_REMOVAL_DELAY);
+        assert!(background.is_hashing());
     }
 }

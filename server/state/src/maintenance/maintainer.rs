@@ -203,6 +203,7 @@ impl Maintainer {
         }
         let now = (self.clock)();
         let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
+        self.background.observe_removal(store.compaction_pending(), || (self.clock)());
         let given = MaintenanceInput {
             written: if lacks_address_space { self.writer.wait() } else { self.writer.finished() },
             read,
