@@ -40,6 +40,7 @@ fn compared_settings(config: &Config) -> Vec<Setting> {
         ("max-txn-ops", clients.max_txn_ops.to_string()),
         ("watch-progress-notify-interval", format!("{}s", clients.progress_interval.as_secs_f64())),
         ("auto-compaction-retention", retention),
+        ("auto-compaction-before-quota", config.compact_before_quota.to_string()),
         ("auth-token", tokens),
         ("auth-token-ttl", auth.token_ttl.as_secs().to_string()),
         ("client-cert-auth", config.client_tls.settings.callers.is_some().to_string()),

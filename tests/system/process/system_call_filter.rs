@@ -37,9 +37,12 @@ fn has_lowered_priority(member: &Member) -> bool {
 
 #[test]
 fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
-    for (calls, name) in
-        [(&[SETPRIORITY][..], "setpriority"), (&[MINCORE], "mincore"), (&IO_URING, "io_uring"), (&IO_URING[1..2], "io_uring")]
-    {
+    for (calls, name) in [
+        (&[SETPRIORITY][..], "setpriority"),
+        (&[MINCORE], "mincore"),
+        (&IO_URING, "io_uring"),
+        (&IO_URING[1..2], "io_uring"),
+    ] {
         let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
         command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
@@ -71,7 +74,8 @@ fn the_library_makes_no_optional_calls() {
     }
     let dir = memory_dir();
     let test = "process::system_call_filter::the_library_makes_no_optional_calls";
-    let child = start_filtered(child_command(test, dir.path()), &[&IO_URING[..], &[SETPRIORITY, MINCORE]].concat());
+    let child =
+        start_filtered(child_command(test, dir.path()), &[&IO_URING[..], &[SETPRIORITY, MINCORE]].concat());
     assert_eq!(child.exit_code(), 0, "{}", child.log());
     assert!(dir.path().join("member/db").exists());
 }

@@ -15,8 +15,9 @@ const MAX_COMPACTION_AGE_MS: u64 = 3600 * 1000;
 /// etcd's file is fragmented if half of it and at least this much is free.
 const FRAGMENTED_BYTES: u64 = 100_000_000;
 
-const FREE_SPACE: &str = "`gravenctl du` shows what fills it. Delete keys, run `gravenctl compact REVISION` and \
-                          `gravenctl defrag --cluster`, or raise --quota-backend-bytes";
+const FREE_SPACE: &str = "`gravenctl du` shows what fills it. Delete keys, run `gravenctl compact REVISION`, which \
+                          discards the history that `undo` needs, and `gravenctl defrag --cluster`, or raise \
+                          --quota-backend-bytes";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     if let Some(members) = with_alarm(cluster, "CORRUPT") {
