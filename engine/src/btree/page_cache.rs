@@ -203,7 +203,7 @@ impl Shared {
             || range.hash().is_multiple_of(SAMPLED_PAGES)
             || !self.verified.was_verified(first);
         let is_wanted = on_miss == OnMiss::Collect && WANTED.with_borrow(|wanted| wanted.contains(&range));
-        if !is_wanted && !(is_checked && self.is_missing(range)) {
+        if !(is_wanted || (is_checked && self.is_missing(range))) {
             return Ok(());
         }
         match on_miss {

@@ -49,7 +49,12 @@ fn sum(mut loads: Vec<LoadFacts>) -> LoadFacts {
     let covered = loads.iter().map(bytes).fold(0, u64::saturating_add) / 100 * COVERED_PERCENT;
     let mut sum = loads[0].clone();
     for load in &loads[1..] {
-        if bytes(&sum) < covered && !load.prefix.starts_with(&sum.prefix) {
+        // A prefix without a separator at its end may be one key.
+        let is_included = load
+            .prefix
+            .strip_prefix(&sum.prefix[..])
+            .is_some_and(|rest| rest.is_empty() || sum.prefix.ends_with(b"/"));
+        if bytes(&sum) < covered && !is_included {
             let common = sum.prefix.iter().zip(&load.prefix).take_while(|(own, other)| own == other).count();
             let last_separator = sum.prefix[..common].iter().rposition(|byte| *byte == b'/');
             sum.prefix.truncate(last_separator.map_or(common, |at| at + 1));
@@ -79,5 +84,11 @@ mod tests {
             writer("a", "/events/ns2/", 3000),
         ];
         assert_eq!(summarize_loads(&loads), [writer("a", "/events/", 6500), writer("b", "/pods/", 4000)]);
+    }
+
+    #[test]
+    fn a_key_does_not_stand_for_longer_names() {
+        let loads = vec![writer("c", "/ci/cache", 5000), writer("c", "/ci/cache-a", 4000)];
+        assert_eq!(sum(loads).prefix, "/ci/");
     }
 }

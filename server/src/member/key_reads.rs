@@ -119,13 +119,15 @@ impl Member {
         read: &Read<Q>,
         pass: Option<Pass>,
     ) -> Option<Result<Frame, Status>> {
-        match pass.map(|pass| self.conclude(read, pass)) {
-            Some(Ok(frame)) if frame.len() >= PARKED_RESPONSE_BYTES => {
-                let reservation = self.budget.overdraw(frame.len());
-                reservation.map(|reservation| Ok(frame.with_reservation(reservation)))
+        let Pass { response, counted } = pass?;
+        let response = match response {
+            Ok(frame) if frame.len() >= PARKED_RESPONSE_BYTES => {
+                let reservation = self.budget.overdraw(frame.len())?;
+                Ok(frame.with_reservation(reservation))
             }
             response => response,
-        }
+        };
+        Some(self.conclude(read, Pass { response, counted }))
     }
 
     #[cold]

@@ -16,6 +16,16 @@ fn an_exact_key_leaves_its_neighbors_alone() {
 }
 
 #[test]
+fn an_undo_waits_for_the_rates_of_a_limit() {
+    let cluster = Fixture::start(&[]);
+    for line in ["put /a 1", "put /b 2", "put /c 3", "del / --prefix", "limit set / --writes 2 --yes"] {
+        cluster.ctl(line);
+    }
+    assert_eq!(paste(&cluster.ctl("undo / --to-revision 4")).1, 0);
+    assert_eq!(cluster.ctl("get / --prefix --print-value-only"), "1\n2\n3\n");
+}
+
+#[test]
 fn exclusions_end_at_a_slash_unless_they_have_a_star() {
     let cluster = Fixture::start(&[]);
     for key in ["/a", "/a/1", "/ab", "/b,c", "/c", "/cd"] {

@@ -125,7 +125,8 @@ fn limit_command(load: &LoadFacts, flag: &str, bytes: u64) -> String {
         ([], Some((user, _))) => format!("--client {} {bound}", shell_word(user.as_bytes())),
         ([], None) => format!("PREFIX {bound}"),
         ([b'-', ..], _) => format!("{bound} -- {}", shell_word(prefix)),
-        _ if is_object => format!("{} --exact {bound}", shell_word(prefix)),
+        // A read may be a list of this prefix.
+        _ if is_object && flag == "--write-bytes" => format!("{} --exact {bound}", shell_word(prefix)),
         _ => format!("{} {bound}", shell_word(prefix)),
     };
     format!("gravenctl limit set {arguments}")

@@ -41,6 +41,7 @@ fn effect_of_difference(flag: &str) -> (Severity, &'static str) {
         "auth-token" => (Warning, "a token from one member is invalid on another"),
         "client-cert-auth" | "peer-client-cert-auth" => (Warning, "not all members check certificates"),
         "auto-compaction-retention" => (Warning, "the history that is kept depends on which member leads"),
+        "auto-compaction-before-quota" => (Warning, "a member without it can raise NOSPACE for all"),
         "backup-url" | "backup-key-file" => (Warning, "the backup depends on which member leads"),
         _ => (Note, "the members behave differently"),
     }

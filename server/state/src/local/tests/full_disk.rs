@@ -150,7 +150,7 @@ fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
     assert!(allowed_keys(&member.propose(Request::TxnWithoutPuts(&txn)).unwrap_err()) < KEYS);
 
     let accepted = put_until_rejected(&member, incompressible, 100_000);
-    let (mut deleted, mut parts) = (0, 0);
+    let (mut deleted, mut parts, mut attempts) = (0, 0, 0);
     while let Err(error) = delete_and_compact(&member, &range("old/", "old0")) {
         assert!(get(&member, &name(deleted)).is_some());
         let end = deleted + allowed_keys(&error);
@@ -159,6 +159,8 @@ fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
             (deleted, parts) = (end, parts + 1);
         }
         after_each(&member);
+        attempts += 1;
+        assert!(attempts < KEYS, "{deleted} keys in {parts} parts");
     }
     assert!(parts > 0 && get(&member, &name(KEYS - 1)).is_none());
     wait_until("a put succeeds", || put(&member, "later", &incompressible(100_000)).is_ok());

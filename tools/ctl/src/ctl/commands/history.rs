@@ -27,6 +27,24 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Above the largest value that a member can store with sensible limits.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const RATE_LIMIT_BACKOFF: Duration = Duration::from_millis(100);
+const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Repeats a call while a rate of `gravenctl limit` rejects it. The keys to undo are often those that were limited.
+pub(super) fn retry_rate_limited<T>(call: impl Fn() -> Result<T, CallError>) -> Result<T, CallError> {
+    let is_rate = |text: &str| text.starts_with("graven: limit exceeded") && text.ends_with(" a second");
+    let started = Instant::now();
+    loop {
+        match call() {
+            Err(CallError::Status(status))
+                if is_rate(&status.message) && started.elapsed() < RATE_LIMIT_TIMEOUT =>
+            {
+                std::thread::sleep(RATE_LIMIT_BACKOFF);
+            }
+            result => return result,
+        }
+    }
+}
 
 /// The keys below a prefix, or one key if `range_end` is empty.
 pub(super) struct Prefix<'s> {
@@ -62,11 +80,13 @@ impl<'s> Prefix<'s> {
     }
 
     pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
-        let (client, deadline) = (&self.session.client, self.session.deadline());
         let limit = if request.limit > 1 { MAX_RESPONSE_BYTES } else { usize::MAX };
-        self.session.call(Retry::Yes, deadline, async |channel| {
-            let mut kv = KvClient::new(channel).max_decoding_message_size(limit.min(client.limits().1));
-            kv.range(client.request(request.clone(), deadline)).await
+        retry_rate_limited(|| {
+            let (client, deadline) = (&self.session.client, self.session.deadline());
+            self.session.call(Retry::Yes, deadline, async |channel| {
+                let mut kv = KvClient::new(channel).max_decoding_message_size(limit.min(client.limits().1));
+                kv.range(client.request(request.clone(), deadline)).await
+            })
         })
     }
 

@@ -18,7 +18,7 @@ use prost::Message as _;
 use super::super::super::client::{CallError, Retry};
 use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::super::exit::Exit;
-use super::super::history::{Events, Prefix, Replayed};
+use super::super::history::{Events, Prefix, Replayed, retry_rate_limited};
 use super::pages::Pages;
 use super::plan::{ExpiredLeases, Fingerprint, Plan, Rules, Step, fingerprint};
 use super::report::{Outcome, Report};
@@ -231,10 +231,12 @@ pub(super) fn send_all(prefix: &Prefix<'_>, requests: Vec<pb::TxnRequest>) -> Ve
 }
 
 pub(super) fn send(prefix: &Prefix<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-    let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
-    client.check_size(request)?;
-    prefix.session.call(Retry::Yes, deadline, async |channel| {
-        let mut kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-        kv.txn(client.request(request.clone(), deadline)).await
+    prefix.session.client.check_size(request)?;
+    retry_rate_limited(|| {
+        let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
+        prefix.session.call(Retry::Yes, deadline, async |channel| {
+            let mut kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
+            kv.txn(client.request(request.clone(), deadline)).await
+        })
     })
 }
