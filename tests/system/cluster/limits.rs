@@ -60,7 +60,7 @@ async fn limits_hold_for_the_cluster_and_survive_a_restart_and_a_restore() -> Re
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn etcd_keeps_limits_and_has_the_same_data() -> Result<()> {
-    let cluster = Plan::mix(&[&server_binary(), &etcd()?]).start().await?;
+    let cluster = Plan::mix(&[server_binary(), &etcd()?]).start().await?;
     ctl(&cluster[0], "limit set k --keys 5");
     assert!(ctl(&cluster[0], "limit set k --keys 1").contains("may be etcd"));
     assert!(!is_limited(&cluster[1], "k1").await && !is_limited(&cluster[1], "k2").await);

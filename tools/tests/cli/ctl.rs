@@ -104,7 +104,7 @@ fn bad_flags_show_the_usage_of_their_command() {
         let mut lines = stderr.lines();
         assert_eq!((lines.next(), lines.next()), (Some(first), Some("Usage:")), "{line}");
         assert_eq!(lines.next(), Some("  gravenctl get [options] <key> [range_end] [flags]"));
-        assert!(stderr.contains("      --limit int            Maximum number of results\n"), "{stderr}");
+        assert!(stderr.contains("      --limit int             Maximum number of results\n"), "{stderr}");
         assert_eq!((stdout.as_str(), code), ("", 1));
     }
 }

@@ -144,7 +144,8 @@ fn search(invocation: &Invocation<'_>, namespace: &Namespace, key: &Prefix<'_>) 
                 (Some(gap), found) if found < Some(*gap.end()) => {
                     let (first, last) = (gap.start(), gap.end());
                     advice = format!(
-                        "the backup lacks revisions {first} to {last}; {advice}, or give --to-revision"
+                        "the backup lacks revisions {first} to {last}; if they are new, try again after its next upload; \
+                         otherwise {advice}, or give --to-revision"
                     );
                     break;
                 }
