@@ -56,9 +56,15 @@ async fn wrong_advertised_client_urls() -> Result<()> {
     cluster[1].set_flag(&format!("--advertise-client-urls={copied}"));
     cluster[2].set_flag(&format!("--advertise-client-urls=http://{}", unused.address()));
     cluster.start().await?;
-    let report =
-        expect_first(&cluster, &[0], &[], "wrong-client-url", &["m1: ", "leads to the member m0"]).await?;
-    let findings = report["findings"].to_string();
-    assert!(findings.contains("m2: the advertised") && findings.contains("data-not-compared"), "{report:#}");
-    Ok(())
+    eventually("both URLs are reported", async || {
+        let texts = ["m1: ", "leads to the member m0"];
+        let report = expect_first(&cluster, &[0], &[], "wrong-client-url", &texts).await?;
+        let findings = report["findings"].to_string();
+        ensure!(
+            findings.contains("m2: the advertised") && findings.contains("data-not-compared"),
+            "{report:#}"
+        );
+        Ok(())
+    })
+    .await
 }

@@ -351,14 +351,16 @@ mod timed {
     async fn leader_that_is_frozen_most_of_the_time() -> Result<()> {
         let mut cluster = Plan::of(3).start().await?;
         let leader = cluster.leader().await?;
-        for _ in 0..5 {
+        // Together they exceed a fifth of the longest window.
+        for _ in 0..12 {
             cluster[leader].pause()?;
             tokio::time::sleep(Duration::from_millis(700)).await;
             cluster[leader].resume()?;
             cluster.put("key", "value").await?;
         }
         let texts = [&format!("m{leader}: the process was frozen"), "move-leader"];
-        expect_first(&cluster, &[0], &["--ignore=data-at-risk"], "member-paused", &texts).await.map(drop)
+        let flags = ["--ignore=data-at-risk,disk-stalled,disk-slow"];
+        expect_first(&cluster, &[0], &flags, "member-paused", &texts).await.map(drop)
     }
 
     #[tokio::test]

@@ -142,13 +142,17 @@ mod timed {
         good.put("k", "before").await.unwrap();
         let held = member.resident_bytes();
 
-        let mut clients: Vec<TcpStream> =
-            (0..EXCESS_CLIENTS).map(|number| connect(number, address)).collect();
-        // A write fails once the member has closed the connection.
-        clients.retain_mut(|client| client.write_all(first).is_ok());
         let is_served =
             || http::raw(address, "GET /version HTTP/1.0\r\n\r\n").is_ok_and(|text| text.contains("200 OK"));
-        until("the descriptors are used up", async || Ok(!is_served())).await.unwrap();
+        // The shortage ends by itself, so observe it before the clients keep the member busy.
+        let mut clients = Vec::new();
+        let used_up = until("the descriptors are used up", async || {
+            clients.extend((0..EXCESS_CLIENTS).map(|number| connect(number, address)));
+            Ok(!is_served())
+        });
+        used_up.await.unwrap();
+        // A write fails once the member has closed the connection.
+        clients.retain_mut(|client| client.write_all(first).is_ok());
         let served = until("a new connection is served", async || {
             clients.retain_mut(|client| client.write_all(b"x").is_ok());
             good.put("k", "meanwhile").await.unwrap();

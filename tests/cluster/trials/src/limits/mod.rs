@@ -230,6 +230,8 @@ impl Trial {
         let innocent = async {
             loop {
                 self.small_requests().await?;
+                // While the memory for changes is full, the member accepts only 1,024 small writes.
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };
         let results = tokio::select! {
