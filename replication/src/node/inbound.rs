@@ -58,6 +58,7 @@ impl Node {
                 let message = message_to_raft(message).expect("raft has every other kind");
                 let stepped = match kind {
                     MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
+                    MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
                     _ => self.raw.step(message),
                 };
                 self.after_input();

@@ -1,7 +1,9 @@
 //! The leader's tracking of followers beyond raft's own: liveness, retained entries, snapshot backoff, flow control,
 //! and the choice of a transferee.
 
-use super::{EntryType, MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, SnapshotStatus};
+use super::{
+    EntryType, MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, RaftError, RaftMessage, SnapshotStatus,
+};
 use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
@@ -30,6 +32,8 @@ pub(super) struct Follower {
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
+    /// When a heartbeat response last caused a probe to be sent again.
+    last_probe: Option<u64>,
     /// The last index announced to it. `None` unless it reads notices.
     pub(super) announced: Option<u64>,
 }
@@ -94,6 +98,26 @@ impl Node {
             follower.last_progress = now;
         }
         (follower.last_response, follower.unreachable) = (now, false);
+    }
+
+    /// Raft repeats an unanswered probe, which is a full append, at every heartbeat response. A follower that was paused
+    /// answers the heartbeats of hundreds of reads at once. So only the first response of each tick repeats it.
+    pub(super) fn step_heartbeat_response(&mut self, response: RaftMessage) -> Result<(), RaftError> {
+        let (from, is_current) = (response.from, response.term == self.term());
+        let follower = self.followers.get_mut(&from).filter(|_| is_current);
+        let probed = self.raw.raft.mut_prs().get_mut(from);
+        let probed = probed.filter(|progress| progress.state == ProgressState::Probe && progress.paused);
+        let Some((follower, progress)) = follower.zip(probed) else { return self.raw.step(response) };
+        if follower.last_probe.replace(self.ticks) != Some(self.ticks) {
+            return self.raw.step(response);
+        }
+        // In this state raft sends nothing, and still counts the response for reads.
+        progress.state = ProgressState::Snapshot;
+        let stepped = self.raw.step(response);
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(from) {
+            (progress.state, progress.paused) = (ProgressState::Probe, true);
+        }
+        stepped
     }
 
     pub(super) fn tick_followers(&mut self) {

@@ -122,6 +122,30 @@ fn the_limits_follow_the_memory() {
 }
 
 #[test]
+fn a_burst_of_heartbeat_responses_repeats_a_probe_once_a_tick() {
+    let mut leader = Leader::new(3);
+    leader.third = Third::Down;
+    leader.node.unreachable(3);
+    leader.write(1);
+    let term = leader.node.term();
+    for _ in 0..2 {
+        let mut probes = 0;
+        for _ in 0..100 {
+            let response = Message { from: 3, to: 1, term, ..Message::empty(MessageKind::HeartbeatResponse) };
+            leader.sent_to_third = 0;
+            leader.node.step(response).unwrap();
+            leader.run();
+            probes += u32::from(leader.sent_to_third > 0);
+        }
+        assert_eq!(probes, 1);
+        leader.tick(1);
+    }
+    leader.third = Third::Follows;
+    leader.tick(1);
+    assert!(leader.node.peers().all(|peer| peer.matched == leader.node.last_index()));
+}
+
+#[test]
 fn a_sole_member_keeps_no_applied_entry() {
     let mut leader = Leader::new(1);
     assert!(leader.write(1).is_unique());
