@@ -206,6 +206,12 @@ impl Tree {
         self.pages.space().is_some_and(|space| space.pages() - space.used_end() < self.reserve_pages() / 2)
     }
 
+    /// Whether the free pages hold the dirty pages and `more_pages` twice, in runs of `longest_run` pages.
+    pub(crate) fn fits_twice(&self, more_pages: u64, longest_run: u32) -> bool {
+        let pages = 2 * (self.pages.dirty() as u64 + more_pages);
+        self.pages.space().is_some_and(|space| missing_in_holes(space, pages, longest_run) == 0)
+    }
+
     /// Whether pages are about to become free, so that the file need not grow.
     pub(crate) fn is_reclaiming(&self) -> bool {
         self.pages.is_reclaiming()

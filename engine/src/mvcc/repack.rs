@@ -179,15 +179,24 @@ impl Store {
 
     /// Whether the file keeps its reserve if the group is adopted together with `more_bytes`. Old extents in the file
     /// stay there until the next checkpoint, so only those in memory make up for the new ones.
+    ///
+    /// A group that frees twice what it adds may use the reserve, while the dirty pages fit into the free ones twice.
     pub(super) fn has_room_for(&self, group: &Group, more_bytes: usize) -> Result<bool, Error> {
         let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES) as u64;
         let mut added = pages(more_bytes) + group.new.iter().map(|(_, new)| pages(new.len())).sum::<u64>();
+        let mut freed = 0;
         for (first, _) in &group.old {
-            let old = self.tree.bucket(schema::REVISIONS).run(&first.to_key())?;
-            let in_memory = old.filter(|run| run.page.slot().is_some()).map_or(0, |run| run.pages());
-            added = added.saturating_sub(in_memory.into());
+            match self.tree.bucket(schema::REVISIONS).run(&first.to_key())? {
+                Some(run) if run.page.slot().is_some() => added = added.saturating_sub(run.pages().into()),
+                Some(run) => freed += u64::from(run.pages()),
+                None => {}
+            }
         }
-        Ok(added == 0 || self.tree.secure_reserve(added)?)
+        if added == 0 || self.tree.secure_reserve(added)? {
+            return Ok(true);
+        }
+        let longest = group.new.iter().map(|(_, new)| new.len()).fold(more_bytes, usize::max);
+        Ok(freed >= 2 * added && self.tree.fits_twice(added, pages(longest) as u32 + 1))
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.

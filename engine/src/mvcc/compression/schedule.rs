@@ -169,9 +169,13 @@ impl Store {
         self.state.progress = Progress { from, pass, min_dictionary: *min_dictionary };
     }
 
-    /// Whether a job is due even if no extents wait to be written.
+    /// Whether a job is due even if no extents wait to be written. On a full disk it may make room.
     pub(crate) fn is_compression_due(&self) -> bool {
-        self.compressor.is_behind || self.is_rewriting_values()
+        self.compressor.is_behind
+            || self.is_rewriting_values()
+            || (self.tree.shortage() != Shortage::None
+                && self.is_checkpointed()
+                && self.new_extents(0).is_some())
     }
 
     /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
@@ -216,10 +220,10 @@ impl Store {
         Ok((keys, bytes))
     }
 
-    /// The new extents, if they are enough for a job. They wait while the file lacks its reserve.
+    /// The new extents, if they are enough for a job. While the file lacks its reserve, they wait for a checkpoint.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let has_reserve = self.tree.shortage() != Shortage::Reserve;
-        let min_bytes = self.compressor.settings.as_ref().filter(|_| has_reserve)?.min_batch_bytes.max(1);
+        let may_start = self.tree.shortage() != Shortage::Reserve || self.is_checkpointed();
+        let min_bytes = self.compressor.settings.as_ref().filter(|_| may_start)?.min_batch_bytes.max(1);
         let (keys, bytes) =
             self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
         (bytes >= min_bytes).then_some(keys)

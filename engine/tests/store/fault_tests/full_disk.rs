@@ -229,6 +229,31 @@ fn compression_leaves_the_reserve() {
     driver.write_all(&mut store);
 }
 
+/// The values that arrive last take a part of the reserve, and a checkpoint writes them as they are.
+#[test]
+fn values_that_were_written_plain_are_compressed_on_the_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let (mut store, mut driver) = (Store::open(file.clone(), Options::default()).unwrap(), Driver::new());
+    store.set_compression(Some(Compression::except(["secret"])));
+    file.max_bytes.store(8 << 20, Ordering::Relaxed);
+    for key in 0..60_u8 {
+        let mut write = store.begin();
+        write.put(&[key], &[key; 100_000], 0).unwrap();
+        write.finish().unwrap();
+    }
+    store.publish();
+    let mut was_full = false;
+    for _ in 0..100 {
+        driver.now += Duration::from_millis(100);
+        driver.input.wants_checkpoint = !was_full;
+        driver.input.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));
+        assert!(!matches!(driver.input.written, Some(Err(_))), "a checkpoint does not fit");
+        was_full |= store.room_on_full_disk() == Some(0);
+    }
+    assert!(was_full && store.room_on_full_disk().is_none(), "{was_full} {:?}", store.sizes());
+}
+
 /// Plain copies of compressed extents need more pages than the disk has.
 #[test]
 fn a_rewrite_that_fills_the_disk_skips_no_value() {
