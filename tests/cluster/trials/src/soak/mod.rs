@@ -25,6 +25,8 @@ const CLIENTS_PER_ROUND: u32 = 50;
 const ROUNDS_PER_LEADER: u64 = 3;
 /// Longer than any election timeout.
 const LEADER_PAUSE: Duration = Duration::from_secs(3);
+/// Reused buffers grow with the largest burst, up to their limits. So the warm-up has the largest bursts.
+const WARM_UP_PAUSE: Duration = Duration::from_secs(5);
 const PROBE_WATCHERS: usize = 5_000;
 
 #[derive(clap::Args)]
@@ -73,7 +75,11 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         }
         println!("{line}");
         if round % ROUNDS_PER_LEADER == 0 {
-            change_leader(&mut cluster, rng).await?;
+            let pause = match minute < options.warm_up.into() {
+                true => Some(WARM_UP_PAUSE),
+                false => rng.one_in(4).then_some(LEADER_PAUSE),
+            };
+            change_leader(&mut cluster, pause).await?;
         }
         loads.try_join_next().transpose()?.transpose()?;
     }
@@ -98,14 +104,12 @@ fn start_loads(options: &Options, cluster: &Cluster, end: Instant) -> JoinSet<an
     loads.collect()
 }
 
-/// Transfers leadership, or now and then forces an election.
-async fn change_leader(cluster: &mut Cluster, rng: &mut SeededRng) -> anyhow::Result<()> {
+/// Forces an election by a pause of the leader, or transfers leadership.
+async fn change_leader(cluster: &mut Cluster, pause: Option<Duration>) -> anyhow::Result<()> {
     let leader = cluster.leader().await?;
-    if !rng.one_in(4) {
-        return cluster.move_leader((leader + 1) % cluster.len()).await;
-    }
+    let Some(pause) = pause else { return cluster.move_leader((leader + 1) % cluster.len()).await };
     cluster[leader].pause()?;
-    sleep(LEADER_PAUSE).await;
+    sleep(pause).await;
     cluster[leader].resume()
 }
 
