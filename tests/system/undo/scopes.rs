@@ -31,9 +31,12 @@ fn exclusions_end_at_a_slash_unless_they_have_a_star() {
     for key in ["/a", "/a/1", "/ab", "/b,c", "/c", "/cd"] {
         cluster.ctl(&format!("put {key} value"));
     }
-    for (flags, message) in
-        [("--exclude a", "not below"), ("--exclude=", "empty"), ("--pause 1s", "needs --namespace")]
-    {
+    for (flags, message) in [
+        ("--exclude a", "not below"),
+        ("--exclude=", "empty"),
+        ("--exclude /a,/aa", "/aa matches no key"),
+        ("--pause 1s", "needs --namespace"),
+    ] {
         cluster.expect(&format!("undo / --to-revision 1 --yes {flags}"), 128, &[message]);
     }
     let plan =

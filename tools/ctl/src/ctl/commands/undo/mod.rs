@@ -140,7 +140,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let later_deletions =
         if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
-    let rules = Rules { as_of, expired_leases, later_deletions, exclusions: &scope.exclusions };
+    let checks_exclusions = !flags.is_changed("as-of");
+    let rules =
+        Rules { as_of, expired_leases, later_deletions, exclusions: &scope.exclusions, checks_exclusions };
     let plan = Plan::make(&prefix, &source, rules, &mut report)?;
     report.planned(&source, &plan, as_of, &command);
     if !flags.bool("yes") {

@@ -21,6 +21,7 @@ use super::pages::Pages;
 use super::report::{Outcome, Report};
 use super::scope::Exclusion;
 use super::source::Source;
+use crate::cli::output::printable;
 
 /// A larger plan moves to an unlinked file.
 const MAX_PLAN_MEMORY_BYTES: usize = 16 << 20;
@@ -47,6 +48,8 @@ pub(super) struct Rules<'a> {
     pub(super) expired_leases: ExpiredLeases,
     pub(super) later_deletions: LaterDeletions,
     pub(super) exclusions: &'a [Exclusion],
+    /// An exclusion that matches no key is an error. Not for the command of a plan, whose keys may have gone since.
+    pub(super) checks_exclusions: bool,
 }
 
 /// One guarded write.
@@ -124,6 +127,7 @@ impl Plan {
         let mut file = BufWriter::new(SpooledTempFile::new(MAX_PLAN_MEMORY_BYTES));
         let (mut steps, mut leases, mut left_out) = (0, LeaseCounts::default(), HashSet::new());
         let mut alive = HashMap::new();
+        let mut unmatched: Vec<_> = rules.exclusions.iter().filter(|_| rules.checks_exclusions).collect();
         for compared in 0_u64.. {
             report.progress.line(|| format!("compared {compared} keys"));
             let keys = earlier_keys.peek()?.into_iter().chain(current_keys.peek()?);
@@ -138,6 +142,7 @@ impl Plan {
                 value: earlier.map(|kv| kv.value),
             };
             if rules.excludes(&step.key) {
+                unmatched.retain(|exclusion| !exclusion.matches(&step.key));
                 report.excluded += u64::from(!step.is_done(current));
                 continue;
             }
@@ -169,6 +174,13 @@ impl Plan {
                     .and_then(|()| file.write_all(&encoded))
                     .map_err(failed)?;
             }
+        }
+        if let Some(Exclusion(pattern)) = unmatched.first() {
+            return Err(Exit::bad_args(format_args!(
+                "--exclude {} matches no key, now or at revision {}; nothing was changed",
+                printable(pattern),
+                source.revision
+            )));
         }
         let mut file = file.into_inner().map_err(|error| failed(error.into_error()))?;
         file.rewind().map_err(failed)?;
