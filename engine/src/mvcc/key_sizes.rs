@@ -6,15 +6,22 @@
 use std::ops::ControlFlow;
 
 use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
+use super::extent::Extent;
 use super::head::Newest;
 use super::record::{KeyValue, Record};
+use super::records::first_of;
 use super::{End, KeyRange, Revision, StoredRecord, varint};
 use crate::btree::{Direction, Skip};
 use crate::error::Error;
+use crate::mmap::prefetch;
 use crate::schema;
 
 /// The keys whose records are read from the device together.
 const FETCH_KEYS: usize = 32;
+/// The changes whose previous records are looked up together.
+const CHANGES_PER_BATCH: usize = 16;
+/// The links, the key and the length of the value usually lie within these bytes of a record.
+const RECORD_HEAD_BYTES: usize = 128;
 
 /// The sizes of one key, or how a change moves them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,19 +81,21 @@ impl Contents<'_> {
         mut each: impl FnMut(i64, &[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut records = self.records(Revision::new(from, 0));
-        while let Some(record) = records.try_next()? {
-            let (key, bytes) = measure(record.event(), record.revision)?;
-            let replaced = self.replaced_by(&record)?;
-            let old = replaced.map_or(Ok((key, 0)), |old| measure(old.event(), old.revision))?.1;
-            let effect = match record.is_tombstone() {
-                true => KeySizes { keys: -i64::from(old > 0), live_bytes: -old, history_bytes: old + bytes },
-                false => KeySizes { keys: i64::from(old == 0), live_bytes: bytes - old, history_bytes: old },
-            };
-            if each(record.revision.main, key, effect).is_break() {
-                break;
+        loop {
+            let mut batch = [None; CHANGES_PER_BATCH];
+            for record in &mut batch {
+                *record = records.try_next()?;
+            }
+            let links = batch.each_ref().map(|record| record.as_ref()?.previous()?.ok());
+            for (record, previous) in batch.iter().zip(self.find_together(links)) {
+                let Some(record) = record else { return Ok(()) };
+                let previous = if previous.is_some() { previous } else { self.previous_of(record)? };
+                let (key, effect) = effect_of(record, previous)?;
+                if each(record.revision.main, key, effect).is_break() {
+                    return Ok(());
+                }
             }
         }
-        Ok(())
     }
 
     #[inline]
@@ -125,9 +134,29 @@ impl Contents<'_> {
 }
 
 impl<'v> Contents<'v> {
-    /// The put whose value `record` replaces or deletes.
-    fn replaced_by(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
-        Ok(self.previous_of(record)?.filter(|previous| !previous.is_tombstone()))
+    /// Looks up all records step by step, so that their cache misses overlap. It leaves those in the open extent, and
+    /// all errors, to a single lookup.
+    fn find_together<const N: usize>(&self, revisions: [Option<Revision>; N]) -> [Option<Record<'v>>; N] {
+        let bucket = self.bucket(schema::REVISIONS);
+        let end = self.open_extent().map_or(Revision::END, |open| open.first);
+        let values = revisions.map(|revision| {
+            let revision = revision.filter(|revision| *revision < end)?;
+            let found = bucket.floor(revision.to_number()).ok()??;
+            Some((revision, first_of(found).ok()?, found.value()))
+        });
+        values.iter().flatten().for_each(|(.., value)| prefetch(bucket.shared.first_bytes(*value)));
+        let extents = values.map(|found| {
+            let (revision, first, value) = found?;
+            Some((revision, Extent::parse(first, bucket.value(value).ok()?)?))
+        });
+        extents.iter().flatten().for_each(|(revision, extent)| prefetch(extent.first_probe(*revision)));
+        let records =
+            extents.map(|found| found.and_then(|(revision, extent)| extent.record(extent.find(revision)?)));
+        records
+            .iter()
+            .flatten()
+            .for_each(|(_, bytes)| prefetch(&bytes[..bytes.len().min(RECORD_HEAD_BYTES)]));
+        records.map(|found| found.and_then(|(revision, bytes)| Record::parse(revision, bytes)))
     }
 
     /// The previous record of a change after the compact revision, unless it is a compacted deletion.
@@ -141,6 +170,18 @@ impl<'v> Contents<'v> {
         }
         Ok(self.find_record(link)?.filter(|previous| !previous.is_tombstone()))
     }
+}
+
+/// The key of a change, and how it moves the key's sizes.
+fn effect_of<'v>(record: &Record<'v>, previous: Option<Record<'v>>) -> Result<(&'v [u8], KeySizes), Error> {
+    let (key, bytes) = measure(record.event(), record.revision)?;
+    let replaced = previous.filter(|previous| !previous.is_tombstone());
+    let old = replaced.map_or(Ok((key, 0)), |old| measure(old.event(), old.revision))?.1;
+    let effect = match record.is_tombstone() {
+        true => KeySizes { keys: -i64::from(old > 0), live_bytes: -old, history_bytes: old + bytes },
+        false => KeySizes { keys: i64::from(old == 0), live_bytes: bytes - old, history_bytes: old },
+    };
+    Ok((key, effect))
 }
 
 /// The key of an event, and the length of its key and value.

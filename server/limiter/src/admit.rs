@@ -36,6 +36,8 @@ pub struct Write<'r> {
     pub members: &'r dyn Fn() -> usize,
     /// When it arrived.
     pub now: Instant,
+    /// It is only checked, and uses up nothing.
+    pub is_dry_run: bool,
 }
 
 /// One put under one rule.
@@ -72,14 +74,14 @@ impl Limiter {
         if write.puts.len() > 1 {
             charges.sort_by(|one, other| one.counters().cmp(&other.counters()));
         }
-        let mut is_far_from_sizes = true;
+        let mut is_far_from_sizes = !write.is_dry_run;
         for Charge { rule, child, key, size } in &charges {
             let now = rule.seconds(write.now);
             let mut is_counted = false;
             let exhausted = rule.with(child, |counters| {
                 let exhausted = rule.exhausted(counters, WRITE_RATES, now);
-                if exhausted.is_none() && rule.limit.bounds_size() {
-                    is_far_from_sizes &= match rule.limit.target.group(key) {
+                if exhausted.is_none() && is_far_from_sizes && rule.limit.bounds_size() {
+                    is_far_from_sizes = match rule.limit.target.group(key) {
                         Some(_) => counters.space.admit_unreserved(&rule.limit, *size),
                         None => size_bounds(&rule.limit).all(|(measure, max)| size.get(measure) <= max),
                     };
@@ -98,10 +100,10 @@ impl Limiter {
                 None => {}
             }
         }
-        if !is_far_from_sizes {
+        if !is_far_from_sizes && charges.iter().any(|charge| charge.rule.limit.bounds_size()) {
             self.reserve(write, &charges)?;
         }
-        for Charge { rule, child, size, .. } in &charges {
+        for Charge { rule, child, size, .. } in charges.iter().filter(|_| !write.is_dry_run) {
             rule.with(child, |counters| rule.take_write(child, counters, *size));
         }
         Ok(())
@@ -120,7 +122,7 @@ impl Limiter {
                 let exceeded = match rule.limit.target.group(key) {
                     _ if growth == Size::default() => None,
                     Some(_) => rule.with(child, |counters| {
-                        reservations.push((charge, growth));
+                        reservations.extend((!write.is_dry_run).then_some((charge, growth)));
                         total += counters.space.missing(key, growth);
                         counters.space.exceeded(&rule.limit, total, (write.members)())
                     }),

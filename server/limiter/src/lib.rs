@@ -14,6 +14,7 @@ mod limit;
 mod limiter;
 mod lock;
 mod measure;
+mod prefix_index;
 mod rate;
 mod report;
 mod role;

@@ -36,6 +36,9 @@ struct Entry {
 impl Limiter {
     /// The reports that are due, to be sent to each peer. There are none while no limit is in use.
     pub fn take_reports(&self) -> Vec<Bytes> {
+        if !self.table.load().has_reports.swap(false, Ordering::Acquire) {
+            return Vec::new();
+        }
         let mut reports = Vec::<Vec<u8>>::new();
         for entry in self.table.load().rules.iter().flat_map(|rule| take_entries(rule)) {
             let bytes = entry.encode_length_delimited_to_vec();

@@ -52,6 +52,7 @@ pub(crate) struct Rule {
     whole: Mutex<Counters>,
     children: Vec<Shard>,
     pub(crate) to_report: Mutex<Vec<Bytes>>,
+    has_reports: Arc<AtomicBool>,
     pub(crate) rejections: [Rejections; MEASURES.len()],
     /// The sizes are unknown or inexact until the keys are read.
     pub(crate) needs_scan: AtomicBool,
@@ -60,7 +61,12 @@ pub(crate) struct Rule {
 }
 
 impl Rule {
-    pub(crate) fn new(role: Arc<str>, StoredLimit { limit, version }: StoredLimit, now: Instant) -> Rule {
+    pub(crate) fn new(
+        role: Arc<str>,
+        StoredLimit { limit, version }: StoredLimit,
+        has_reports: Arc<AtomicBool>,
+        now: Instant,
+    ) -> Rule {
         let shards = if limit.target.has_children() { SHARDS } else { 0 };
         Rule {
             role,
@@ -71,6 +77,7 @@ impl Rule {
             whole: Mutex::default(),
             children: (0..shards).map(|_| Shard::default()).collect(),
             to_report: Mutex::default(),
+            has_reports,
             rejections: Default::default(),
             needs_scan: AtomicBool::new(true),
             measured_at: AtomicI64::new(0),
@@ -124,6 +131,7 @@ impl Rule {
         if counters.unreported[measure as usize] > max / REPORT_DIVISOR && !counters.is_queued {
             counters.is_queued = true;
             lock(&self.to_report).push(Bytes::copy_from_slice(child));
+            self.has_reports.store(true, Ordering::Release);
         }
     }
 
@@ -136,6 +144,7 @@ impl Rule {
     #[cold]
     pub(crate) fn reject(&self, child: &[u8], measure: Measure) -> Status {
         self.rejections[measure as usize].here.fetch_add(1, Ordering::Relaxed);
+        self.has_reports.store(true, Ordering::Release);
         let max = self.limit.max(measure).unwrap_or(0);
         let plural = if max == 1 { "" } else { "s" };
         let bound = match measure {

@@ -57,7 +57,8 @@ impl Cluster {
     fn admit(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
         let (limiter, reader) = (&self.members[member], &self.store.reader());
         let (client, members) = (&limiter.client("app"), &|| self.members.len());
-        match limiter.admit_write(&Write { puts, client, reader, members, now: self.now }) {
+        match limiter.admit_write(&Write { puts, client, reader, members, now: self.now, is_dry_run: false })
+        {
             Ok(()) => Ok(()),
             Err(Failure::Rejected(status)) => Err(status.message.into()),
             Err(Failure::Storage(error)) => panic!("{error}"),
@@ -206,7 +207,14 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
                     let (puts, client) = (&[(&b"/new"[..], &b""[..])], &limiter.client(""));
                     assert!(
                         limiter
-                            .admit_write(&Write { puts, client, reader, members: &|| 1, now: *now })
+                            .admit_write(&Write {
+                                puts,
+                                client,
+                                reader,
+                                members: &|| 1,
+                                now: *now,
+                                is_dry_run: false
+                            })
                             .is_err()
                     );
                 }
@@ -301,5 +309,25 @@ fn any_prefix_has_a_role_and_invalid_limits_have_none() {
         "prefix=/,new=1",
     ] {
         assert_eq!(StoredLimit::parse(&format!("graven-limit:{limit},version=1")), None, "{limit}");
+    }
+}
+
+#[test]
+fn the_index_finds_every_rule_whose_prefix_a_key_has() {
+    for seed in 0..100 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut name = || {
+            (0..rng.random_range(1..7)).map(|_| ['a', 'b', 'z'][rng.random_range(0..3)]).collect::<String>()
+        };
+        let scopes = ["prefix", "each-key"].iter().cycle().take(seed as usize);
+        let limits: Vec<_> = scopes.map(|scope| format!("{scope}={},writes=1", name())).collect();
+        let cluster = Cluster::new(1, &limits.iter().map(String::as_str).collect::<Vec<_>>());
+        let table = cluster.members[0].table.load();
+        for key in (0..200).map(|_| name()) {
+            let all =
+                table.rules.iter().rev().filter(|rule| key.as_bytes().starts_with(&rule.limit.target.name));
+            let found = table.writes.find(key.as_bytes()).map(|rule| &rule.role);
+            assert!(found.eq(all.map(|rule| &rule.role)), "seed {seed}, key {key}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Instant;
 
+use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use front::grpc::{Call, Status};
 use limiter::{ClientLimit, Put, Write, limit_roles};
 use state::kv::{Op, Txn};
@@ -14,6 +15,38 @@ use crate::kv::KeyRead;
 /// The limits of one read. `None` if there were none when it arrived.
 pub(super) type ReadLimits = Option<ClientLimit>;
 
+/// A request that may add data.
+pub(crate) trait Puts {
+    /// Each key once.
+    fn puts(&self) -> impl AsRef<[Put<'_>]>;
+}
+
+impl Puts for PutRequest {
+    fn puts(&self) -> impl AsRef<[Put<'_>]> {
+        [(&self.key[..], &self.value[..])]
+    }
+}
+
+impl Puts for Txn {
+    /// The branch is not known before apply, so each key counts with its largest value in any branch.
+    fn puts(&self) -> impl AsRef<[Put<'_>]> {
+        let puts = self.operations().filter_map(|op| match op {
+            Op::Put(put) => Some((&put.key[..], &put.value[..])),
+            _ => None,
+        });
+        let mut puts: Vec<_> = puts.collect();
+        puts.sort_unstable_by_key(|(key, value)| (*key, Reverse(value.len())));
+        puts.dedup_by_key(|(key, _)| *key);
+        puts
+    }
+}
+
+impl Puts for LeaseGrantRequest {
+    fn puts(&self) -> impl AsRef<[Put<'_>]> {
+        []
+    }
+}
+
 impl Member {
     /// A client is its user, or without authentication the name in its certificate.
     pub(crate) fn client_limit(&self, caller: &Caller, common_name: Option<&str>) -> ClientLimit {
@@ -24,35 +57,40 @@ impl Member {
         })
     }
 
+    /// Counts a write, or returns the error that names its limit.
     #[inline]
-    pub(crate) fn admit_puts(
+    pub(crate) fn admit_write(
         &self,
         call: &Call<'_>,
         caller: &Caller,
-        puts: &[Put<'_>],
+        request: &impl Puts,
     ) -> Result<(), Status> {
-        if !self.limiter.is_active() {
-            return Ok(());
-        }
-        let client = &self.client_limit(caller, call.common_name);
-        let members = &|| self.members.get().voters().count();
-        let write = Write { puts, client, reader: &self.reader, members, now: call.now };
-        self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
+        if self.limiter.is_active() { self.limit_write(call, caller, request, false) } else { Ok(()) }
     }
 
-    /// The branch is not known before apply, so each key counts with its largest value in any branch.
-    pub(crate) fn admit_txn(&self, call: &Call<'_>, caller: &Caller, txn: &Txn) -> Result<(), Status> {
-        if !self.limiter.is_active() {
-            return Ok(());
-        }
-        let puts = txn.operations().filter_map(|op| match op {
-            Op::Put(put) => Some((&put.key[..], &put.value[..])),
-            _ => None,
-        });
-        let mut puts: Vec<_> = puts.collect();
-        puts.sort_unstable_by_key(|(key, value)| (*key, Reverse(value.len())));
-        puts.dedup_by_key(|(key, _)| *key);
-        self.admit_puts(call, caller, &puts)
+    /// Like [`Member::admit_write`], but does not count the write.
+    pub(crate) fn check_write(
+        &self,
+        call: &Call<'_>,
+        caller: &Caller,
+        request: &impl Puts,
+    ) -> Result<(), Status> {
+        self.limit_write(call, caller, request, true)
+    }
+
+    fn limit_write(
+        &self,
+        call: &Call<'_>,
+        caller: &Caller,
+        request: &impl Puts,
+        is_dry_run: bool,
+    ) -> Result<(), Status> {
+        let client = &self.client_limit(caller, call.common_name);
+        let members = &|| self.members.get().voters().count();
+        let puts = request.puts();
+        let write =
+            Write { puts: puts.as_ref(), client, reader: &self.reader, members, now: call.now, is_dry_run };
+        self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
     }
 
     /// Rejects a range before it is read. A single key is cheap to read, and is checked only with its response.

@@ -38,6 +38,7 @@ pub(crate) use environment::ServerEnvironment;
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
+pub(crate) use limit_checks::Puts;
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;
 pub(crate) use metrics_scrape::advance_counter;

@@ -15,6 +15,7 @@ use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_cat
 use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::auth::{Caller, Credentials};
+use crate::member::Puts;
 
 /// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
 pub(super) trait Decode<Kind = Generated>: Sized {
@@ -80,7 +81,7 @@ impl Admission<'_> {
     }
 
     /// Like [`Admission::admit_unary`], for a request that may add data. The quota is checked first, as in etcd.
-    pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost, Kind>(
+    pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost + Puts, Kind>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
         access: impl FnOnce(&M) -> Access<'_>,
@@ -88,6 +89,9 @@ impl Admission<'_> {
     ) -> Outcome {
         match M::decode(self.request.clone()) {
             Ok(request) if !self.member.quota.has_capacity(request.cost()) => {
+                if let Err(status) = self.check_limits(&request, access) {
+                    return status.into();
+                }
                 if !self.member.compacts_before_quota() {
                     return self.member.reject_over_quota(self.call.id);
                 }
@@ -98,6 +102,22 @@ impl Admission<'_> {
             Ok(request) => self.admit(request, check, access, handler),
             Err(status) => status.into(),
         }
+    }
+
+    /// A write that a limit rejects must cause neither NOSPACE nor a compaction.
+    fn check_limits<M: Puts>(
+        &self,
+        request: &M,
+        access: impl FnOnce(&M) -> Access<'_>,
+    ) -> Result<(), Status> {
+        let Admission { member, call, .. } = self;
+        if member.limiter.is_active()
+            && let Ok(caller) =
+                member.authorizer.admit(Credentials::of(call), access(request), &member.reader)
+        {
+            return member.check_write(call, &caller, request);
+        }
+        Ok(())
     }
 
     fn admit<M>(

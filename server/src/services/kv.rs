@@ -26,8 +26,7 @@ pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ran
 
 pub(super) fn put(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
     tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
-    let PutRequest { key, value, .. } = &admitted.request;
-    if let Err(status) = member.admit_puts(&call, &admitted.caller, &[(key, value)]) {
+    if let Err(status) = member.admit_write(&call, &admitted.caller, &admitted.request) {
         return status.into();
     }
     member.propose(call, &admitted.caller, Operation::Put, &admitted.request.canonical(&admitted.bytes))
@@ -66,7 +65,7 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
         if let Err(failure) = request.check_room(|| member.reader.view()) {
             return member.status_of(failure).into();
         }
-        if let Err(status) = member.admit_txn(&call, &caller, &request) {
+        if let Err(status) = member.admit_write(&call, &caller, &request) {
             return status.into();
         }
         let bytes = request.canonical(&bytes);

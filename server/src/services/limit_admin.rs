@@ -22,6 +22,7 @@ const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::SetLimitRequest>) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
+    let is_unnamed = !caller.is_authenticated() && call.common_name.is_none();
     member.respond_from_task(call.id, async move |member| {
         let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
         let target = limit.target.clone();
@@ -39,6 +40,7 @@ pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::S
             header: Some(member.header_now()),
             limit: member.limiter.status(&target, member.now()),
             may_have_etcd: member.members.may_have_etcd(member.member_id),
+            accepts_unnamed_clients: is_unnamed && target.client().is_some(),
         })
     })
 }

@@ -85,6 +85,30 @@ async fn responses_of_every_size_and_streams_count_as_read_bytes() {
 }
 
 #[test]
+fn a_rejected_write_that_exceeds_the_quota_raises_no_alarm() {
+    let server = &Server::start(&["--quota-backend-bytes=100000"]).unwrap();
+    let value = "x".repeat(110_000);
+    for (key, bound) in [("rate", "--writes 0"), ("size", "--bytes 1kB")] {
+        ctl(server, &format!("limit set {key} {bound}"));
+        assert!(is_limited(server, &format!("put {key} {value}")));
+    }
+    assert_eq!(ctl(server, "alarm list"), "");
+
+    // Within its limit, the quota rejects the write, and it uses up nothing.
+    ctl(server, "limit set within --write-bytes 1");
+    for _ in 0..2 {
+        assert!(run(server, &format!("put within {value}")).1.contains("database space exceeded"));
+    }
+}
+
+#[test]
+fn a_limit_on_a_client_warns_if_clients_need_no_name() {
+    let server = &Server::start(&[]).unwrap();
+    assert!(run(server, "limit set --client app --writes 1").1.contains("--client-cert-auth"));
+    assert_eq!(run(server, "limit set app --writes 1").1, "");
+}
+
+#[test]
 fn an_invalid_or_unconfirmed_limit_changes_nothing() {
     let server = &Server::start(&[]).unwrap();
     for (arguments, code, reason) in [

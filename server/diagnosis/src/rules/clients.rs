@@ -84,7 +84,8 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
                               --max-request-bytes or --max-txn-ops. Its log has the error."
         }
         "ResourceExhausted" => {
-            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
+            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error, and \
+             `gravenctl limit list` shows what each limit has rejected."
         }
         _ => return None,
     };

@@ -53,6 +53,7 @@ fn time_to_fill(facts: &MemberFacts) -> Option<(u64, u64)> {
 /// Whether the data stays near the quota only because it is compacted as fast as `load` writes.
 fn displaces_history(facts: &MemberFacts, load: &LoadFacts) -> bool {
     facts.quota_bytes > 0
+        && facts.alarms.iter().all(|alarm| alarm.name != "NOSPACE")
         && facts.quota_used_bytes >= facts.quota_bytes / 4 * 3
         && facts.compacted_at_ms > 0
         && facts.time_ms.abs_diff(facts.compacted_at_ms) <= FILL_HORIZON_MS / 10

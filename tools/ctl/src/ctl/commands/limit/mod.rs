@@ -90,6 +90,11 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
     print(&rows(response.limit.as_slice()), is_json);
+    if response.accepts_unnamed_clients {
+        note(
+            "this limit does not hold on this endpoint: clients have names only with authentication or --client-cert-auth",
+        );
+    }
     if response.may_have_etcd {
         note("some member may be etcd, which does not limit the requests that it receives");
     }
