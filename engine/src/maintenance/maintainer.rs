@@ -324,6 +324,7 @@ impl Maintainer {
         if !more {
             self.swapping = false;
             self.release = true;
+            store.resume_compression();
             self.growth.checkpoint_completed();
             self.defragmenter.checkpoint_completed();
         }

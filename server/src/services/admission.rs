@@ -80,7 +80,8 @@ impl Admission<'_> {
         }
     }
 
-    /// Like [`Admission::admit_unary`], for a request that may add data. The quota is checked first, as in etcd.
+    /// Like [`Admission::admit_unary`], for a request that may add data. As in etcd, the quota is checked before
+    /// validity and permissions.
     pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost + Puts, Kind>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,

@@ -155,4 +155,9 @@ fn doctor_names_the_field_manager_and_a_limit_that_stops_it() {
     );
     ctl(server, command);
     assert!(!is_limited(server, &put) && is_limited(server, &put));
+
+    let post = |path, body| http::call(server.endpoint(), "POST", path, &[], body).unwrap().body;
+    post("/v3/maintenance/alarm", r#"{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": 1}"#);
+    let body = post("/v3/graven/doctor/diagnose", "{}");
+    assert!(body.contains("NOSPACE") && !body.contains("only compactions"), "{body}");
 }

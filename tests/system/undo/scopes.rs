@@ -44,6 +44,10 @@ fn exclusions_end_at_a_slash_unless_they_have_a_star() {
     cluster.ctl("put /a/1 later");
     assert_eq!(paste(&plan).1, 0);
     assert_eq!(Vec::from_iter(cluster.keys(0).into_keys()), ["/a", "/a/1", "/b,c", "/c", "/cd"]);
+
+    let plan = cluster.expect("undo /c --to-revision 1 --exclude /cd", 0, &["1 excluded"]);
+    cluster.ctl("del /cd");
+    assert_eq!(paste(&plan).1, 0, "the excluded key has gone since the plan");
 }
 
 #[test]

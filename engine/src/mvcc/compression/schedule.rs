@@ -83,6 +83,8 @@ pub(crate) struct Compressor {
     was_useless: bool,
     /// A whole batch of new history was waiting when the last job ended, or at the start.
     is_behind: bool,
+    /// A job has started on a full disk since the last checkpoint, which frees the pages that it replaces.
+    awaits_checkpoint: bool,
 }
 
 struct Running {
@@ -169,12 +171,17 @@ impl Store {
         self.state.progress = Progress { from, pass, min_dictionary: *min_dictionary };
     }
 
+    /// Call it when a checkpoint has freed its pages.
+    pub(crate) fn resume_compression(&mut self) {
+        self.compressor.awaits_checkpoint = false;
+    }
+
     /// Whether a job is due even if no extents wait to be written. On a full disk it may make room.
     pub(crate) fn is_compression_due(&self) -> bool {
         self.compressor.is_behind
             || self.is_rewriting_values()
             || (self.tree.shortage() != Shortage::None
-                && self.is_checkpointed()
+                && !self.compressor.awaits_checkpoint
                 && self.new_extents(0).is_some())
     }
 
@@ -220,9 +227,9 @@ impl Store {
         Ok((keys, bytes))
     }
 
-    /// The new extents, if they are enough for a job. While the file lacks its reserve, they wait for a checkpoint.
+    /// The new extents, if they are enough for a job. While the file lacks its reserve, jobs and checkpoints alternate.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let may_start = self.tree.shortage() != Shortage::Reserve || self.is_checkpointed();
+        let may_start = self.tree.shortage() != Shortage::Reserve || !self.compressor.awaits_checkpoint;
         let min_bytes = self.compressor.settings.as_ref().filter(|_| may_start)?.min_batch_bytes.max(1);
         let (keys, bytes) =
             self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
@@ -245,6 +252,7 @@ impl Store {
             Some(extents) => (extents, false),
             None => (self.extents_to_rewrite(max_bytes)?, true),
         };
+        self.compressor.awaits_checkpoint = self.tree.shortage() != Shortage::None;
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let range = *extents.first()?..=*extents.last()?;
         self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
@@ -288,7 +296,7 @@ impl Store {
                 self.compressor.probes.filter(|_| groups.is_empty()).map(|jobs| jobs + 1);
         }
         let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        let (mut is_complete, mut has_room) = (true, true);
+        let (mut is_complete, mut has_room, mut has_adopted) = (true, true, false);
         for group in groups {
             let is_stale = running.changed.iter().any(|first| group.removes(*first));
             fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
@@ -302,19 +310,30 @@ impl Store {
             fault!(EngineFault::DictionaryNotStored, let is_needed = is_needed && stored.is_none());
             if !self.has_room_for(&group, if is_needed { content.len() } else { 0 })? {
                 has_room = false;
-                break;
+                if running.is_rewrite {
+                    break;
+                }
+                continue;
             }
             if is_needed {
                 self.put_dictionary(dictionary, content)?;
             }
             self.replace(group)?;
+            has_adopted = true;
         }
+        // There may be room after the dirty pages are written, so the job is repeated once.
+        let is_repeated = !has_room
+            && !has_adopted
+            && self.compressor.retries == 0
+            && self.tree.shortage() == Shortage::Reserve
+            && self.tree.dirty_bytes() > 0;
+        self.compressor.awaits_checkpoint = is_repeated || (has_adopted && self.compressor.awaits_checkpoint);
         let compressor = &mut self.compressor;
         compressor.encoder = encoder;
         compressor.retries += 1;
         if running.is_rewrite && !has_room {
             compressor.suspended = compressor.rewrite.take().map(|range| range.start);
-        } else if is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite {
+        } else if !is_repeated && (is_complete || compressor.retries > MAX_RETRIES || !running.is_rewrite) {
             compressor.retries = 0;
             let next = Revision::new(last.main, last.sub + 1);
             match (&mut self.compressor.rewrite, running.is_rewrite) {

@@ -244,7 +244,10 @@ fn values_that_were_written_plain_are_compressed_on_the_full_disk() {
     }
     store.publish();
     let mut was_full = false;
-    for _ in 0..100 {
+    for index in 1..100 {
+        // Entries that change nothing go on meanwhile.
+        store.set_applied(engine::Applied { index, ..store.applied() });
+        store.publish();
         driver.now += Duration::from_millis(100);
         driver.input.wants_checkpoint = !was_full;
         driver.input.written = driver.step(&mut store).map(|write| write.run(&mut |_| ()));

@@ -83,6 +83,9 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
             "A client sends no credentials, or requests that are malformed or exceed \
                               --max-request-bytes or --max-txn-ops. Its log has the error."
         }
+        "ResourceExhausted" if facts.graven_version.is_empty() => {
+            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
+        }
         "ResourceExhausted" => {
             "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error, and \
              `gravenctl limit list` shows what each limit has rejected."

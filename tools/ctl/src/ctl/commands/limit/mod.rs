@@ -92,7 +92,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     print(&rows(response.limit.as_slice()), is_json);
     if response.accepts_unnamed_clients {
         note(
-            "this limit does not hold on this endpoint: clients have names only with authentication or --client-cert-auth",
+            "this limit is not enforced on this endpoint: clients have names only with authentication or --client-cert-auth",
         );
     }
     if response.may_have_etcd {

@@ -140,7 +140,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let later_deletions =
         if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
-    let checks_exclusions = !flags.is_changed("as-of");
+    let checks_exclusions = !(flags.is_changed("as-of") && flags.bool("yes"));
     let rules =
         Rules { as_of, expired_leases, later_deletions, exclusions: &scope.exclusions, checks_exclusions };
     let plan = Plan::make(&prefix, &source, rules, &mut report)?;
