@@ -49,87 +49,64 @@ fn uncached_keys(view: &View) -> Vec<usize> {
     (0..KEYS).filter(|number| if_cached(|| get(view, *number)).is_none()).collect()
 }
 
-/// The kernel may evict any page at any time. A fault of the engine fails every attempt.
-fn with_retries(test: fn()) {
-    if (0..2).all(|_| std::panic::catch_unwind(test).is_err()) {
-        test();
-    }
-}
-
 #[test]
 fn a_get_finds_out_that_it_would_wait_and_then_reads_only_its_value() {
-    with_retries(|| {
-        let (view, _dir) = uncached_store();
-        let mut index = view.index_pages(u64::MAX);
-        while view.warm_up(&mut index) {}
-        let (reads, _) = view.device_reads();
-        let uncached = uncached_keys(&view);
-        assert!(uncached.len() > KEYS / 2, "{uncached:?}");
-        assert_eq!(view.device_reads().0, reads);
-        get(&view, uncached[0]).unwrap();
-        assert_eq!(view.device_reads().0, reads + 1);
-        assert_eq!(uncached_keys(&view), uncached[1..]);
-    });
+    let (view, _dir) = uncached_store();
+    let mut index = view.index_pages(u64::MAX);
+    while view.warm_up(&mut index) {}
+    let (reads, _) = view.device_reads();
+    let uncached = uncached_keys(&view);
+    assert!(uncached.len() > KEYS / 2, "{uncached:?}");
+    assert_eq!(view.device_reads().0, reads);
+    get(&view, uncached[0]).unwrap();
+    assert_eq!(view.device_reads().0, reads + 1);
+    assert_eq!(uncached_keys(&view), uncached[1..]);
 }
 
 #[test]
 fn scans_read_ahead_within_bounds() {
-    with_retries(|| {
-        type Scan = fn(&View);
-        let scans: [(&str, Scan); 5] = [
-            ("list", |view| {
-                view.range(&KeyRange::all(), 0).key_values().take(5).for_each(|kv| _ = kv.unwrap())
-            }),
-            ("old list", |view| {
-                view.range(&KeyRange::all(), KEYS as i64 + 1)
-                    .key_values()
-                    .take(5)
-                    .for_each(|kv| _ = kv.unwrap());
-            }),
-            ("history", |view| view.changes(400).take(5).for_each(|change| _ = change.unwrap())),
-            ("hash", |view| _ = view.hash_slice(&mut view.hash_begin(0).unwrap(), KEYS + 70).unwrap()),
-            ("sizes", |view| {
-                uncached_keys(view);
-                _ = view.contents().key_sizes(&KeyRange::all(), |_, _| ControlFlow::Break(())).unwrap();
-            }),
-        ];
-        for (name, scan) in scans {
-            let (view, _dir) = uncached_store();
-            scan(&view);
-            let (reads, _) = view.device_reads();
-            let expected = if name == "hash" { 80..150 } else { 12..70 };
-            assert!(expected.contains(&reads), "{name}: {reads} reads");
-        }
-    });
+    type Scan = fn(&View);
+    let scans: [(&str, Scan); 5] = [
+        ("list", |view| view.range(&KeyRange::all(), 0).key_values().take(5).for_each(|kv| _ = kv.unwrap())),
+        ("old list", |view| {
+            view.range(&KeyRange::all(), KEYS as i64 + 1).key_values().take(5).for_each(|kv| _ = kv.unwrap());
+        }),
+        ("history", |view| view.changes(400).take(5).for_each(|change| _ = change.unwrap())),
+        ("hash", |view| _ = view.hash_slice(&mut view.hash_begin(0).unwrap(), KEYS + 70).unwrap()),
+        ("sizes", |view| {
+            uncached_keys(view);
+            _ = view.contents().key_sizes(&KeyRange::all(), |_, _| ControlFlow::Break(())).unwrap();
+        }),
+    ];
+    for (name, scan) in scans {
+        let (view, _dir) = uncached_store();
+        scan(&view);
+        let (reads, _) = view.device_reads();
+        let expected = if name == "hash" { 80..150 } else { 12..70 };
+        assert!(expected.contains(&reads), "{name}: {reads} reads");
+    }
 }
 
 #[test]
 fn lookups_wait_together() {
-    with_retries(|| {
-        let (view, _dir) = uncached_store();
-        let mut waits = std::collections::BTreeSet::new();
-        view.contents().fetch_each((0..KEYS).collect(), |number| {
-            waits.insert(view.device_reads());
-            get(&view, *number)
-        });
-        assert!((3..15).contains(&waits.len()), "{waits:?}");
-        assert_eq!(uncached_keys(&view), [0; 0]);
+    let (view, _dir) = uncached_store();
+    let mut waits = std::collections::BTreeSet::new();
+    view.contents().fetch_each((0..KEYS).collect(), |number| {
+        waits.insert(view.device_reads());
+        get(&view, *number)
     });
+    assert!((3..15).contains(&waits.len()), "{waits:?}");
+    assert_eq!(uncached_keys(&view), [0; 0]);
 }
 
 #[test]
 fn warming_loads_the_index_and_then_the_newest_values() {
-    with_retries(|| {
-        let (view, _dir) = uncached_store();
-        let mut index = view.index_pages(u64::MAX);
-        while view.warm_up(&mut index) {}
-        assert!((0..KEYS).all(|number| if_cached(|| view.get(&key(number), 0).is_ok()) == Some(true)));
-        let mut values = view.value_pages(4 << 20);
-        while view.warm_up(&mut values) {}
-        let uncached = uncached_keys(&view);
-        assert!(
-            !uncached.contains(&(200 * 77 % KEYS)) && uncached.contains(&(100 * 77 % KEYS)),
-            "{uncached:?}"
-        );
-    });
+    let (view, _dir) = uncached_store();
+    let mut index = view.index_pages(u64::MAX);
+    while view.warm_up(&mut index) {}
+    assert!((0..KEYS).all(|number| if_cached(|| view.get(&key(number), 0).is_ok()) == Some(true)));
+    let mut values = view.value_pages(4 << 20);
+    while view.warm_up(&mut values) {}
+    let uncached = uncached_keys(&view);
+    assert!(!uncached.contains(&(200 * 77 % KEYS)) && uncached.contains(&(100 * 77 % KEYS)), "{uncached:?}");
 }
