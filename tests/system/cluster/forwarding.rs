@@ -30,3 +30,33 @@ async fn a_follower_forwards_lease_requests_and_a_promotion_with_its_token() -> 
     })
     .await
 }
+
+mod timed {
+    use std::time::Duration;
+
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    /// Longer than `--raft-read-timeout`, so the leader closes the streams that it reads.
+    const PAUSE: Duration = Duration::from_millis(5500);
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn puts_that_wait_at_a_paused_follower_are_applied_when_it_resumes() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let follower = cluster.follower().await?;
+        let client = cluster[follower].client();
+        let before = client.put("key", "before").await?;
+        cluster[follower].pause()?;
+        let mut puts = JoinSet::new();
+        for client in vec![client; 32] {
+            puts.spawn(async move { client.put("key", "value").await });
+        }
+        tokio::time::sleep(PAUSE).await;
+        cluster[follower].resume()?;
+        puts.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        assert_eq!(cluster.converged().await?, before + 32);
+        Ok(())
+    }
+}

@@ -24,6 +24,9 @@ use crate::url::Url;
 /// The length of the pipeline's queue, as in etcd.
 const MAX_PIPELINE_MESSAGES: usize = 64;
 
+/// Further places in that queue, only for forwarded proposals, because raft does not resend those.
+const RESERVED_FOR_PROPOSALS: usize = 1024;
+
 /// The metric label for non-members. IDs invented by callers must not create series.
 pub(crate) const UNKNOWN_LABEL: &str = "0";
 
@@ -80,7 +83,7 @@ impl Peer {
         metrics: &Metrics,
     ) -> (Arc<Peer>, mpsc::Receiver<Message>) {
         let label = if kind == PeerKind::Member { hex(id) } else { UNKNOWN_LABEL.to_owned() };
-        let (pipeline, queued) = mpsc::channel(MAX_PIPELINE_MESSAGES);
+        let (pipeline, queued) = mpsc::channel(MAX_PIPELINE_MESSAGES + RESERVED_FOR_PROPOSALS);
         let peer = Arc::new(Peer {
             id,
             kind,
@@ -121,7 +124,8 @@ impl Peer {
     /// Takes this peer's messages out of `messages`. Sends them over a stream if one is open, else over the pipeline.
     /// Returns false if any was dropped.
     pub(crate) fn send(&self, messages: &mut Vec<Message>) -> bool {
-        let [for_appends, for_others] = lock(&self.state).writers.clone();
+        let writers = lock(&self.state).writers.clone();
+        let [for_appends, for_others] = writers.map(|writer| writer.filter(|writer| writer.is_open()));
         let mut dropped = 0;
         if let Some(writer) = for_appends {
             let is_append =
@@ -131,13 +135,20 @@ impl Peer {
         let others = messages.extract_if(.., |message| message.to == self.id);
         dropped += match for_others {
             Some(writer) => self.stream(&writer, others),
-            None => others.filter_map(|message| self.pipeline.try_send(message).err()).count(),
+            None => others.map(|message| self.queue(message)).filter(|is_queued| !is_queued).count(),
         };
         self.sent_failures.inc_by(dropped as u64);
         if dropped > 0 {
             log::messages_dropped(self, dropped);
         }
         dropped == 0
+    }
+
+    /// Returns false if the pipeline's queue has no place for the message.
+    fn queue(&self, message: Message) -> bool {
+        let has_place =
+            message.kind == MessageKind::Propose || self.pipeline.capacity() > RESERVED_FOR_PROPOSALS;
+        has_place && self.pipeline.try_send(message).is_ok()
     }
 
     fn stream(&self, writer: &StreamWriter, messages: impl Iterator<Item = Message>) -> usize {

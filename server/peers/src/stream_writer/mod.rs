@@ -32,6 +32,10 @@ use crate::options::Options;
 /// A third of the shortest read timeout.
 const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);
 
+/// Only a paused process is silent for this long. The peer has given up the stream or is about to, which a write does
+/// not show, and raft would not resend a forwarded proposal.
+const MAX_SILENCE: Duration = Duration::from_secs(4);
+
 /// Backpressure: beyond this many unsent bytes, messages are dropped.
 pub(crate) const MAX_UNSENT_BYTES: usize = 64 << 20;
 
@@ -140,6 +144,15 @@ impl StreamWriter {
         (bytes, messages.count())
     }
 
+    /// Whether the peer still reads this stream, as far as this end knows.
+    pub(crate) fn is_open(&self) -> bool {
+        let mut state = lock(&self.state);
+        if state.is_silent() {
+            state.end(Error::Timeout);
+        }
+        state.ended.is_none()
+    }
+
     pub(crate) fn close(&self) {
         lock(&self.state).end(Error::Stopped);
     }
@@ -153,7 +166,9 @@ impl StreamWriter {
                 return why;
             }
             let mut state = lock(&self.state);
-            if state.unsent.is_empty() {
+            if state.is_silent() {
+                return Error::Timeout;
+            } else if state.unsent.is_empty() {
                 // Release the memory of a burst.
                 let State { encoder, blocks, unsent, .. } = &mut *state;
                 *unsent = Unsent::default();
@@ -174,6 +189,10 @@ impl StreamWriter {
 }
 
 impl State {
+    fn is_silent(&self) -> bool {
+        self.unsent.is_empty() && self.progress.elapsed() > MAX_SILENCE
+    }
+
     /// Writes once, in place of the connection's task.
     fn write_for_task(&mut self) {
         let task = self.task.clone();
