@@ -61,7 +61,9 @@ pub(crate) struct RevisionTimes {
 
 impl RevisionTimes {
     /// `marks` come from the file.
-    pub(crate) fn new(marks: Vec<Mark>) -> RevisionTimes {
+    pub(crate) fn new(mut marks: Vec<Mark>) -> RevisionTimes {
+        // Allocated once, so that the heap does not grow for the half hour in which the marks reach their limit.
+        marks.reserve_exact((MAX_MARKS + 1).saturating_sub(marks.len()));
         RevisionTimes { saved: marks.len(), marks, ..RevisionTimes::default() }
     }
 
@@ -132,7 +134,8 @@ impl RevisionTimes {
             }
         }
         kept.extend(self.marks.last());
-        kept.drain(..kept.len().saturating_sub(MAX_MARKS * 3 / 4));
-        (self.marks, self.is_rewritten) = (kept, true);
+        self.marks.clear();
+        self.marks.extend(&kept[kept.len().saturating_sub(MAX_MARKS * 3 / 4)..]);
+        self.is_rewritten = true;
     }
 }

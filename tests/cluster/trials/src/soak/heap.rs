@@ -27,6 +27,12 @@ const MAX_ARENAS: usize = 4096;
 /// The value of `n_mmaps_max` in `struct malloc_par`, whose earlier fields differ between versions.
 const DEFAULT_MMAP_MAX: u32 = 65_536;
 
+/// The environment variable for a measured process. The free chunks in a thread's cache would count as in use, and
+/// that cache fills slowly, with up to 240 KiB for each thread.
+pub(super) fn without_thread_caches() -> (String, String) {
+    ("GLIBC_TUNABLES".to_owned(), "glibc.malloc.tcache_count=0".to_owned())
+}
+
 /// Where a program keeps the allocator's state, as offsets from its first byte in memory.
 pub(super) struct Allocator {
     main_arena: u64,

@@ -49,7 +49,9 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     ensure!(options.minutes >= options.warm_up + 3, "--minutes must exceed --warm-up by at least 3");
-    let mut cluster = options.members.plan()?.flags(&["--auto-compaction-retention=1m"]).start().await?;
+    let mut cluster = options.members.plan()?.flags(&["--auto-compaction-retention=1m"]).prepare()?;
+    cluster.iter_mut().for_each(|member| member.environment.push(heap::without_thread_caches()));
+    cluster.start().await?;
     let allocators: Vec<_> =
         cluster.iter().map(|member| Allocator::of(&member.program)).collect::<Result<_, _>>()?;
     check_measurement(&mut cluster[0], &allocators[0]).await?;
