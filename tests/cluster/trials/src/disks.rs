@@ -8,9 +8,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
-use cluster_tests::{Member, eventually};
+use cluster_tests::{Cluster, Member, eventually};
 use rustix::fs::FallocateFlags;
+use tests::SeededRng;
 use tokio::time::timeout;
+
+use crate::program::check_exits;
 
 /// The size of each tmpfs. Memory is allocated only as it is used.
 const SIZE: &str = "size=2g";
@@ -54,14 +57,14 @@ impl Disks {
         })
         .await?;
         // The put is in the branch that is not taken, so it does not appear in the history.
-        let put = PutRequest { key: "ballast".into(), value: vec![0; 1 << 20].into(), ..Default::default() };
-        let txn = TxnRequest {
-            failure: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
-            ..Default::default()
-        };
-        let mut kv = member.client().kv();
+        // Its value is random, because the log compresses.
+        let (mut kv, mut rng) = (member.client().kv(), SeededRng::new(0));
         for _ in 0..BALLAST_MIB {
-            if !matches!(timeout(Duration::from_secs(3), kv.txn(txn.clone())).await, Ok(Ok(_))) {
+            let put =
+                PutRequest { key: "ballast".into(), value: rng.bytes(1 << 20).into(), ..Default::default() };
+            let failure = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
+            let txn = TxnRequest { failure, ..Default::default() };
+            if !matches!(timeout(Duration::from_secs(3), kv.txn(txn)).await, Ok(Ok(_))) {
                 break;
             }
         }
@@ -76,6 +79,22 @@ impl Disks {
 
     pub(crate) fn free(&self, member: &Member) -> anyhow::Result<()> {
         mount(member, &format!("remount,{SIZE}"))
+    }
+
+    /// Stops the cluster after a trial, which must pass [`check_exits`].
+    pub(crate) fn close_checked(self, mut cluster: Cluster) -> anyhow::Result<()> {
+        check_exits(&cluster)?;
+        cluster.iter_mut().try_for_each(Member::kill)?;
+        self.unmount(&cluster)?;
+        cluster.close();
+        Ok(())
+    }
+
+    /// Fails if a member runs: it would find its directory gone, and exit some time later.
+    fn unmount(self, cluster: &Cluster) -> anyhow::Result<()> {
+        ensure!(!cluster.iter().any(Member::is_running), "a disk is unmounted while a member runs");
+        drop(self);
+        Ok(())
     }
 }
 

@@ -9,7 +9,7 @@ use tests::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disks::Disks;
-use crate::program::{Members, close_checked};
+use crate::program::Members;
 use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
@@ -103,8 +103,7 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         run.cluster[*voter].ready().await?;
     }
     run.traffic.finish_and_check(&run.cluster).await?;
-    drop(run.disks);
-    close_checked(run.cluster)
+    run.disks.close_checked(run.cluster)
 }
 
 fn schedule(options: &Options, rng: &mut SeededRng) -> anyhow::Result<Vec<Kind>> {

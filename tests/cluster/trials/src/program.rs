@@ -142,12 +142,18 @@ impl Members {
     }
 }
 
-/// Stops the cluster after a trial. Fails if a member has exited on its own or Graven has panicked.
+/// Stops the cluster after a trial, which must pass [`check_exits`].
 pub(crate) fn close_checked(cluster: Cluster) -> anyhow::Result<()> {
+    check_exits(&cluster)?;
+    cluster.close();
+    Ok(())
+}
+
+/// Fails if a member has exited on its own or Graven has panicked.
+pub(crate) fn check_exits(cluster: &Cluster) -> anyhow::Result<()> {
     for member in cluster.iter() {
         ensure!(member.exit_status().is_none(), "{} has ended by itself", member.name());
         ensure!(!member.log().contains("panicked at"), "{} has panicked", member.name());
     }
-    cluster.close();
     Ok(())
 }

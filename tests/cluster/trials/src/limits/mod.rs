@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use crate::disks::Disks;
-use crate::program::{Program, close_checked};
+use crate::program::Program;
 use memory::{Cgroup, Peak};
 
 const DISK_BYTES: u64 = 640 << 20;
@@ -144,8 +144,7 @@ async fn run_steps(
         ensure!(database as usize >= LARGE_KEYS * VALUE_BYTES / 2, "the values compress too well");
         ensure!((1..=limit).contains(&peak), "the member's memory is not within its limit");
     }
-    drop(disks);
-    close_checked(trial.cluster)
+    disks.close_checked(trial.cluster)
 }
 
 async fn start(cluster: &mut Cluster, peak: &Peak) -> anyhow::Result<()> {

@@ -141,7 +141,5 @@ pub(super) async fn small_mount(programs: &Programs, rng: &mut SeededRng) -> any
     ensure!(state_of(member).await? == state, "VIOLATION: the data has changed");
     member.kill()?;
     println!("too little space is rejected in both directions, and a mount point is converted");
-    drop(disks);
-    cluster.close();
-    Ok(())
+    disks.close_checked(cluster)
 }
