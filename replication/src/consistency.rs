@@ -66,6 +66,13 @@ mod tests {
         let overcommitted = LogRange { commit: 21, ..RANGE };
         let found = overcommitted.check_state(Position { index: 15, term: 2 }, |_| 2);
         assert!(matches!(found, Err(Error::LogBehindCommit { commit: 21, last: 20 })));
+        for error in [at(21, 2), at(9, 2), at(15, 3), found] {
+            let message = error.unwrap_err().to_string();
+            assert!(
+                message.contains("from the same moment") && message.contains("restore a backup"),
+                "{message}"
+            );
+        }
     }
 
     #[test]

@@ -1,5 +1,9 @@
 //! Fatal errors. For the failure of one request, see `RejectReason`.
 
+/// What to do about a log and a state that do not fit together.
+const MISMATCH_REMEDY: &str = "Put back a database and a whole log from the same moment. Without those, a member is \
+                               repaired from its peers if they have a quorum; otherwise restore a backup";
+
 /// An error in the log or its contents. The member cannot continue after any of them.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -29,7 +33,10 @@ pub enum Error {
     #[error("invalid log metadata: {0}")]
     Metadata(String),
     /// The state is ahead of the log: acknowledged entries are missing.
-    #[error("the state has index {applied} applied, but the log ends at {last}: log entries have been lost")]
+    #[error(
+        "the state has index {applied} applied, but the log ends at {last}: log entries have been lost. \
+         {MISMATCH_REMEDY}"
+    )]
     LogBehindState {
         /// Applied index of the state.
         applied: u64,
@@ -38,7 +45,8 @@ pub enum Error {
     },
     /// The log starts after the state ends: the entries between them are missing.
     #[error(
-        "the state has index {applied} applied, but the log starts at {first}: entries between are missing"
+        "the state has index {applied} applied, but the log starts at {first}: entries between are missing. \
+         {MISMATCH_REMEDY}"
     )]
     StateBehindLog {
         /// Applied index of the state.
@@ -47,7 +55,10 @@ pub enum Error {
         first: u64,
     },
     /// The log ends before its own commit index.
-    #[error("the log has index {commit} committed, but ends at {last}: log entries have been lost")]
+    #[error(
+        "the log has index {commit} committed, but ends at {last}: log entries have been lost. \
+         {MISMATCH_REMEDY}"
+    )]
     LogBehindCommit {
         /// Commit index in the log.
         commit: u64,
@@ -55,7 +66,10 @@ pub enum Error {
         last: u64,
     },
     /// The state and the log have different terms for the same entry.
-    #[error("applied entry {index} has term {state_term} in the state, but term {log_term} in the log")]
+    #[error(
+        "applied entry {index} has term {state_term} in the state, but term {log_term} in the log. \
+         {MISMATCH_REMEDY}"
+    )]
     TermMismatch {
         /// Index of the entry.
         index: u64,

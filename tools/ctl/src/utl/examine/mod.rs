@@ -148,7 +148,10 @@ fn check_consistency(
     // If a snapshot was installed, the next start resets the log to begin after it.
     let resets_log = marks.contains(&Marker::Installing(at)) && summary.term_at(at.index) != Some(at.term);
     if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
-        findings.push(Finding::new(Severity::Corruption, &dir.database, error, remedy::REUNITE));
+        // The error's later sentences are a remedy, for which a finding has its own field.
+        let message = error.to_string();
+        let reason = message.split_once(". ").map_or(&*message, |(found, _)| found);
+        findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::REUNITE));
     } else if let Some(reason) = mismatch_with_restore(dir, opened) {
         findings.push(Finding::new(Severity::Corruption, &dir.database, reason, remedy::COPY));
     } else if !has_database {
