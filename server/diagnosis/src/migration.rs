@@ -163,7 +163,7 @@ fn flags(settings: &EtcdSettings) -> Vec<Problem> {
     };
     let problems = [
         settings.serves_v2.then(|| {
-            let cause = "etcd serves the v2 API, and a Graven member stops at a v2 write in the log";
+            let cause = "etcd serves the v2 API, and Graven members keep no v2 write";
             let remedy =
                 "Move its clients to the v3 API, delete the v2 keys, and restart etcd without --enable-v2.";
             Problem::new(Critical, "migration-v2", cause, remedy)

@@ -370,6 +370,29 @@ fn an_undecodable_entry_stops_the_member() {
     }
 }
 
+/// A member gets them from a leader's log, also long after etcd has stopped serving the v2 API.
+#[test]
+fn writes_of_the_v2_api_are_skipped() {
+    let entries: [&'static [u8]; 3] = [
+        b"\x08\x07\x12\x03PUT\x1a\x06/1/old\x22\x011\x28\x00",
+        b"\x08\x08\x12\x06DELETE\x1a\x06/1/old\x22\x00",
+        // The key and the value are not UTF-8.
+        b"\x08\x09\x12\x04POST\x1a\x04/1/\xff\x22\x01\xff",
+    ];
+    let mut fixture = Fixture::new();
+    let revision = fixture.machine.store().revision();
+    for entry in entries {
+        assert_eq!(fixture.machine.request_id(entry), None, "it is not let into the log");
+        fixture.at.index += 1;
+        fixture.machine.apply_proposal(fixture.at, Bytes::from_static(entry), None);
+        fixture.end_batch();
+        assert_eq!(
+            (fixture.machine.last_applied(), fixture.machine.store().revision()),
+            (fixture.at, revision)
+        );
+    }
+}
+
 /// Replay pauses at that point, so that checkpoints run before the rest is applied.
 #[test]
 fn memory_is_full_until_a_checkpoint() {

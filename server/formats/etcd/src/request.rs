@@ -86,7 +86,7 @@ pub(crate) fn version_set_by(data: &Bytes) -> Option<String> {
     let fields = fields(data)?;
     if let Some(request) = v2_request(data, &fields) {
         let V2Request { method, path, value } = V2Request::decode(request).ok()?;
-        return (method == "PUT" && path == "/0/version").then_some(value);
+        return (method == "PUT" && path == b"/0/version").then(|| String::from_utf8_lossy(&value).into());
     }
     let (_, request) = fields.into_iter().find(|(field, _)| *field == VERSION)?;
     Some(VersionSet::decode(request).ok()?.version)
@@ -107,6 +107,7 @@ fn v2_request(data: &Bytes, fields: &[(u32, Bytes)]) -> Option<Bytes> {
 fn v2(request: Bytes) -> Result<Effect, String> {
     let V2Request { method, path, value } =
         V2Request::decode(request).map_err(|error| format!("is garbled: {error}"))?;
+    let (path, value) = (String::from_utf8_lossy(&path), String::from_utf8_lossy(&value));
     let member = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
     match (method.as_str(), member) {
         ("GET" | "QGET" | "HEAD" | "SYNC", _) => Ok(Effect::Nothing),
@@ -171,5 +172,7 @@ mod tests {
         assert_eq!(v2("SYNC", "", ""), Ok(Effect::Nothing));
         assert_eq!(v2("PUT", "/1/k", "v"), Ok(Effect::V2Keys));
         assert!(v2("PUT", "/0/members/xyz/attributes", attributes).is_err());
+        let not_utf8 = Bytes::from_static(b"\x08\x01\x12\x03PUT\x1a\x04/1/\xff\x22\x01\xff");
+        assert_eq!(effect_of(NORMAL, &not_utf8), Ok(Effect::V2Keys));
     }
 }

@@ -139,8 +139,9 @@ pub(crate) struct Attributes {
 pub(crate) struct V2Request {
     #[prost(string, tag = "2")]
     pub(crate) method: String,
-    #[prost(string, tag = "3")]
-    pub(crate) path: String,
-    #[prost(string, tag = "4")]
-    pub(crate) value: String,
+    /// etcd declares the path and the value as strings, but clients may write any bytes.
+    #[prost(bytes, tag = "3")]
+    pub(crate) path: Vec<u8>,
+    #[prost(bytes, tag = "4")]
+    pub(crate) value: Vec<u8>,
 }

@@ -23,7 +23,7 @@ use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy};
 use crate::cluster::{self, Members, Membership};
 use crate::events::snapshot::Installation;
-use crate::kv::{CompactionHashes, Failure, Operation, Proposal, StoreSizes, Txn};
+use crate::kv::{CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, StoreSizes, Txn};
 use crate::lease::{ExpiredLease, Grant, Lessor};
 use crate::maintenance::{self, Maintainer};
 use crate::metrics::{Executed, Operations};
@@ -94,6 +94,7 @@ pub struct StateMachine {
     had_leader: bool,
     /// The lessor becomes primary when the first entry of this term is applied.
     promotion: Option<u64>,
+    has_skipped_v2_write: bool,
 }
 
 /// The summary of a published batch.
@@ -129,6 +130,7 @@ impl StateMachine {
             leadership: Leadership::default(),
             had_leader: false,
             promotion: None,
+            has_skipped_v2_write: false,
         })
     }
 
@@ -181,7 +183,10 @@ impl StateMachine {
         self.advance(applied);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
         let raw_entry = self.auth.is_on().then(|| entry.clone());
-        let request = Proposal::decode(entry).map_err(|why| ApplyError { index: at.index, why })?;
+        let request = match Proposal::decode(entry) {
+            Err(ProposalDecodeError::V2Keys) => self.skip_v2_write(at.index),
+            decoded => decoded.map_err(|why| ApplyError { index: at.index, why })?,
+        };
         let mut result = self.execute(at, raw_entry.as_deref(), request.clone(), caller);
         if matches!(&result, Err(Failure::Rejected(why)) if *why == undecodable())
             && let Some(readable) = request.with_known_fields()
@@ -285,6 +290,16 @@ impl StateMachine {
     /// Ends the threads of maintenance and waits for them.
     pub fn join(self) {
         self.maintainer.join();
+    }
+
+    /// Returns a request without effect. etcd stores the keys of the v2 API apart from all other state, so the members
+    /// stay equal. A leader sends such an entry to each member whose log ends before it, however old it is.
+    #[cold]
+    fn skip_v2_write(&mut self, index: u64) -> Proposal {
+        if !std::mem::replace(&mut self.has_skipped_v2_write, true) {
+            tracing::warn!(index, "skipping writes of the v2 API; their keys remain only on etcd members");
+        }
+        Proposal { operation: Operation::Range, body: Bytes::new() }
     }
 
     /// `raw_entry` is the entry with its header, if authentication is enabled.

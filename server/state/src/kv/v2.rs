@@ -13,10 +13,11 @@ pub(super) struct V2Request {
     pub id: u64,
     #[prost(string, tag = "2")]
     method: String,
-    #[prost(string, tag = "3")]
-    path: String,
-    #[prost(string, tag = "4")]
-    value: String,
+    /// etcd declares the path and the value as strings, but clients may write any bytes.
+    #[prost(bytes, tag = "3")]
+    path: Vec<u8>,
+    #[prost(bytes, tag = "4")]
+    value: Vec<u8>,
 }
 
 impl V2Request {
@@ -29,20 +30,21 @@ impl V2Request {
     }
 
     pub(super) fn translate(self) -> Result<Proposal, ProposalDecodeError> {
-        let member = self.path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
+        let path = String::from_utf8_lossy(&self.path);
+        let member = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
         let (operation, body) = match (self.method.as_str(), member) {
             ("QGET" | "SYNC", _) => (Operation::Range, Vec::new()),
             ("PUT", Some(id)) => {
                 let member_id = u64::from_str_radix(id, 16).map_err(|_| ProposalDecodeError::Malformed)?;
-                let reported =
-                    snapshot::decode_member(self.value.as_bytes()).ok_or(ProposalDecodeError::Malformed)?;
+                let reported = snapshot::decode_member(&self.value).ok_or(ProposalDecodeError::Malformed)?;
                 let member_attributes =
                     Some(Attributes { name: reported.name, client_urls: reported.client_urls });
                 let request = ClusterMemberAttrSetRequest { member_id, member_attributes };
                 (Operation::ClusterMemberAttrSet, request.encode_to_vec())
             }
-            ("PUT", None) if self.path == "/0/version" => {
-                (Operation::ClusterVersionSet, ClusterVersionSetRequest { ver: self.value }.encode_to_vec())
+            ("PUT", None) if path == "/0/version" => {
+                let ver = String::from_utf8(self.value).map_err(|_| ProposalDecodeError::Malformed)?;
+                (Operation::ClusterVersionSet, ClusterVersionSetRequest { ver }.encode_to_vec())
             }
             _ => return Err(ProposalDecodeError::V2Keys),
         };
