@@ -117,6 +117,9 @@ pub(super) fn assemble(
     let dependencies = Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop };
     let environment = Box::new(ServerEnvironment::default());
     environment.connect(links.peers.clone());
+    if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
+        links.peers.set_stored_form(name);
+    }
     let start_raft = |mut machine: Applier, handles: &Handles| {
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();
@@ -144,6 +147,7 @@ pub(super) fn assemble(
             config.storage.compression.uncompressed_prefixes().to_vec(),
             Arc::clone(data_dir.member()),
             hosting.file_setup(config),
+            crate::transport::disk_catch_up(data_dir.wal_dir().into(), config.cluster.catch_up_entries),
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );

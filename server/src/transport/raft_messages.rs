@@ -5,16 +5,18 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use engine::{OsFile, Reader, View};
+use engine::{OsFile, Reader, StoredForm, View};
 use peers::{Peers, SnapshotHeader};
-use replication::{Message, Snapshot, SnapshotDelivery, Transport};
+use replication::{DiskCatchUp, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
+use text::Counted;
 use tracing::warn;
 
 use super::snapshot_history::deliver;
-use super::snapshot_receive::receive;
+use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
+use super::snapshot_stored::receive_stored;
 use crate::apply::FailStop;
 use crate::logging::events;
 use crate::metrics::Metrics;
@@ -27,6 +29,7 @@ struct Inner {
     /// Snapshots do not compress the keys with these prefixes.
     secret_prefixes: Vec<Vec<u8>>,
     staging: StagingDir,
+    disk_catch_up: DiskCatchUp,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
     /// Set later, because the driver needs its transport to start.
@@ -40,6 +43,7 @@ impl RaftTransport {
         secret_prefixes: Vec<Vec<u8>>,
         directory: Arc<wal::Directory>,
         file_setup: fn(OsFile) -> OsFile,
+        disk_catch_up: DiskCatchUp,
         metrics: Arc<Metrics>,
         fail_stop: FailStop,
     ) -> RaftTransport {
@@ -48,6 +52,7 @@ impl RaftTransport {
             peers,
             secret_prefixes,
             staging,
+            disk_catch_up,
             metrics,
             fail_stop,
             member: OnceLock::new(),
@@ -66,7 +71,7 @@ impl RaftTransport {
     fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
         let (index, began) = (snapshot.at.index, Instant::now());
         events::snapshot::sending(to, index);
-        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes) {
+        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes, &self.0.metrics.transfers) {
             Ok(bytes) => {
                 events::snapshot::sent(to, index, bytes, began.elapsed());
                 return SnapshotDelivery::Arrived;
@@ -75,6 +80,26 @@ impl RaftTransport {
             Err(error) => events::snapshot::sending_failed(to, index, error),
         }
         SnapshotDelivery::Failed
+    }
+
+    /// Also returns the number of bytes received.
+    fn store_snapshot(
+        &self,
+        head: &SnapshotHeader,
+        database: &mut dyn Read,
+        began: Instant,
+    ) -> Result<(Snapshot<Received>, u64), snapshot::Error> {
+        let start = read_start(database)?;
+        let stored_bytes = StoredForm::declared_bytes(&start).filter(|_| self.0.peers.has_stored_form());
+        let total_bytes = stored_bytes.unwrap_or_else(|| declared_bytes(&start));
+        let transfer = self.0.metrics.transfers.begin((head.from, head.to), total_bytes, began);
+        let mut database = Counted::new(start.as_slice().chain(database), |done| {
+            if let Some(report) = transfer.advance(done, Instant::now()) {
+                events::snapshot::progress("receiving", head.from, head.at.index, report);
+            }
+        });
+        let receive = if stored_bytes.is_some() { receive_stored } else { receive };
+        Ok((receive(&self.0.staging, head, &mut database)?, database.total()))
     }
 }
 
@@ -96,6 +121,10 @@ impl Transport<View> for RaftTransport {
 
     /// The transport gets the members and their URLs from the applied membership instead.
     fn members(&mut self, _ids: &[u64]) {}
+
+    fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+        Some(self.0.disk_catch_up.clone())
+    }
 }
 
 impl peers::Raft for RaftTransport {
@@ -114,14 +143,14 @@ impl peers::Raft for RaftTransport {
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let (driver, own) = self.0.member.wait();
         events::snapshot::receiving(head.from, head.at.index);
-        // The limit is never reached; it counts the bytes.
-        let (began, mut database) = (Instant::now(), database.take(u64::MAX));
-        let snapshot = receive(&self.0.staging, &head, &mut database)
+        let began = Instant::now();
+        let (snapshot, bytes) = self
+            .store_snapshot(&head, database, began)
             .inspect_err(|error| events::snapshot::receiving_failed(head.from, head.at.index, error))
             .map_err(io::Error::other)?;
         let took = began.elapsed();
         self.0.metrics.snap_db_save_total_duration_seconds.observe(took.as_secs_f64());
-        events::snapshot::received(head.from, head.at.index, u64::MAX - database.limit(), took);
+        events::snapshot::received(head.from, head.at.index, bytes, took);
         deliver(driver, (head.from, head.term), snapshot, own);
         Ok(())
     }
