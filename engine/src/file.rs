@@ -79,7 +79,8 @@ pub struct OsFile {
     locked: bool,
     /// Whether mapping the file installs the SIGBUS handler.
     handles_signal: bool,
-    checks_cache: bool,
+    /// See [`OsFile::with_cache_checks`].
+    memory_bytes: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -100,7 +101,7 @@ impl OsFile {
             name,
             locked: false,
             handles_signal: true,
-            checks_cache: false,
+            memory_bytes: None,
         }
     }
 
@@ -140,10 +141,11 @@ impl OsFile {
         OsFile { handles_signal: false, ..self }
     }
 
-    /// Lets reads find out which pages are not in the page cache, with the system call `mincore`.
+    /// Lets reads find out which pages are not in the page cache, with the system call `mincore`. The process and its
+    /// page cache have `memory_bytes`.
     #[doc(hidden)]
-    pub fn with_cache_checks(self) -> Self {
-        OsFile { checks_cache: true, ..self }
+    pub fn with_cache_checks(self, memory_bytes: u64) -> Self {
+        OsFile { memory_bytes: Some(memory_bytes), ..self }
     }
 
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
@@ -269,8 +271,8 @@ impl File for OsFile {
             map = map.watched(&self.name);
         }
         if !self.locked {
-            if self.checks_cache {
-                map.enable_cache_checks();
+            if let Some(memory_bytes) = self.memory_bytes {
+                map.enable_cache_checks(memory_bytes);
             }
             return Ok(map);
         }

@@ -32,8 +32,8 @@ pub struct Map {
     map: MmapRaw,
     /// The map's index in the SIGBUS handler's table, if it is registered.
     watched: Option<usize>,
-    /// Whether [`Map::is_cached`] asks the kernel.
-    checks_cache: bool,
+    /// The memory of the process with its page cache. Without it, [`Map::is_cached`] does not ask the kernel.
+    memory_bytes: Option<u64>,
 }
 
 impl Drop for Map {
@@ -53,7 +53,7 @@ impl Map {
         Ok(Map {
             map: MmapOptions::new().len(reserve).map_raw_read_only(file)?,
             watched: None,
-            checks_cache: false,
+            memory_bytes: None,
         })
     }
 
@@ -108,20 +108,33 @@ impl Map {
         }
     }
 
-    pub(crate) fn enable_cache_checks(&mut self) {
-        self.checks_cache = true;
+    /// Removes the mapped pages of the range from the page cache. This is only a hint, and needs Linux 5.4.
+    pub(crate) fn evict(&self, offset: u64, bytes: usize) {
+        let end = (offset as usize + bytes).min(self.map.len());
+        let range = aligned_range(offset as usize..end, rustix::param::page_size());
+        let address = self.map.as_mut_ptr().wrapping_add(range.start);
+        // SAFETY: the range is empty or lies in the map. The next access reads the same bytes from the file.
+        let _ = unsafe { rustix::mm::madvise(address.cast(), range.len(), rustix::mm::Advice::LinuxPageOut) };
+    }
+
+    pub(crate) fn enable_cache_checks(&mut self, memory_bytes: u64) {
+        self.memory_bytes = Some(memory_bytes);
+    }
+
+    pub(crate) fn memory_bytes(&self) -> Option<u64> {
+        self.memory_bytes
     }
 
     #[inline]
     pub(crate) fn checks_cache(&self) -> bool {
-        self.checks_cache
+        self.memory_bytes.is_some()
     }
 
     /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
     pub(crate) fn is_cached(&self, offset: u64, bytes: usize) -> bool {
         let (page, mut states) = (rustix::param::page_size(), [0_u8; 64]);
         let (end, step) = ((offset as usize + bytes).min(self.map.len()), states.len() * page);
-        !self.checks_cache
+        !self.checks_cache()
             || (offset as usize / page * page..end).step_by(step).all(|start| {
                 let (address, len) = (self.map.as_mut_ptr().wrapping_add(start), step.min(end - start));
                 // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.

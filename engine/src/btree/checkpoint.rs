@@ -222,7 +222,7 @@ impl<'a> PageWriter<'a> {
     ) -> Result<PageWriter<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         let (allocated, placed) = (Vec::new(), Vec::new());
-        shared.growth.set_disk_bytes(file.available_bytes());
+        shared.growth.set_disk_bytes(shared.available_bytes());
         Ok(PageWriter {
             file,
             shared,

@@ -6,7 +6,7 @@
 //!
 //! The thread's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
 //! neither threads nor io_uring, and reads exactly its range. The map itself has no advice, so all other faults keep the
-//! kernel's read-ahead.
+//! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
 //!
 //! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.
 
@@ -17,8 +17,10 @@ use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 
 use super::cursor::Direction;
 use super::page::Page;
+use super::scan_pages::as_scan;
 use super::shared::Shared;
 use super::verified::Trust;
+use super::warm_up::WarmUp;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
@@ -26,12 +28,13 @@ use crate::limits::PAGE_BYTES;
 const EXPIRY_BYTES: u64 = 32 << 20;
 /// The reads in flight that the callers of [`Shared::in_parallel`] share equally, and the most for one reader.
 const MAX_SHARED_READS: usize = 256;
-const MAX_READS: usize = 64;
+const MAX_READS: usize = 128;
 /// A reader starts no further read while it has this many pages in flight.
 const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
 /// Ends the rounds even if pages are evicted as fast as they arrive.
 const MAX_ROUNDS: usize = 32;
-/// A long scan extends its read-ahead after this many steps.
+/// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
+const SCAN_READS: usize = 64;
 const SCAN_STEPS: usize = 16;
 /// While no page is missing, a thread that may wait checks one in this many of the pages that were read before.
 const SAMPLED_PAGES: usize = 16;
@@ -52,6 +55,7 @@ enum OnMiss {
 thread_local! {
     static ON_MISS: Cell<OnMiss> = const { Cell::new(OnMiss::Fault) };
     static HAS_MISSED: Cell<bool> = const { Cell::new(false) };
+    static LAST_MISS: Cell<Option<PageRange>> = const { Cell::new(None) };
     static WANTED: RefCell<Vec<PageRange>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -61,6 +65,13 @@ thread_local! {
 #[inline]
 pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
     run_with(OnMiss::Fail, read)
+}
+
+/// Like [`if_cached`], but returns the last pages that were missing. Once they are loaded, `read` gets further.
+#[doc(hidden)]
+#[inline]
+pub fn cached_or_missing<T>(read: impl FnOnce() -> T) -> Result<T, WarmUp> {
+    if_cached(read).ok_or_else(|| WarmUp::new(LAST_MISS.take().into_iter(), u64::MAX))
 }
 
 /// From now on, this thread reads only the pages that it needs, without the kernel's read-ahead.
@@ -110,7 +121,7 @@ impl PageRange {
         u64::from(self.first) + u64::from(self.pages)
     }
 
-    fn offset(self) -> u64 {
+    pub(super) fn offset(self) -> u64 {
         u64::from(self.first) * PAGE_BYTES as u64
     }
 
@@ -207,13 +218,14 @@ impl Shared {
             return Ok(());
         }
         match on_miss {
-            OnMiss::Fault => self.count_read(range),
-            OnMiss::ReadExactly => self.start_reads(&mut vec![range]),
+            OnMiss::Fault if !self.exceeds_memory() => self.count_read(range),
+            OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range]),
             OnMiss::Fail | OnMiss::Collect => {
                 if on_miss == OnMiss::Collect && !is_wanted {
                     WANTED.with_borrow_mut(|wanted| wanted.extend(has_room(wanted).then_some(range)));
                 }
                 HAS_MISSED.set(true);
+                LAST_MISS.set(Some(range));
                 return Err(Error::io("read", range.offset(), io::ErrorKind::WouldBlock.into()));
             }
         }
@@ -234,6 +246,7 @@ impl Shared {
             return;
         }
         self.reads.count.fetch_add(1, Relaxed);
+        self.note_device_read(range);
         let bytes = range.bytes() as u64;
         if self.reads.bytes.fetch_add(bytes, Relaxed) % EXPIRY_BYTES + bytes >= EXPIRY_BYTES {
             self.verified.expire();
@@ -246,6 +259,12 @@ impl Shared {
         ranges.iter().for_each(|range| self.count_read(*range));
         merge(ranges, MAX_PAGES);
         ranges.iter().for_each(|range| self.map.prefetch_all(range.offset(), range.bytes()));
+    }
+
+    pub(super) fn start_read_if_missing(&self, range: PageRange) {
+        if self.is_missing(range) {
+            self.start_reads(&mut vec![range]);
+        }
     }
 
     /// Runs `lookups` until it misses no page. It gets an error for a missing page, and must go on with its next lookup.
@@ -302,7 +321,7 @@ impl ScanReadAhead {
         if !is_due || ON_MISS.get() == OnMiss::Fail {
             return;
         }
-        let indexes = (0..(8 * self.steps).min(MAX_READS)).map_while(|distance| match direction {
+        let indexes = (0..(8 * self.steps).min(SCAN_READS)).map_while(|distance| match direction {
             Direction::Forward => Some(index + distance).filter(|index| *index < page.len()),
             Direction::Back => index.checked_sub(distance),
         });
@@ -318,6 +337,6 @@ impl ScanReadAhead {
                 break;
             }
         }
-        shared.start_reads(&mut missing);
+        as_scan(|| shared.start_reads(&mut missing));
     }
 }

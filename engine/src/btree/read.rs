@@ -278,7 +278,7 @@ impl<'t> BucketView<'t> {
             Bound::Excluded(key) => self.rank(key, Weight::Dead)?,
         };
         let below_start = match from {
-            Bound::Unbounded => 0,
+            Bound::Unbounded | Bound::Included([]) => 0,
             Bound::Included(key) => self.rank(key, Weight::Dead)?,
             Bound::Excluded(key) => self.rank(key, Weight::Live)?,
         };

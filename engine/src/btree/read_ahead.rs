@@ -11,6 +11,7 @@ use crate::schema::Bucket;
 
 use super::edit::entry;
 use super::page::{Page, Value};
+use super::page_cache::PageRange;
 use super::read::{BucketView, ReadTxn};
 
 /// A position in a walk over all buckets: bucket and key.
@@ -127,12 +128,19 @@ impl DefragmentReadAhead {
         left: &mut usize,
     ) -> Result<Option<Vec<u8>>, Error> {
         let first = if inside { page.search(from).unwrap_or_else(|at| at) } else { 0 };
-        for index in first..page.len() {
-            let Some(run) = page.run(index).filter(|run| run.page.slot().is_none()) else { continue };
-            let end = u64::from(run.page.0) + u64::from(run.pages());
-            if end <= self.target || run.pages() >= self.min_unfit_pages {
-                continue;
+        let moved = (first..page.len()).filter_map(|index| {
+            let range = PageRange::of_entry(page, index)?;
+            (range.end() > self.target && range.pages < self.min_unfit_pages).then_some((index, range))
+        });
+        let mut started = 0;
+        for (_, range) in moved.clone() {
+            view.shared.start_read_if_missing(range);
+            started += range.pages as usize;
+            if started >= *left {
+                break;
             }
+        }
+        for (index, run) in moved.filter_map(|(index, _)| Some((index, page.run(index)?))) {
             view.shared.read_ahead(Value::Run(run))?;
             *left = left.saturating_sub(run.pages() as usize);
             if *left == 0 && index + 1 < page.len() {

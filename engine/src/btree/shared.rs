@@ -12,8 +12,9 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
-use super::page_cache::DeviceReads;
+use super::page_cache::{DeviceReads, PageRange};
 use super::reserve::Growth;
+use super::scan_pages::ScanPages;
 use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.
@@ -37,6 +38,7 @@ pub(crate) struct Shared {
     file_pages: AtomicU64,
     pub(super) verified: Verified,
     pub(super) reads: Box<DeviceReads>,
+    pub(super) scan_pages: Box<ScanPages>,
     poisoned: AtomicBool,
     /// The first page that any thread found corrupt in the map, and the reason.
     corruption: OnceLock<(u32, String)>,
@@ -69,6 +71,7 @@ impl Shared {
             file_pages,
             verified,
             reads,
+            scan_pages: Box::default(),
             poisoned,
             corruption,
             name,
@@ -112,9 +115,10 @@ impl Shared {
         Error::corrupt(page, reason).with_file_name(&self.name)
     }
 
-    /// See [`File::available_bytes`].
+    /// The bytes by which the file can grow, on its disk and within its map. See [`File::available_bytes`].
     pub(super) fn available_bytes(&self) -> Option<u64> {
-        self.device.as_ref()?.0.available_bytes()
+        let in_map = self.max_pages().saturating_sub(self.file_pages()) * PAGE_BYTES as u64;
+        Some(self.device.as_ref()?.0.available_bytes()?.min(in_map))
     }
 
     pub(crate) fn file_pages(&self) -> u64 {
@@ -161,6 +165,7 @@ impl Shared {
         fault!(EngineFault::VerificationNeverExpires, return);
         self.verified.expire();
         self.reads.end_period();
+        self.scan_pages.end_period(self.verified.fresh());
     }
 
     /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
@@ -197,6 +202,7 @@ impl Shared {
         let verification = self.verified.begin();
         self.verify(number, bytes)?;
         self.verified.passed(number, verification);
+        self.note_read_back(PageRange { first: number, pages });
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
 use super::edit::{put_u16, put_u32, seal};
-use super::page::{HEADER_BYTES, Kind, Page, u32_at, u64_at};
+use super::page::{HEADER_BYTES, Kind, Page, Ref, u32_at, u64_at};
 use super::shared::Shared;
 
 /// The set of free page numbers below a bound. Finds the lowest one in a few steps at any size.
@@ -436,6 +436,10 @@ fn read_node(
         return Err(Error::corrupt(node.page.into(), "unexpected header in a page of the free map"));
     }
     let body = &bytes[HEADER_BYTES..HEADER_BYTES + len];
+    if node.level > 0 {
+        // There are eight pages for each GiB, anywhere in the file.
+        body.chunks_exact(8).for_each(|entry| shared.prefetch_page(Ref(u32_at(entry, 0))));
+    }
     for entry in body.chunks_exact(8) {
         if node.level == 0 {
             words.push(u64_at(entry, 0));

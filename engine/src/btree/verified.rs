@@ -3,6 +3,9 @@
 //! A mapped page can change after it was verified: a bit flips in the page cache, or the OS evicts the page and loads a
 //! corrupt copy from the device. So each reader states which earlier verifications it accepts ([`Trust`]). The engine
 //! has no clock. Verifications are numbered instead, and maintenance calls [`Verified::expire`] periodically.
+//!
+//! The state takes two bits for each page, and at most 16 MiB for the numbers. In a file above 8 GiB, pages share the
+//! slots of the numbers. A page that has lost its slot is only verified once more.
 
 use std::num::NonZeroU64;
 use std::sync::OnceLock;
@@ -25,6 +28,8 @@ pub(crate) struct Verification(NonZeroU64);
 #[derive(Debug)]
 pub(super) struct Verified {
     chunks: Box<[OnceLock<Box<Chunk>>]>,
+    /// By the low [`SLOT_BITS`] of a page: its last verification, followed by the other bits of the page. 0 if unknown.
+    last: Box<[OnceLock<Box<[AtomicU64; PAGES_PER_BLOCK]>>]>,
     count: Count,
 }
 
@@ -35,19 +40,27 @@ struct Count(AtomicU64);
 
 const PAGES_PER_CHUNK: usize = 1 << 15;
 const PAGES_PER_BLOCK: usize = 512;
+const SLOT_BITS: u32 = 21;
+/// This leaves 53 bits for a verification, which last for centuries at a million a second.
+const TAG_BITS: u32 = u32::BITS - SLOT_BITS;
 
 #[derive(Debug)]
 struct Chunk {
     /// One bit per page: it has a verification that has not expired. Reads need only these, which stay in the CPU cache.
     unexpired: [AtomicU64; PAGES_PER_CHUNK / 64],
-    /// By page: its last verification, or 0 if it has had none since it was written.
-    last: [OnceLock<Box<[AtomicU64; PAGES_PER_BLOCK]>>; PAGES_PER_CHUNK / PAGES_PER_BLOCK],
+    /// One bit per page: it has had a verification since it was written.
+    ever: [AtomicU64; PAGES_PER_CHUNK / 64],
 }
 
 impl Verified {
     pub(super) fn new(pages: u64) -> Verified {
         let chunks = usize::try_from(pages).expect("pages have 31 bits").div_ceil(PAGES_PER_CHUNK);
-        Verified { chunks: (0..chunks).map(|_| OnceLock::new()).collect(), count: Count(AtomicU64::new(0)) }
+        let blocks = (chunks * PAGES_PER_CHUNK).min(1 << SLOT_BITS) / PAGES_PER_BLOCK;
+        Verified {
+            chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
+            last: (0..blocks).map(|_| OnceLock::new()).collect(),
+            count: Count(AtomicU64::new(0)),
+        }
     }
 
     /// Accepts only the verifications that begin after this call.
@@ -69,7 +82,8 @@ impl Verified {
 
     /// Whether the page was verified at any time since it was written or the file was opened.
     pub(super) fn was_verified(&self, page: u32) -> bool {
-        self.last(page) > 0
+        let (word, bit) = bit_of(page);
+        self.chunk(page).is_some_and(|chunk| chunk.ever[word].load(Ordering::Acquire) & bit != 0)
     }
 
     /// Numbers a verification. Call it before reading the page.
@@ -80,13 +94,15 @@ impl Verified {
     /// Records that the page has passed `verification`.
     pub(super) fn passed(&self, page: u32, verification: Verification) {
         let chunk = self.chunks[page as usize / PAGES_PER_CHUNK]
-            .get_or_init(|| Box::new(Chunk { unexpired: zeros(), last: [const { OnceLock::new() }; _] }));
+            .get_or_init(|| Box::new(Chunk { unexpired: zeros(), ever: zeros() }));
         let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
-        chunk.last[block].get_or_init(|| Box::new(zeros()))[index]
-            .store(verification.0.get(), Ordering::Release);
-        // A write to a word that does not change would still evict it from the caches of the other cores.
-        if chunk.unexpired[word].load(Ordering::Relaxed) & bit == 0 {
-            chunk.unexpired[word].fetch_or(bit, Ordering::Release);
+        self.last[block].get_or_init(|| Box::new(zeros()))[index]
+            .store(verification.0.get() << TAG_BITS | tag_of(page), Ordering::Release);
+        for bits in [&chunk.ever[word], &chunk.unexpired[word]] {
+            // A write to a word that does not change would still evict it from the caches of the other cores.
+            if bits.load(Ordering::Relaxed) & bit == 0 {
+                bits.fetch_or(bit, Ordering::Release);
+            }
         }
     }
 
@@ -95,8 +111,16 @@ impl Verified {
         let Some(chunk) = self.chunk(page) else { return };
         let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
         chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
-        if let Some(block) = chunk.last[block].get() {
+        chunk.ever[word].fetch_and(!bit, Ordering::Release);
+        if let Some(block) = self.last[block].get() {
             block[index].store(0, Ordering::Release);
+        }
+    }
+
+    pub(super) fn expire_page(&self, page: u32) {
+        if let Some(chunk) = self.chunk(page) {
+            let (word, bit) = bit_of(page);
+            chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
         }
     }
 
@@ -114,8 +138,9 @@ impl Verified {
 
     fn last(&self, page: u32) -> u64 {
         let (block, index) = block_of(page);
-        let block = self.chunk(page).and_then(|chunk| chunk.last[block].get());
-        block.map_or(0, |block| block[index].load(Ordering::Acquire))
+        let block = self.last.get(block).and_then(OnceLock::get);
+        let slot = block.map_or(0, |block| block[index].load(Ordering::Acquire));
+        if slot % (1 << TAG_BITS) == tag_of(page) { slot >> TAG_BITS } else { 0 }
     }
 }
 
@@ -129,14 +154,33 @@ fn bit_of(page: u32) -> (usize, u64) {
     (page as usize % PAGES_PER_CHUNK / 64, 1 << (page % 64))
 }
 
-/// The block of a page in [`Chunk::last`], and its index.
+/// The block of a page in [`Verified::last`], and its index.
 fn block_of(page: u32) -> (usize, usize) {
-    (page as usize % PAGES_PER_CHUNK / PAGES_PER_BLOCK, page as usize % PAGES_PER_BLOCK)
+    (page as usize % (1 << SLOT_BITS) / PAGES_PER_BLOCK, page as usize % PAGES_PER_BLOCK)
+}
+
+fn tag_of(page: u32) -> u64 {
+    u64::from(page >> SLOT_BITS)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_file_takes_little_memory_and_no_page_inherits_a_verification() {
+        let pages = (256 << 30) / 4096;
+        let verified = Verified::new(pages.into());
+        let since = verified.fresh();
+        for page in (0..pages).step_by(PAGES_PER_BLOCK) {
+            assert!(!verified.accepts(page, since) && !verified.was_verified(page), "page {page}");
+            verified.passed(page, verified.begin());
+            assert!(verified.accepts(page, since), "page {page}");
+        }
+        assert!(verified.was_verified(0) && verified.accepts(0, Trust::Unexpired));
+        let bytes = verified.chunks.len() * size_of::<Chunk>() + verified.last.len() * PAGES_PER_BLOCK * 8;
+        assert!(bytes <= 32 << 20, "{bytes}");
+    }
 
     #[test]
     fn a_verification_counts_until_it_expires_and_for_operations_that_began_before_it() {

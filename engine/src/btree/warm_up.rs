@@ -24,7 +24,7 @@ pub struct WarmUp {
 }
 
 impl WarmUp {
-    fn new(ranges: impl Iterator<Item = PageRange>, max_bytes: u64) -> WarmUp {
+    pub(super) fn new(ranges: impl Iterator<Item = PageRange>, max_bytes: u64) -> WarmUp {
         let mut bytes = 0;
         let fits = |range: &PageRange| {
             bytes += range.bytes() as u64;

@@ -16,8 +16,9 @@
 //! revisions are nearly dense, so the search starts at an interpolated position, which is usually correct.
 //!
 //! An extent is closed where it fills its pages best. From 16 KiB on, it is closed when the next record would start
-//! another page and at most 1% would stay empty. It never exceeds 64 KiB, unless it is a single larger record. An
-//! extent below 16 KiB that a checkpoint has closed is continued in a copy.
+//! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a read from the
+//! device loads the whole extent, so for them a 16th may stay empty. An extent never exceeds 64 KiB, unless it is a
+//! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy.
 //!
 //! Worked example: records of 5, 7 and 6 bytes at revisions 10.3, 10.4 and 12.0. The key is that of 10.3:
 //!
@@ -55,6 +56,7 @@ pub(crate) const HEAD_BYTES: usize = 8;
 pub(crate) const DIR_ENTRY_BYTES: usize = 8;
 /// Bytes that the tree puts before a value in a run.
 const RUN_HEADER_BYTES: usize = 16;
+const LARGE_RECORD_BYTES: usize = 8 << 10;
 
 /// The weight of an extent whose records are still at their original locations.
 pub(crate) const AS_APPENDED: Weight = Weight::Live;
@@ -298,7 +300,8 @@ pub(crate) fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     }
     let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES);
     let empty = pages(before) * PAGE_BYTES - before;
-    before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty * 100 <= before
+    let max_empty = if bytes >= count * LARGE_RECORD_BYTES { before / 16 } else { before / 100 };
+    before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty <= max_empty
 }
 
 #[derive(Default)]
@@ -455,22 +458,36 @@ mod tests {
         }
     }
 
+    /// For records of random sizes: the bytes of the file for each of their bytes, and for each extent.
+    fn pack(seed: u64, sizes: Range<usize>) -> (f64, usize) {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let (mut raw, mut pages, mut count, mut bytes, mut extents) = (0, 0, 0, 0, 0);
+        for _ in 0..50_000 {
+            let next = rng.random_range(sizes.clone());
+            if count > 0 && closes_before(count, bytes, next) {
+                pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
+                (count, bytes, extents) = (0, 0, extents + 1);
+            }
+            raw += next + DIR_ENTRY_BYTES;
+            (count, bytes) = (count + 1, bytes + next);
+        }
+        ((pages * PAGE_BYTES) as f64 / raw as f64, pages * PAGE_BYTES / extents)
+    }
+
     #[test]
     fn extents_waste_less_than_two_percent() {
         for (seed, sizes) in [(1, 50..400), (2, 200..2000), (3, 0..9000), (4, 300..301)] {
-            let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let (mut raw, mut pages, mut count, mut bytes) = (0, 0, 0, 0);
-            for _ in 0..50_000 {
-                let next = rng.random_range(sizes.clone());
-                if count > 0 && closes_before(count, bytes, next) {
-                    pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
-                    (count, bytes) = (0, 0);
-                }
-                raw += next + DIR_ENTRY_BYTES;
-                (count, bytes) = (count + 1, bytes + next);
-            }
-            let ratio = (pages * PAGE_BYTES) as f64 / raw as f64;
+            let (ratio, _) = pack(seed, sizes.clone());
             assert!(ratio < 1.02, "sizes {sizes:?}: {ratio:.4}");
+        }
+    }
+
+    #[test]
+    fn extents_of_large_records_are_short() {
+        for (seed, sizes) in [(1, 10_050..10_060), (2, 10_290..10_300), (3, 8200..12_000), (4, 8200..24_000)]
+        {
+            let (ratio, bytes) = pack(seed, sizes.clone());
+            assert!(ratio < 1.07 && bytes < 40 << 10, "sizes {sizes:?}: {ratio:.4}, {bytes} bytes");
         }
     }
 }

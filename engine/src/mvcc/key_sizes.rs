@@ -11,7 +11,7 @@ use super::head::Newest;
 use super::record::{KeyValue, Record};
 use super::records::first_of;
 use super::{End, KeyRange, Revision, StoredRecord, varint};
-use crate::btree::{Direction, Skip};
+use crate::btree::{Direction, Skip, as_scan};
 use crate::error::Error;
 use crate::mmap::prefetch;
 use crate::schema;
@@ -54,11 +54,12 @@ impl Contents<'_> {
             cursor.prefetch_next_leaf(Direction::Forward);
             for index in first..end {
                 if (index - first).is_multiple_of(FETCH_KEYS) && self.is_cold() {
-                    self.fetch_each((index..end).take(FETCH_KEYS).collect(), |index| {
+                    let read = |index: &usize| {
                         let head = self.value(leaf.value(*index))?;
                         leaf.key(*index, &mut entry);
                         self.sizes_of(self.full_key(&entry, head)?, head).map(drop)
-                    });
+                    };
+                    as_scan(|| self.fetch_each((index..end).take(FETCH_KEYS).collect(), read));
                 }
                 let head = self.value(leaf.value(index))?;
                 leaf.key(index, &mut entry);

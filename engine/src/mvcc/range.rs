@@ -4,7 +4,7 @@ use super::contents::{Contents, Item, KeyState, decode_head};
 use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading};
 use super::{End, Head, KeyRange, Revision};
-use crate::btree::{Cursor, Direction, Page, Skip, Weight};
+use crate::btree::{Cursor, Direction, Page, Skip, Weight, as_scan};
 use crate::error::Error;
 use crate::schema;
 
@@ -180,6 +180,10 @@ impl<'v> Range<'v> {
 
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
     fn fill(&mut self) -> Result<(), Error> {
+        if self.range.end == End::Single { self.next_batch() } else { as_scan(|| self.next_batch()) }
+    }
+
+    fn next_batch(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
         let target = old + self.batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
@@ -196,9 +200,9 @@ impl<'v> Range<'v> {
         let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
-        // A wasted lookup costs far more if it reads from the device.
-        let max_batch = if self.contents.is_cold() { BATCH } else { MAX_BATCH };
-        self.batch = (self.batch * 4).min((self.found / 4).clamp(BATCH, max_batch));
+        // The device is idle between two batches, so they grow faster if it is needed.
+        let wanted = if self.contents.is_cold() { self.found } else { self.found / 4 };
+        self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH));
         Ok(())
     }
 

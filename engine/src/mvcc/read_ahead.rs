@@ -15,10 +15,14 @@
 //! verifies the checksums of what it uses, in memory.
 
 use super::compaction::DEAD_PERCENT;
-use super::{Revision, Store, View};
-use crate::btree::DefragmentReadAhead;
+use super::record::Record;
+use super::{Contents, Revision, Store, View};
+use crate::btree::{DefragmentReadAhead, as_scan};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+
+/// The extents that are read from the device together.
+const BATCH: usize = 32;
 
 /// A request to read what the next slices will visit.
 #[derive(Clone, Debug)]
@@ -161,6 +165,17 @@ impl ReadAhead {
     /// Reads and verifies about `max_bytes` bytes. `view` must not be older than the request. Pass the result to
     /// [`Store::finish_read_ahead`]. This blocks on I/O, so call it on a background thread.
     pub fn read(mut self, view: &View, max_bytes: usize) -> Result<ReadAhead, Error> {
+        as_scan(|| self.advance(view, max_bytes))?;
+        Ok(self)
+    }
+
+    fn advance(&mut self, view: &View, max_bytes: usize) -> Result<(), Error> {
+        let shared = &view.txn().view.shared;
+        if matches!(self.target, Target::Repack { .. } | Target::Move(_)) {
+            shared.expect_moves();
+        }
+        // Two ranges, and the copies of two more, must stay cached.
+        let max_bytes = shared.max_scan_bytes().map_or(max_bytes, |limit| max_bytes.min(limit as usize / 4));
         match &mut self.target {
             Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
             Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
@@ -169,7 +184,7 @@ impl ReadAhead {
             }
             Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
         }
-        Ok(self)
+        Ok(())
     }
 }
 
@@ -180,34 +195,48 @@ impl View {
         let contents = self.contents();
         let mut records = contents.records(from);
         let (mut bytes, mut next, mut last) = (0, from, None);
-        while bytes < max_bytes {
-            let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
-                return Ok(Revision::END);
-            };
-            bytes += record.event().len();
-            next = Revision::new(record.revision.main, record.revision.sub + 1);
-            // The slice reports a bad link.
-            let before = record.previous().and_then(Result::ok);
-            for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
-                let Some(extent) = contents.extent_of(revision)? else { continue };
-                extent.find(revision);
-                contents.dropped(extent.first)?;
-                bytes += if last.replace(extent.first) == Some(extent.first) { 0 } else { PAGE_BYTES };
+        loop {
+            let mut batch = Vec::with_capacity(BATCH);
+            let mut batch_bytes = bytes;
+            while batch.len() < BATCH
+                && batch_bytes < max_bytes
+                && let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact)
+            {
+                batch_bytes += record.event().len();
+                batch.push(record);
             }
-            if record.is_tombstone() {
-                contents.head(record.key().unwrap_or_default())?;
-                bytes += PAGE_BYTES;
+            let is_last = batch.len() < BATCH && batch_bytes < max_bytes;
+            // The replaced records lie anywhere in the file.
+            if contents.is_cold() {
+                contents.fetch_each(batch.iter().collect(), |record| {
+                    contents.read_obsolete(record, &mut None).map(drop)
+                });
+            }
+            for record in &batch {
+                if bytes >= max_bytes {
+                    return Ok(next);
+                }
+                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
+                next = Revision::new(record.revision.main, record.revision.sub + 1);
+            }
+            if bytes >= max_bytes {
+                return Ok(next);
+            }
+            if is_last {
+                return Ok(Revision::END);
             }
         }
-        Ok(next)
     }
 
     /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the
     /// neighbors that are repacked with them. Returns the start of the next range.
     fn read_ahead_repack(&self, from: Revision, percent: u8, max_bytes: usize) -> Result<Revision, Error> {
         let contents = self.contents();
-        let (mut bytes, mut next) = (0, from);
+        let (mut bytes, mut next, mut fetched_to) = (0, from, from);
         while bytes < max_bytes {
+            if next >= fetched_to && contents.is_cold() {
+                fetched_to = contents.fetch_sparse_extents(next, percent)?;
+            }
             let Some((first, sparse)) = contents.next_dropped(next, percent)? else {
                 return Ok(Revision::END);
             };
@@ -219,5 +248,39 @@ impl View {
             }
         }
         Ok(next)
+    }
+}
+
+impl Contents<'_> {
+    /// Reads the next few extents that repacking visits together. Returns the revision after them.
+    fn fetch_sparse_extents(&self, from: Revision, percent: u8) -> Result<Revision, Error> {
+        let (mut extents, mut next) = (Vec::new(), from);
+        for _ in 0..BATCH {
+            let Some((first, is_sparse)) = self.next_dropped(next, percent)? else { break };
+            extents.extend(is_sparse.then_some(first));
+            next = Revision::new(first.main, first.sub + 1);
+        }
+        self.fetch_each(extents, |first| self.extent_of(*first).map(drop));
+        Ok(next)
+    }
+
+    /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
+    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
+        let mut bytes = 0;
+        // The slice reports a bad link.
+        let before = record.previous().and_then(Result::ok);
+        for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
+            let Some(extent) = self.extent_of(revision)? else { continue };
+            extent.find(revision);
+            self.dropped(extent.first)?;
+            if last.replace(extent.first) != Some(extent.first) {
+                bytes += if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES };
+            }
+        }
+        if record.is_tombstone() {
+            self.head(record.key().unwrap_or_default())?;
+            bytes += PAGE_BYTES;
+        }
+        Ok(bytes)
     }
 }

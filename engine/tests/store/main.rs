@@ -16,5 +16,6 @@ mod inspect;
 mod install;
 mod model;
 mod page_cache;
+mod scans;
 mod space;
 mod transcripts;

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use engine::{KeyRange, Options, OsFile, Store, View, expect_random_reads, if_cached};
+use engine::{KeyRange, Options, OsFile, Store, View, cached_or_missing, expect_random_reads, if_cached};
 use rustix::fs::{Advice, fadvise};
 
 const KEYS: usize = 300;
@@ -18,7 +18,8 @@ fn key(number: usize) -> Vec<u8> {
 fn uncached_store() -> (View, tempfile::TempDir) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
-    let open = || Store::open(Arc::new(OsFile::open(&path).unwrap().with_cache_checks()), Options::default());
+    let open =
+        || Store::open(Arc::new(OsFile::open(&path).unwrap().with_cache_checks(1 << 30)), Options::default());
     let mut store = open().unwrap();
     for bytes in [0, VALUE_BYTES] {
         for number in (0..KEYS).map(|step| step * 77 % KEYS) {
@@ -85,6 +86,19 @@ fn scans_read_ahead_within_bounds() {
         let expected = if name == "hash" { 80..150 } else { 12..70 };
         assert!(expected.contains(&reads), "{name}: {reads} reads");
     }
+}
+
+#[test]
+fn a_read_names_its_missing_pages_until_it_has_all() {
+    let (view, _dir) = uncached_store();
+    assert_eq!(if_cached(|| view.count(&KeyRange::all(), 0).unwrap()), Some(KEYS as u64));
+    let (number, mut fetches) = (uncached_keys(&view)[0], 0);
+    while let Err(mut pages) = cached_or_missing(|| get(&view, number)) {
+        while view.warm_up(&mut pages) {}
+        fetches += 1;
+        assert!(fetches < 10);
+    }
+    assert_eq!(view.device_reads().0, fetches);
 }
 
 #[test]

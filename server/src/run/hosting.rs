@@ -104,7 +104,7 @@ impl Hosting {
 }
 
 fn with_cache_checks(file: OsFile) -> OsFile {
-    if files::OptionalCall::Mincore.is_safe() { file.with_cache_checks() } else { file }
+    if files::OptionalCall::Mincore.is_safe() { file.with_cache_checks(state::memory::bytes()) } else { file }
 }
 
 fn exit(error: &(dyn Error + 'static)) -> ! {

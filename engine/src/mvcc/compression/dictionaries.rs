@@ -62,6 +62,17 @@ impl<'v> Contents<'v> {
         self.lookup(schema::DICTIONARIES, &key(id, CONTENT))
     }
 
+    /// Reads the dictionary of a compressed record, so that decompressing it does not wait for the device.
+    #[doc(hidden)]
+    pub fn read_dictionary_of(&self, record: StoredRecord<'_>) -> Result<(), Error> {
+        if self.has_compressed_values()
+            && let Some(event) = CompressedEvent::of(record)?
+        {
+            self.dictionary(event.dictionary)?;
+        }
+        Ok(())
+    }
+
     /// The highest id, or 0.
     pub(super) fn newest_dictionary(&self) -> Result<u64, Error> {
         let mut cursor = self.cursor(schema::DICTIONARIES);

@@ -1,0 +1,132 @@
+//! Scans of a store that is larger than its memory. The target directory must be on a disk.
+//!
+//! The kernel evicts nothing here, so the tests check the cause: how much a scan adds to the page cache.
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use engine::{KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
+use rustix::fs::{Advice, fadvise};
+
+const KEYS: usize = 1000;
+/// Each value has its own extent.
+const VALUE_BYTES: usize = 40_000;
+const MEMORY_BYTES: u64 = 16 << 20;
+/// Scans may keep 8 MiB, which are 205 values. The kernel may keep a few pages that it is asked to evict.
+const MAX_ADDED_KEYS: usize = 300;
+
+fn key(number: usize) -> Vec<u8> {
+    format!("key{number:04}").into_bytes()
+}
+
+fn get(view: &View, number: usize) -> Result<(), engine::Error> {
+    assert!(view.get(&key(number), 0)?.unwrap().value()? == vec![number as u8; VALUE_BYTES], "key {number}");
+    Ok(())
+}
+
+fn cached_keys(store: &Store) -> Vec<usize> {
+    store.expire_verifications();
+    let view = store.reader().view();
+    (0..KEYS).filter(|number| if_cached(|| get(&view, *number)).is_some()).collect()
+}
+
+struct Database(PathBuf, #[expect(dead_code, reason = "it removes the file")] tempfile::TempDir);
+
+impl Database {
+    /// The first half of the file has values that were replaced.
+    fn new() -> Database {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let database = Database(dir.path().join("db"), dir);
+        let mut store = database.open(MEMORY_BYTES);
+        for number in (0..2 * KEYS).map(|step| step * 77 % KEYS) {
+            let mut write = store.begin();
+            write.put(&key(number), &vec![number as u8; VALUE_BYTES], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.checkpoint_now().unwrap();
+        database
+    }
+
+    fn open(&self, memory_bytes: u64) -> Store {
+        let file = OsFile::open(&self.0).unwrap().with_cache_checks(memory_bytes);
+        Store::open(Arc::new(file), Options::default()).unwrap()
+    }
+
+    fn open_uncached(&self, memory_bytes: u64) -> Store {
+        let store = self.open(memory_bytes);
+        // This also waits for the kernel's read-ahead, whose pages could not be dropped.
+        std::io::copy(&mut std::fs::File::open(&self.0).unwrap(), &mut std::io::sink()).unwrap();
+        fadvise(std::fs::File::open(&self.0).unwrap(), 0, None, Advice::DontNeed).unwrap();
+        store
+    }
+}
+
+fn list(view: &View) {
+    assert_eq!(view.range(&KeyRange::all(), 0).key_values().map(Result::unwrap).count(), KEYS);
+}
+
+#[test]
+fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
+    type Scan = fn(&View);
+    let scans: [(&str, Scan); 5] = [
+        ("list", list),
+        ("hash", |view| _ = view.hash_kv(0).unwrap()),
+        ("snapshot", |view| {
+            let mut records = view.export_records().unwrap();
+            while records.try_next().unwrap().is_some() {}
+        }),
+        ("du", |view| {
+            _ = view.contents().key_sizes(&KeyRange::all(), |_, _| ControlFlow::Continue(())).unwrap();
+        }),
+        ("scrub", |view| assert!(view.scrub_slice(&mut ScrubCursor::default(), 1 << 30).unwrap().done)),
+    ];
+    let (database, hot) = (Database::new(), Vec::from_iter((0..KEYS).step_by(20)));
+    for (name, scan) in scans {
+        let store = database.open_uncached(MEMORY_BYTES);
+        let view = store.reader().view();
+        hot.iter().for_each(|number| get(&view, *number).unwrap());
+        let before = cached_keys(&store);
+        scan(&view);
+        let after = cached_keys(&store);
+        assert!(hot.iter().all(|number| after.contains(number)), "{name}: {after:?}");
+        assert!(after.len() <= before.len() + MAX_ADDED_KEYS, "{name}: {} keys are cached", after.len());
+    }
+
+    let store = database.open_uncached(1 << 30);
+    list(&store.reader().view());
+    assert_eq!(cached_keys(&store).len(), KEYS, "a store that fits stays cached");
+    drop(store);
+
+    // A short list loads ten keys, and the first five become hot.
+    let store = database.open_uncached(MEMORY_BYTES);
+    let view = store.reader().view();
+    let range = KeyRange::from_etcd(key(500).into(), key(510).into());
+    view.range(&range, 0).key_values().for_each(|found| _ = found.unwrap());
+    (0..2).for_each(|_| store.expire_verifications());
+    (500..505).for_each(|number| get(&view, number).unwrap());
+    list(&view);
+    let cached = cached_keys(&store);
+    assert!((500..505).all(|number| cached.contains(&number)), "{cached:?}");
+}
+
+#[test]
+fn compaction_adds_little_to_the_page_cache() {
+    let database = Database::new();
+    let mut store = database.open_uncached(MEMORY_BYTES);
+    store.require_read_ahead();
+    let read_ahead = |store: &mut Store, ahead: Option<engine::ReadAhead>| {
+        store.publish();
+        if let Some(ahead) = ahead {
+            store.finish_read_ahead(ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap());
+        }
+    };
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(100).unwrap().done {
+        let ahead = store.compaction_read_ahead();
+        read_ahead(&mut store, ahead);
+    }
+    store.checkpoint_now().unwrap();
+    let cached = cached_keys(&store).len();
+    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");
+}
