@@ -18,6 +18,8 @@ BUILDS = {
     "graven": ("graven-server", "release"),
     "graven-bench": ("graven-bench", "release"),
     "graven-disk": ("graven-tools", "release"),
+    "gravenctl": ("graven-tools", "release"),
+    "gravenutl": ("graven-tools", "release"),
     "graven-layer": ("graven-layer", "dev"),
 }
 
@@ -30,17 +32,19 @@ def add_arguments(parser, programs):
     """Adds the options for the binaries and the plain disk."""
     for name in programs:
         parser.add_argument(f"--{name}", metavar="PROGRAM", help="instead of building it")
+    parser.add_argument("--programs", metavar="DIR", help="a directory with all of them")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a directory on the plain disk (%(default)s)")
     parser.add_argument("--chrt", action="store_true", help="real-time priority, for a machine that is not idle")
 
 
 def find(arguments, programs):
     """Returns the paths of the binaries, building those that were not given."""
-    if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
+    if "graven-layer" in programs and (os.geteuid() != 0 or not os.path.exists("/dev/fuse")):
         raise CommandFailed("the layer needs root and /dev/fuse")
     found = {}
     for name in programs:
         given = getattr(arguments, name.replace("-", "_"))
+        given = given or (arguments.programs and pathlib.Path(arguments.programs, name))
         found[name] = pathlib.Path(given).resolve() if given else build(name)
     return found
 
@@ -101,6 +105,21 @@ def storage(settings, arguments, layer):
             args = [*priority(arguments), layer, "mount", backing, mounted, "--backing-sync", "no", *settings]
             stack.enter_context(running(args, lambda line: "mounted" in line, stdout=subprocess.PIPE))
             yield mounted
+
+
+@contextlib.contextmanager
+def memory_limit(mebibytes):
+    """Yields the words that run a command in a new memory cgroup below that of this process."""
+    lines = pathlib.Path("/proc/self/cgroup").read_text().splitlines()
+    own = [line.partition(":memory:")[2] for line in lines if ":memory:" in line]
+    if not own:
+        raise CommandFailed("the memory limit needs cgroup v1")
+    group = pathlib.Path(tempfile.mkdtemp(prefix="graven-", dir=f"/sys/fs/cgroup/memory{own[0]}"))
+    try:
+        (group / "memory.limit_in_bytes").write_text(str(mebibytes << 20))
+        yield ["sh", "-ec", 'echo $$ >"$0"; exec "$@"', str(group / "cgroup.procs")]
+    finally:
+        group.rmdir()
 
 
 def priority(arguments):
