@@ -14,14 +14,12 @@ use crate::error::Error;
 use crate::format_v1::BatchV1;
 use crate::membership::MembershipChange;
 use crate::queue::Queue;
+use crate::startup::replay::{PREPARE_ENTRIES, prepare};
 use crate::state_machine::{Leadership, Maintenance, Progress, RejectReason, ReplicatedState};
 use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 8;
-/// Entries between two calls of [`prepare`].
-pub(crate) const PREPARE_ENTRIES: usize = 64;
-
 pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) state: S,
     pub(crate) batch: ApplyBatch<S::Ticket>,
@@ -139,15 +137,6 @@ impl<S: ReplicatedState> ApplyStage<S> {
 fn publish_all<S: ReplicatedState>(state: &mut S) {
     let Position { index, term } = state.last_applied();
     state.publish_batch(Progress { commit: index, applied: index, term });
-}
-
-/// Announces the first of `entries`, each with whether it has a ticket.
-pub(crate) fn prepare<'e, S: ReplicatedState>(
-    state: &mut S,
-    entries: impl Iterator<Item = (&'e Entry, bool)>,
-) {
-    let proposals = entries.take(PREPARE_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
-    state.prepare(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }
 
 /// Returns the number of proposals.

@@ -79,3 +79,18 @@ pub(crate) fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
     };
     Ok(Entry { index: entry.index, term: entry.term, kind, data: entry.data })
 }
+
+/// The raft state that must survive a crash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HardState {
+    /// Current term.
+    pub term: u64,
+    /// The member voted for in this term; 0 if none.
+    pub vote: u64,
+    /// The commit index. May lag behind the true one.
+    pub commit: u64,
+}
+
+pub(crate) fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
+    wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
+}

@@ -52,32 +52,54 @@
 //!
 //! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
 //! appear only in `node` and `membership`. Only `driver` reads the clock.
+//!
+//! Without the feature `raft`, which is on by default, the crate has only the log's contents and their replay. That is
+//! enough for a member without peers (`startup/sole_member.rs`).
 
+#![cfg_attr(not(feature = "raft"), allow(dead_code, reason = "the driver uses the rest of the shared modules"))]
+
+#[cfg(feature = "raft")]
 mod apply_stage;
 mod config;
 mod consistency;
+#[cfg(feature = "raft")]
 #[rustfmt::skip]
 mod deprecated;
+#[cfg(feature = "raft")]
 mod driver;
 mod entry;
 mod error;
 mod format_v1;
+#[cfg(feature = "raft")]
 mod hints;
+#[cfg(not(feature = "raft"))]
+mod storage {
+    pub(crate) mod markers;
+}
 mod membership;
+#[cfg(feature = "raft")]
 mod node;
+#[cfg(feature = "raft")]
 mod proposals;
+#[cfg(feature = "raft")]
 mod queue;
+#[cfg(feature = "raft")]
 mod raft_core;
+#[cfg(feature = "raft")]
 mod read_index;
 #[cfg(test)]
 mod simulation;
 mod startup;
 mod state_machine;
 mod status;
+#[cfg(feature = "raft")]
 mod stepper;
+#[cfg(feature = "raft")]
 mod storage;
+#[cfg(feature = "raft")]
 #[cfg(not(test))]
 mod sync;
+#[cfg(feature = "raft")]
 mod transport;
 
 #[cfg(test)]
@@ -85,29 +107,43 @@ use driver::tests::scheduler as sync;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use consistency::{LogRange, check_entry};
+#[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use deprecated::*;
+#[cfg(feature = "raft")]
 pub use driver::{Driver, start, start_with};
-pub use entry::{Entry, EntryKind, Position};
+pub use entry::{Entry, EntryKind, HardState, Position};
 pub use error::Error;
 pub use membership::{Membership, MembershipChange, MembershipKind};
-pub use node::ready::{HardState, Output, Persist};
+#[cfg(feature = "raft")]
+pub use node::ready::{Output, Persist};
+#[cfg(feature = "raft")]
 pub use node::validate::DropReason;
+#[cfg(feature = "raft")]
 pub use node::{InitialState, Node, NodeConfig, Placement};
+#[cfg(feature = "raft")]
 pub use queue::peer_inbox::PeerInbox;
+#[cfg(feature = "raft")]
 pub use queue::proposer::{Proposer, Rejected};
+#[cfg(feature = "raft")]
 pub use read_index::ReadIndexResult;
+#[cfg(feature = "raft")]
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
 pub use startup::logged_changes::LoggedChange;
+#[doc(hidden)]
+pub use startup::sole_member::SoleLog;
 pub use startup::{Log, LogOpener, decode_identity, encode_identity};
 pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
     Snapshot, Snapshots, SpaceEffect,
 };
 pub use status::{Lag, PeerProgress, Status};
+#[cfg(feature = "raft")]
 pub use stepper::Stepper;
+#[cfg(feature = "raft")]
 pub use storage::job::LogWrite;
 #[doc(hidden)]
 pub use storage::markers::DIVERGED_MARKER;
 pub use storage::markers::Marker;
+#[cfg(feature = "raft")]
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+#[cfg(feature = "raft")]
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::error::Error;
@@ -147,6 +148,7 @@ impl Membership {
         ids
     }
 
+    #[cfg(feature = "raft")]
     pub(crate) fn from_raft(conf_state: &ConfState) -> Membership {
         assert!(
             conf_state.voters_outgoing.is_empty() && conf_state.learners_next.is_empty(),
@@ -159,12 +161,14 @@ impl Membership {
         membership
     }
 
+    #[cfg(feature = "raft")]
     pub(crate) fn to_raft(&self) -> ConfState {
         ConfState { voters: self.voters.clone(), learners: self.learners.clone(), ..ConfState::default() }
     }
 }
 
 /// Converts a change for raft. An update does not concern raft, and no member has the ID 0.
+#[cfg(feature = "raft")]
 pub(crate) fn to_raft_change(change: &MembershipChange) -> Option<ConfChangeV2> {
     if change.member_id == 0 {
         return None;

@@ -1,6 +1,6 @@
-//! Compiles every file in `proto/` without protoc.
+//! Compiles every file in `proto/` without protoc. `schema.rs` and `imported` are links into `server/api`, which
+//! `cargo package` replaces with copies.
 
-#[path = "../api/schema.rs"]
 mod schema;
 
 use std::error::Error;
@@ -10,14 +10,14 @@ use std::path::PathBuf;
 const IMPORTED: [&str; 2] = ["etcdserverpb", "mvccpb"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    for input in ["proto", "../api/proto", "../api/schema.rs"] {
+    for input in ["proto", "imported", "schema.rs"] {
         println!("cargo::rerun-if-changed={input}");
     }
     let mut files =
         std::fs::read_dir("proto")?.map(|file| Ok(file?.path())).collect::<std::io::Result<Vec<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
     files.sort();
-    let mut set = protox::compile(files, ["proto", "../api/proto"])?;
+    let mut set = protox::compile(files, ["proto", "imported"])?;
     let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema::generate(&set, &IMPORTED)?)?;
 

@@ -10,6 +10,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("bench", "api dial engine http2 measure resolver state text tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
+    ("mutants", ""),
     ("replication", "mutants wal"),
     ("replication/protobuf-build", ""),
     (
@@ -46,7 +47,6 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/support/text", ""),
     ("server/support/tls", ""),
     ("server/usage", "admin-api engine files front"),
-    ("tests/faults", ""),
     ("tools", "ctl disk resolver"),
     // The clients do not depend on the server.
     (
@@ -168,13 +168,14 @@ fn building_the_tools_does_not_compile_the_server_again() {
 }
 
 #[test]
-fn the_library_has_no_async_runtime_tls_or_http_by_default() {
+fn the_library_has_no_raft_async_runtime_tls_or_http_by_default() {
     let found = |package: &str| {
         let crates = features(&[package]);
         let mut unwanted = vec!["tokio", "mio", "rustls", "ring", "http", "h2", "graven-front", "prometheus"];
+        unwanted.extend(["raft", "protobuf", "slog"]);
         unwanted.retain(|name| crates.keys().any(|used| used.split(' ').next() == Some(name)));
         unwanted
     };
     assert_eq!(found("--package=graven"), [""; 0]);
-    assert_eq!(found("--package=graven-server").len(), 8, "the check does not find them in the server");
+    assert_eq!(found("--package=graven-server").len(), 11, "the check does not find them in the server");
 }

@@ -39,7 +39,7 @@ fn members() -> Vec<String> {
 
 /// The members that production code comes from. The others only test, and may depend on anything.
 fn product_members() -> Vec<String> {
-    members().into_iter().filter(|member| !member.starts_with("tests") || member == "tests/faults").collect()
+    members().into_iter().filter(|member| !member.starts_with("tests")).collect()
 }
 
 /// The Rust files below a directory, which may be missing.

@@ -1,7 +1,7 @@
 //! The background thread that writes checkpoints and extents.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::{self, JoinHandle};
@@ -31,6 +31,7 @@ pub struct BackgroundWriter {
     rate: Arc<AtomicU64>,
     thread: Option<JoinHandle<()>>,
     running: bool,
+    on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
 }
 
 impl BackgroundWriter {
@@ -45,6 +46,8 @@ impl BackgroundWriter {
         let (jobs, work) = channel::<BackgroundWrite>();
         let (report, done) = channel();
         let allowed = Arc::clone(&rate);
+        let on_done = Arc::<OnceLock<Box<dyn Fn() + Send + Sync>>>::default();
+        let wake = Arc::clone(&on_done);
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             prepare();
             for writing in work {
@@ -57,9 +60,16 @@ impl BackgroundWriter {
                 if report.send(result).is_err() {
                     break;
                 }
+                wake.get().inspect(|wake| wake());
             }
         })?;
-        Ok(BackgroundWriter { jobs: Some(jobs), done, rate, thread: Some(thread), running: false })
+        Ok(BackgroundWriter { jobs: Some(jobs), done, rate, thread: Some(thread), running: false, on_done })
+    }
+
+    /// Has the thread call `wake` whenever [`BackgroundWriter::finished`] has a new result. Only the first call counts.
+    #[doc(hidden)]
+    pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.on_done.get_or_init(|| Box::new(wake));
     }
 
     /// Starts a write that a maintenance step has returned.

@@ -2,23 +2,13 @@
 
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
+pub(crate) use crate::entry::HardState;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::membership::Membership;
 use crate::node::log::{from_raft, to_raft};
 use crate::read_index::ReadIndexResult;
 use crate::state_machine::Leadership;
 use crate::transport::{Message, MessageKind};
-
-/// The raft state that must survive a crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HardState {
-    /// Current term.
-    pub term: u64,
-    /// The member voted for in this term; 0 if none.
-    pub vote: u64,
-    /// The commit index. May lag behind the true one.
-    pub commit: u64,
-}
 
 /// The data that must be durable before `Node::persisted` is called.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use mutants::fault;
 
+use super::logged_changes::decode_change_in;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
-use crate::format_v1;
 use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::InitialState;
 use crate::node::ready::{HardState, Persist};
@@ -73,14 +73,6 @@ pub(crate) fn remove_other_members(
 }
 
 /// Decodes the membership change in an entry of either format, if it holds one.
-pub(super) fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
-    match entry.kind {
-        EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
-        EntryKind::FormerMembership => format_v1::decode_change(&entry.data).map(Some),
-        EntryKind::Proposal | EntryKind::FormerProposals => Ok(None),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,9 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Log;
-use super::force_new_cluster::decode_change_in;
-use super::replay::apply_proposals;
-use crate::apply_stage::{PREPARE_ENTRIES, prepare};
+use super::logged_changes::decode_change_in;
+use super::replay::{PREPARE_ENTRIES, apply_proposals, prepare};
 use crate::config::Config;
 use crate::entry::{Entry, Position, from_wal};
 use crate::error::Error;
@@ -26,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A checkpoint may still fit when the database cannot grow, so one or two writes without space prove nothing.
 const MAX_FAILED_WRITES: u32 = 4;
 
-struct Window<'a, S> {
+pub(super) struct Window<'a, S> {
     state: &'a mut S,
     config: &'a Config,
     commit: u64,
@@ -58,19 +57,7 @@ impl Log {
         // Followers may still need some applied entries.
         let index = initial.index.saturating_sub(config.limits.catch_up_entries).max(self.before.index);
         let before = Position { index, term: self.term_at(index).expect("the log reaches the state") };
-        let mut window = Window {
-            state,
-            config,
-            commit: self.hard_state.commit,
-            before,
-            entries: VecDeque::new(),
-            bytes: 0,
-            initial,
-            proposals: 0,
-            unpublished_bytes: 0,
-            can_apply: true,
-            release_before: None,
-        };
+        let mut window = Window::new(state, config, self.hard_state.commit, before);
         let (summary, mut result) = (self.unread.take().expect("it was checked above"), Ok(()));
         self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
             if result.is_ok() {
@@ -93,7 +80,36 @@ fn memory_of(entry: &Entry) -> u64 {
     entry.data.len() as u64 + ENTRY_BYTES
 }
 
-impl<S: ReplicatedState> Window<'_, S> {
+impl<'a, S: ReplicatedState> Window<'a, S> {
+    pub(super) fn new(state: &'a mut S, config: &'a Config, commit: u64, before: Position) -> Self {
+        Window {
+            initial: state.last_applied(),
+            state,
+            config,
+            commit,
+            before,
+            entries: VecDeque::new(),
+            bytes: 0,
+            proposals: 0,
+            unpublished_bytes: 0,
+            can_apply: true,
+            release_before: None,
+        }
+    }
+
+    /// Applies and publishes the entries that the state lacks, and returns the number of their proposals and membership
+    /// changes. The state is stored whenever its memory is full.
+    pub(super) fn apply_all(mut self, entries: Vec<Entry>) -> Result<u64, Error> {
+        let (applied, mut changes) = (self.initial.index, 0);
+        for entry in entries.into_iter().filter(|entry| entry.index > applied) {
+            self.before = Position { index: entry.index, term: entry.term };
+            changes += u64::from(entry.is_membership_change());
+            self.apply(entry)?;
+        }
+        self.publish();
+        Ok(self.proposals + changes)
+    }
+
     fn push(&mut self, entry: Entry) -> Result<(), Error> {
         self.bytes += memory_of(&entry);
         self.entries.push_back(entry);
@@ -132,7 +148,7 @@ impl<S: ReplicatedState> Window<'_, S> {
         }
         self.proposals += apply_proposals(self.state, entry)?;
         if self.unpublished_bytes >= self.config.limits.committed_bytes_per_turn
-            || self.state.is_memory_full()
+            || (self.can_apply && self.state.is_memory_full())
         {
             self.publish();
             self.can_apply = self.wait_for_memory();

@@ -1,9 +1,11 @@
 //! Startup: opens and replays the log, or bootstraps a new one.
 
+#[cfg(feature = "raft")]
 mod force_new_cluster;
 pub(crate) mod logged_changes;
 mod long_log;
-mod replay;
+pub(crate) mod replay;
+pub(crate) mod sole_member;
 
 use std::sync::Arc;
 
@@ -12,15 +14,14 @@ use mutants::fault;
 
 use crate::config::{Bootstrap, Config, Identity, InitialMember};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, EntryKind, Position, from_wal, to_wal};
+use crate::entry::{Entry, EntryKind, HardState, Position, from_wal, hard_state_to_wal, to_wal};
 use crate::error::Error;
-use crate::membership::{Membership, MembershipChange, MembershipKind};
-use crate::node::InitialState;
-use crate::node::ready::HardState;
+use crate::membership::{MembershipChange, MembershipKind};
+#[cfg(feature = "raft")]
+use crate::{membership::Membership, node::InitialState, storage::Storage};
 use crate::startup::replay::Replay;
 use crate::state_machine::ReplicatedState;
 use crate::storage::markers::{Marker, Markers};
-use crate::storage::{Storage, hard_state_to_wal};
 
 const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
 
@@ -290,6 +291,7 @@ impl Log {
     }
 
     /// Splits the log into the node's initial state, the storage and the markers.
+    #[cfg(feature = "raft")]
     pub(crate) fn restore<S: ReplicatedState>(
         self,
         config: &Config,

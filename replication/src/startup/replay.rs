@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 
 use mutants::fault;
 
-use crate::apply_stage::{PREPARE_ENTRIES, prepare};
 use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
@@ -21,6 +20,9 @@ use crate::state_machine::{Progress, ReplicatedState};
 
 /// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
 const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
+
+/// Entries between two calls of [`prepare`].
+pub(crate) const PREPARE_ENTRIES: usize = 64;
 
 pub(crate) struct Replay<'a, S> {
     state: &'a mut S,
@@ -187,6 +189,15 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
         Ok(self.proposals)
     }
+}
+
+/// Announces the first of `entries`, each with whether it has a ticket.
+pub(crate) fn prepare<'e, S: ReplicatedState>(
+    state: &mut S,
+    entries: impl Iterator<Item = (&'e Entry, bool)>,
+) {
+    let proposals = entries.take(PREPARE_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
+    state.prepare(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }
 
 /// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no

@@ -16,12 +16,9 @@ use std::time::Duration;
 
 use self::batches::{Batch, Batches};
 use self::job::{Job, LogWrite, NewLog, Task};
+use crate::entry::hard_state_to_wal;
 use crate::error::Error;
 use crate::node::ready::{HardState, Persist};
-
-pub(crate) fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
-    wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
-}
 
 pub(crate) struct Storage {
     /// `None` while a job has it.

@@ -3,6 +3,9 @@
 //! There is one module per protobuf package. Every `bytes` field is a [`bytes::Bytes`], so a decoded value shares the
 //! request's buffer. The feature `client` adds the tonic clients, such as `etcdserverpb::kv_client::KvClient`. There
 //! are no server stubs, because the server has its own gRPC front end.
+//!
+//! The code in `generated/` is checked in, so that a build needs no compiler for `.proto` files. `tests/generated.rs`
+//! writes it.
 
 pub mod schema;
 
@@ -18,7 +21,7 @@ pub struct Rpc {
 }
 
 /// Every method of every service, taken from the `.proto` files.
-pub const METHODS: &[Rpc] = include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+pub const METHODS: &[Rpc] = include!("../generated/methods.rs");
 
 /// The generated code of one package as a module.
 macro_rules! package {
@@ -33,7 +36,7 @@ macro_rules! package {
             reason = "generated; the .proto files hold the comments"
         )]
         pub mod $module {
-            include!(concat!(env!("OUT_DIR"), "/", $package, ".rs"));
+            include!(concat!("../generated/", $package, ".rs"));
         }
     };
 }

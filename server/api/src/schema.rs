@@ -51,4 +51,4 @@ pub struct Call {
     pub response: &'static Message,
 }
 
-include!(concat!(env!("OUT_DIR"), "/schema.rs"));
+include!("../generated/schema.rs");

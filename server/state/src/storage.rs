@@ -152,10 +152,15 @@ impl<'d> Stored<'d> {
 
     /// Opens the database, or creates it.
     pub fn open_database(self, mut opener: LogOpener) -> Result<(Store, LogOpener), StorageError> {
-        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
         if self.applied.index == 0 {
-            opener = opener.verify().map_err(|error| StorageError::of_log(error, data_dir))?;
+            opener = opener.verify().map_err(|error| StorageError::of_log(error, self.data_dir))?;
         }
+        Ok((self.open_database_unverified()?, opener))
+    }
+
+    /// Does not open the log first, so the database must have a state or be read-only.
+    pub(crate) fn open_database_unverified(self) -> Result<Store, StorageError> {
+        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
         let file = match self.file {
             DatabaseFile::Given(file) => file,
             DatabaseFile::InDirectory(configure) => {
@@ -178,7 +183,7 @@ impl<'d> Stored<'d> {
             let generation = store.open_info().generation;
             warn!(path = %path.display(), generation, reason, "one of the two states in the database can't be read; opened the other");
         }
-        Ok((store, opener))
+        Ok(store)
     }
 }
 

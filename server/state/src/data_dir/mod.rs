@@ -171,33 +171,13 @@ impl DataDir {
         }
         let markers = lock_markers(path)?;
         let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
-        let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
-        let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
-            Contents::Member { .. } => true,
-            Contents::Vacant | Contents::Unmarked { .. } => has_own_marker,
-            Contents::Etcd { found } => {
-                let found = found.strip_prefix(path).unwrap_or(&found).display().to_string();
-                return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
-            }
-            Contents::Unusable(reason) => {
-                let why =
-                    io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
-                return Err(failed("use data directory", path)(why));
-            }
-        };
-        let stated = markers.last().filter(|_| is_marked);
-        if let Some((file, marker)) = stated {
-            check_format(path, file, marker)?;
-        }
-        if files::database(path).exists() && !wal.is_dir() {
-            return Err(DataDirError::NoLog { engine: files::database(path), wal });
-        }
+        let is_marked = check_contents(path, wal_dir, &markers)?;
         let create_dirs = |dir| files::create_dirs_on(&*disk, dir).map_err(failed("create directory", dir));
         create_dirs(&member)?;
         let member_dir = lock_member_dir(path)?;
-        let created_marker = match stated {
-            Some(_) => OnceLock::new(),
-            None => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
+        let created_marker = match is_marked {
+            true => OnceLock::new(),
+            false => files::create_marker_on(&*disk, path).map_err(|error| not_locked(path, error))?.into(),
         };
         create_dirs(&wal)?;
         let log_dir = Directory::open(&wal).map_err(failed("open", &wal))?;
@@ -375,6 +355,33 @@ fn warn_of_other_entries(path: &Path, wal: &Path) {
     }
 }
 
+/// Rejects a directory that is not Graven's, or too new. Returns whether it has a marker.
+fn check_contents(path: &Path, wal_dir: Option<&Path>, markers: &[(PathBuf, File)]) -> Result<bool, DataDirError> {
+    let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
+        let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
+        let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
+            Contents::Member { .. } => true,
+            Contents::Vacant | Contents::Unmarked { .. } => has_own_marker,
+            Contents::Etcd { found } => {
+                let found = found.strip_prefix(path).unwrap_or(&found).display().to_string();
+                return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
+            }
+            Contents::Unusable(reason) => {
+                let why =
+                    io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
+                return Err(failed("use data directory", path)(why));
+            }
+        };
+        let stated = markers.last().filter(|_| is_marked);
+        if let Some((file, marker)) = stated {
+            check_format(path, file, marker)?;
+        }
+        if files::database(path).exists() && !wal.is_dir() {
+            return Err(DataDirError::NoLog { engine: files::database(path), wal });
+        }
+    Ok(stated.is_some())
+}
+
 fn lock_markers(path: &Path) -> Result<Vec<(PathBuf, File)>, DataDirError> {
     let lock = |file: PathBuf| files::lock_existing(&file).map(|marker| (file, marker));
     files::markers(path)
@@ -434,5 +441,6 @@ fn raise_marker(disk: &dyn Disk, mut marker: &File, format: u32) -> io::Result<(
 
 #[cfg(test)]
 mod power_cut_tests;
+mod read_only;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use engine::{Contents, Head, Item, KeyRange};
 
 /// Whether all compares succeed at the view's revision, and how many were evaluated.
-pub(super) fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
+pub fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
     for (before, compare) in compares.iter().enumerate() {
         if !evaluate(view, compare)? {
             return Ok((false, before + 1));

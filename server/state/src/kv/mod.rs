@@ -29,6 +29,8 @@ mod tests;
 pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
 #[doc(hidden)]
+pub use compare::all_succeed;
+#[doc(hidden)]
 pub use deletion_room::Deletions;
 pub use describe::{Describe, describe};
 pub use failure::Failure;

@@ -180,6 +180,24 @@ impl Deadlines {
         Some(LeaseCheckpoint { id, remaining_ttl })
     }
 
+    /// The checkpoints that make every stored TTL the remaining one, rounded up. Renewals assume that they exist.
+    pub(super) fn begin_last_checkpoints(&mut self, now: Instant) -> Vec<LeaseCheckpoint> {
+        let begin = |(&id, lease): (&i64, &mut Lease)| {
+            let left = lease.expiry?.saturating_duration_since(now);
+            let left = (left.as_secs().cast_signed() + i64::from(left.subsec_nanos() > 0)).clamp(1, lease.ttl.max(1));
+            (left != lease.checkpoint.remaining_ttl(lease.ttl)).then(|| {
+                lease.checkpoint.proposed = true;
+                LeaseCheckpoint { id, remaining_ttl: if left < lease.ttl { left } else { 0 } }
+            })
+        };
+        self.leases.iter_mut().filter_map(begin).collect()
+    }
+
+    /// When `expired` next returns a lease.
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.queue.first().map(|(at, _)| *at)
+    }
+
     pub(super) fn end_checkpoint(&mut self, id: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.checkpoint.proposed = false;

@@ -102,6 +102,24 @@ impl Lessor {
         self.state().deadlines.promote(term, self.extend, now);
     }
 
+    /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
+    pub(crate) fn resume(&self, term: u64) {
+        let now = (self.clock)();
+        self.state().deadlines.promote(term, Duration::ZERO, now);
+    }
+
+    /// The time until a lease expires, or its revocation is retried.
+    pub(crate) fn time_to_next_expiry(&self) -> Option<Duration> {
+        let next = self.state().deadlines.next_check()?;
+        Some(next.saturating_duration_since((self.clock)()))
+    }
+
+    /// The checkpoints for a member that stops.
+    pub(crate) fn begin_last_checkpoints(&self) -> Vec<LeaseCheckpoint> {
+        let now = (self.clock)();
+        self.state().deadlines.begin_last_checkpoints(now)
+    }
+
     /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
     pub fn batch_started(&self, now: Instant) {
         self.state().pause_at = Some(now + self.extend);

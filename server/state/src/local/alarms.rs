@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::Error;
 use super::propose::Proposals;
-use super::request::EncodedRequest;
+use super::request::{EncodedRequest, Origin};
 use super::shared::Shared;
 use crate::alarm::ActiveAlarms;
 use crate::kv::Operation;
@@ -39,7 +39,7 @@ pub(super) fn disarm_no_space(proposals: &Proposals) -> Result<(), Error> {
     for AlarmMember { member_id, alarm } in active(&proposals.shared, AlarmType::Nospace)? {
         let request =
             AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm }.encode_to_vec();
-        proposals.propose(EncodedRequest::new(Operation::Alarm, &request))?;
+        proposals.propose(EncodedRequest::new(Operation::Alarm, &request).of(Origin::Task))?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replication::Marker;
 
 use super::failures::{Paths, io_error};
-use super::{Error, Options, membership};
+use super::{Error, NotFound, OpenMode, Options, membership};
 use crate::data_dir::{DataDir, DataDirError};
 
 /// The entries of `member/` that exist while the server moves files.
@@ -21,7 +21,7 @@ const UNFINISHED: [(&str, &str); 2] = [
 const SELF_REPAIR: &str =
     "a self-repair is not finished; start graven on the directory, with its peers running";
 
-/// Creates the directory if necessary. A rejected directory is unchanged.
+/// Creates the directory if the options allow that. A rejected directory is unchanged.
 pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     let member = files::member(&paths.dir);
     for (name, reason) in UNFINISHED {
@@ -33,13 +33,27 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     if exists(&paths.database) && !wal::exists(&paths.log, &*options.wal_io).unwrap_or(true) {
         return Err(no_log(paths));
     }
-    let locked = DataDir::open_on(Arc::clone(&options.disk), &paths.dir, options.wal_dir.as_deref());
+    let wal_dir = options.wal_dir.as_deref();
+    if options.mode != OpenMode::Create && !has_member(paths, options) {
+        return Err(Error::Io { path: paths.dir.clone(), cause: Arc::new(NotFound) });
+    }
+    let locked = match options.mode {
+        OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
+        OpenMode::Create | OpenMode::Existing => DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir),
+    };
     let data_dir = locked.map_err(|cause| error(paths, cause))?;
     let recovering = Marker::Recovering.name();
     if options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?.contains(&recovering) {
         return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
     }
     Ok(data_dir)
+}
+
+/// A member exists once it has a log. Also true for what locking rejects with a better reason, such as etcd's data.
+fn has_member(paths: &Paths, options: &Options) -> bool {
+    use files::Contents::{Etcd, Unusable};
+    wal::exists(&paths.log, &*options.wal_io).unwrap_or(true)
+        || matches!(files::Contents::of(&paths.dir, options.wal_dir.as_deref()), Ok(Etcd { .. } | Unusable(_)))
 }
 
 pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {

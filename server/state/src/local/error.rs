@@ -96,6 +96,18 @@ pub enum Error {
 #[error("it was opened before this process was forked; only the parent can use it")]
 pub struct Forked;
 
+/// The cause of an [`Error::Io`] for a write to a member that was opened with [`OpenMode::ReadOnly`](super::OpenMode).
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[error("it was opened read-only")]
+pub struct ReadOnly;
+
+/// The cause of an [`Error::Io`] if a member must exist, and does not.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[error("there is no store")]
+pub struct NotFound;
+
 impl Error {
     /// For the log lines of the member's own proposals.
     pub(super) fn to_status(&self) -> Status {

@@ -30,19 +30,6 @@ impl Paths {
         self.of_log_cause(&error).with(Arc::new(error))
     }
 
-    /// For an error that the driver only lends.
-    pub(super) fn of_failed_log(&self, error: &replication::Error) -> Error {
-        let errno = match error {
-            replication::Error::Wal(wal::Error::Io { source, .. } | wal::Error::NoSegment { source, .. }) => {
-                source.raw_os_error()
-            }
-            replication::Error::Wal(wal::Error::Poisoned { errno, .. }) => *errno,
-            _ => None,
-        };
-        let copy = CopiedError { text: error.to_string(), source: errno.map(io::Error::from_raw_os_error) };
-        self.of_log_cause(error).with(Arc::new(copy))
-    }
-
     pub(super) fn of_maintenance(&self, error: maintenance::Error) -> Error {
         match error {
             maintenance::Error::Engine(error) => self.of_engine(error),
@@ -84,8 +71,7 @@ impl Paths {
                 Kind::Unusable(self.log.clone())
             }
             replication::Error::StateBehindLog { .. } => Kind::Corrupt(self.database.clone()),
-            // A thread could not start, or has panicked.
-            replication::Error::Config(_) | replication::Error::DriverEnded => Kind::Io(self.dir.clone()),
+            replication::Error::Config(_) => Kind::Io(self.dir.clone()),
             _ => Kind::Corrupt(self.log.clone()),
         }
     }
@@ -122,14 +108,6 @@ impl Kind {
             Kind::NoSpace(path) => Error::NoSpace { path },
         }
     }
-}
-
-/// The text of an error that cannot be cloned, and the system's error below it.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-struct CopiedError {
-    text: String,
-    source: Option<io::Error>,
 }
 
 /// For `map_err`.

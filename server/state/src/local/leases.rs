@@ -1,7 +1,7 @@
 //! Grants, renews and expires leases, and checkpoints their remaining TTLs as a leader does.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use prost::Message;
@@ -9,7 +9,7 @@ use replication::SpaceEffect;
 
 use super::Error;
 use super::propose::Proposals;
-use super::request::EncodedRequest;
+use super::request::{EncodedRequest, Origin};
 use crate::kv::Operation;
 use crate::lease::{CheckpointMode, Grant, Lessor, Renewal, RevocationPacer};
 use crate::status;
@@ -18,8 +18,6 @@ use crate::status;
 const MAX_CHECKPOINTS: usize = 1000;
 /// An upper bound of one checkpoint's encoded size.
 const CHECKPOINT_BYTES: usize = 32;
-/// How often a renewal checks whether its expired lease is revoked.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The TTL of a lease, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +47,8 @@ impl Leases {
         let (id, ttl) = (self.proposals.ids.next_lease(), ttl_seconds.max(self.lessor.min_ttl()));
         let request = Grant { ttl, id, is_final: true }.encode_to_vec();
         self.proposals.propose(EncodedRequest::new(Operation::LeaseGrant, &request))?;
+        // The thread of the tasks may be asleep without a deadline.
+        self.proposals.shared.timer.set_now();
         Ok((id, ttl))
     }
 
@@ -58,13 +58,14 @@ impl Leases {
     }
 
     pub(super) fn keep_alive(&self, id: i64) -> Result<i64, Error> {
+        self.proposals.queue()?;
         loop {
             self.proposals.shared.check()?;
             match self.lessor.renew(id) {
                 Renewal::Renewed(ttl) => return Ok(ttl),
                 Renewal::Checkpointed { .. } => {
                     let _checkpointing = self.checkpointing();
-                    self.propose_checkpoints(vec![LeaseCheckpoint { id, remaining_ttl: 0 }])?;
+                    self.propose_checkpoints(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], Origin::Task)?;
                 }
                 // The lessor forgets a lease before the deletion of its keys is published. A revocation of its own waits
                 // for that, and fails on a disk that is too full for one.
@@ -72,7 +73,7 @@ impl Leases {
                     self.revoke(id)?;
                 }
                 Renewal::Unknown | Renewal::Expiring => return Err(Error::LeaseNotFound),
-                Renewal::NotPrimary => self.proposals.shared.sleep(POLL_INTERVAL)?,
+                Renewal::NotPrimary => unreachable!("the lessor of an open member is primary"),
             }
         }
     }
@@ -97,9 +98,9 @@ impl Leases {
 
     /// Proposes as many revocations as the pace allows. Returns whether more leases may be waiting.
     pub(super) fn revoke_expired(&self, pacer: &mut RevocationPacer) -> bool {
-        // The pace shares the driver's real time, whatever the lessor's clock says.
+        // The pace is in real time, whatever the lessor's clock says.
         let now = Instant::now();
-        while pacer.admits(now, self.lessor.revocations_in_flight()) {
+        while self.proposals.shared.has_memory(SpaceEffect::Frees) && pacer.admits(now, self.lessor.revocations_in_flight()) {
             let Some(expired) = self.lessor.next_expired() else {
                 pacer.idle();
                 return false;
@@ -112,7 +113,7 @@ impl Leases {
                 (LeaseRevokeRequest { id: expired.id }.encode_to_vec(), Arc::clone(&self.lessor));
             let done =
                 move |result: Result<_, Error>| lessor.revocation_ended(revocation_outcome(result.map(drop)));
-            let request = EncodedRequest::new(Operation::LeaseRevoke, &request);
+            let request = EncodedRequest::new(Operation::LeaseRevoke, &request).of(Origin::Task);
             if let Err(error) = self.proposals.propose_then(request, done) {
                 self.lessor.revocation_ended(revocation_outcome(Err(error)));
                 return false;
@@ -127,24 +128,33 @@ impl Leases {
         outdated.sort_unstable();
         for ids in outdated.chunks(self.checkpoints_per_entry) {
             let _checkpointing = self.checkpointing();
-            let proposed = self.propose_checkpoints(self.lessor.begin_checkpoints(ids, CheckpointMode::Kept));
+            let proposed = self.propose_checkpoints(self.lessor.begin_checkpoints(ids, CheckpointMode::Kept), Origin::Task);
             self.lessor.end_checkpoints(ids);
             proposed?;
         }
         Ok(())
     }
 
+    /// Stores all remaining TTLs of a member that is closing. A lease whose time is up gets the least, one second.
+    pub(super) fn checkpoint_before_close(&self) -> Result<(), Error> {
+        let _checkpointing = self.checkpointing();
+        let checkpoints = self.lessor.begin_last_checkpoints();
+        checkpoints
+            .chunks(self.checkpoints_per_entry)
+            .try_for_each(|part| self.propose_checkpoints(part.to_vec(), Origin::Close))
+    }
+
     fn checkpointing(&self) -> MutexGuard<'_, ()> {
         self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn propose_checkpoints(&self, checkpoints: Vec<LeaseCheckpoint>) -> Result<(), Error> {
+    fn propose_checkpoints(&self, checkpoints: Vec<LeaseCheckpoint>, origin: Origin) -> Result<(), Error> {
         // Only clearing may use the reserve of a full disk.
         let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
         let space_effect = if clears { SpaceEffect::Frees } else { SpaceEffect::Needs };
         let body = &LeaseCheckpointRequest { checkpoints }.encode_to_vec();
         self.proposals
-            .propose(EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect })
+            .propose(EncodedRequest { operation: Operation::LeaseCheckpoint, body, space_effect, origin })
             .map(drop)
     }
 }

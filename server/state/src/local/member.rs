@@ -8,35 +8,32 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use engine::ForkDetector;
-use replication::{Driver, Identity};
+use replication::Identity;
 
 use super::leases::Leases;
-use super::machine::Machine;
 use super::propose::Proposals;
+use super::request::Origin;
 use super::shared::Shared;
 use super::{
-    ChangeSink, Error, Forked, LeaseTime, MaintenanceStatus, Options, Recovery, Request, Response, open,
+    ChangeSink, Check, Error, Forked, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request, Response, open,
     tasks,
 };
+use crate::apply::Caller;
 use crate::data_dir::DataDir;
+use crate::maintenance::Worker;
 
 /// A sole member without a network. Any thread may call it. Dropping it closes it and unlocks its directory.
 pub struct LocalMember {
     pub(super) shared: Arc<Shared>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) leases: Arc<Leases>,
-    pub(super) status: replication::Status,
+    pub(super) identity: Identity,
     pub(super) recovery: Recovery,
-    /// `None` after `close`.
-    pub(super) threads: Mutex<Option<Threads>>,
+    /// `None` after `close`, and if the member is read-only.
+    pub(super) tasks: Mutex<Option<JoinHandle<Worker>>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: ForkDetector,
-}
-
-pub(super) struct Threads {
-    pub(super) driver: Driver<Machine>,
-    pub(super) tasks: JoinHandle<()>,
 }
 
 impl LocalMember {
@@ -93,6 +90,29 @@ impl LocalMember {
         self.proposals.propose_then(request.into(), done)
     }
 
+    /// Queues a request, which is written only if `check` returns true. Requests are applied in the order of these calls.
+    /// The response has only its revision, except that of a [`Request::DeleteRange`].
+    #[doc(hidden)]
+    pub fn submit(&self, request: Request<'_>, check: Option<Check>) -> Result<Pending<'_>, Error> {
+        self.check_process()?;
+        let caller = if matches!(request, Request::DeleteRange(_)) { Caller::Request } else { Caller::None };
+        self.proposals.submit(request.into(), caller, check)
+    }
+
+    /// Returns when all requests that have returned are durable.
+    #[doc(hidden)]
+    pub fn sync(&self) -> Result<(), Error> {
+        self.check_process()?;
+        self.proposals.sync()
+    }
+
+    /// Like [`LocalMember::check`], but also fails if the member is read-only.
+    #[doc(hidden)]
+    pub fn check_writable(&self) -> Result<(), Error> {
+        self.check()?;
+        self.proposals.queue().map(drop)
+    }
+
     /// Returns the id of a new lease and its TTL, which is at least 2 seconds.
     pub fn grant_lease(&self, ttl_seconds: i64) -> Result<(i64, i64), Error> {
         self.check_process()?;
@@ -125,7 +145,7 @@ impl LocalMember {
     /// Durably makes `revision` the oldest readable one. The older records are removed in the background.
     pub fn compact(&self, revision: i64) -> Result<(), Error> {
         self.check_process()?;
-        tasks::compact(&self.proposals, revision)
+        tasks::compact(&self.proposals, revision, Origin::Caller)
     }
 
     /// Waits until the records of all earlier compactions are removed.
@@ -147,20 +167,14 @@ impl LocalMember {
         self.wait_until(|status| status.served_defragmentations >= request)
     }
 
-    /// The work depends on checkpoints, so this fails while they find no space. It goes on when a retry succeeds.
     fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
-        self.check()?;
-        while !is_done(&self.maintenance()) {
-            self.proposals
-                .wait_for_checkpoints()
-                .or_else(|error| is_done(&self.maintenance()).then_some(()).ok_or(error))?;
-        }
-        Ok(())
+        self.check_writable()?;
+        self.shared.wait_until(is_done)
     }
 
     /// The state of maintenance, as of the last batch or tick.
     pub fn maintenance(&self) -> MaintenanceStatus {
-        *self.shared.status()
+        self.shared.status()
     }
 
     /// The sizes of the database file, as of the last batch or tick.
@@ -170,7 +184,7 @@ impl LocalMember {
 
     /// The counters of the log, as of the last tick.
     pub fn log_stats(&self) -> Option<wal::Stats> {
-        self.status.wal()
+        self.shared.log_stats()
     }
 
     /// What `open` had to do.
@@ -180,7 +194,7 @@ impl LocalMember {
 
     /// The ids in the log and in snapshots.
     pub fn identity(&self) -> Identity {
-        Identity { cluster_id: self.status.cluster_id(), member_id: self.status.member_id() }
+        self.identity
     }
 
     /// Whether a large batch is applied while it is being written, which is the default. For measurements.
@@ -188,31 +202,25 @@ impl LocalMember {
         self.shared.applies_early.store(is_on, Ordering::Relaxed);
     }
 
-    /// Completes the proposals in flight, writes a last checkpoint and joins all threads. Returns the error that has
-    /// poisoned the member, if any. A second call waits for the first.
+    /// Completes the proposals in flight, stores the time of the leases, writes a last checkpoint and joins all threads.
+    /// Returns the error that has poisoned the member, if any. A second call waits for the first.
     pub fn close(&self) -> Result<(), Error> {
         self.check_process()?;
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Threads { driver, tasks }) = threads.take() {
-            self.shared.begin_closing();
-            if let Err(error) = self.stop(driver) {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        self.shared.begin_closing();
+        if let Some((thread, queue)) = tasks.take().zip(self.proposals.queue.as_ref()) {
+            let worker = thread.join();
+            // A storage error has poisoned the member. On a full disk the leases keep their older times.
+            if let Err(error) = self.leases.checkpoint_before_close() {
+                tracing::debug!(%error, "failed to checkpoint leases");
+            }
+            if let Err(error) = queue.close().close() {
                 self.shared.poison(error);
             }
-            self.proposals.wait_for_callers();
-            // The thread has already reported its panic.
-            let _ = tasks.join();
-            self.shared.end_sink();
+            drop(worker);
         }
+        self.shared.end_sink();
         self.shared.failure().cloned().map_or(Ok(()), Err)
-    }
-
-    fn stop(&self, driver: Driver<Machine>) -> Result<(), Error> {
-        self.proposals.wait_for_last_maintenance();
-        // A poisoned member writes nothing more.
-        if let Some(error) = self.shared.failure() {
-            return Err(error.clone());
-        }
-        driver.stop().map_err(|error| self.shared.paths.of_log(error))?.checkpoint_before_stop()
     }
 }
 
@@ -220,8 +228,8 @@ impl Drop for LocalMember {
     fn drop(&mut self) {
         if self.fork.is_child() {
             // Their destructors would wait for the parent's threads, and release its file locks.
-            let threads = self.threads.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-            mem::forget((threads, Arc::clone(&self.leases), self.status.clone(), Arc::clone(&self.data_dir)));
+            let tasks = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+            mem::forget((tasks, Arc::clone(&self.leases), Arc::clone(&self.data_dir)));
             return;
         }
         // The log has every acknowledged write, whatever fails here.

@@ -1,16 +1,21 @@
 //! A sole member without a network: the server's data directory, log, state machine and maintenance, inside a program.
 //!
 //! ```text
-//!   callers --> Proposals --> replication::Driver, without peers --> Machine --> ChangeSink, then the callers
-//!                   ^            one durable write for a batch         |
-//!   graven-leases --'                                                  '--> checkpoints, compaction, defragmentation
+//!   callers --> Queue --> Committer: check, one durable write for the group, apply --> ChangeSink, then the callers
+//!                 ^           |
+//!   graven-store -'           '--> a step of maintenance: checkpoints, compaction, defragmentation
 //! ```
+//!
+//! There is no raft: a sole member is its own quorum, so an entry is committed as soon as it is durable.
 //!
 //! The entries are those that the server writes, so each can open what the other has left. A directory with other
 //! members is rejected (`membership.rs`).
 //!
-//! A write is acknowledged only when its entry is durable, applied and published. The only writer does that work on its
-//! own thread; several writers queue their entries, and share a write.
+//! A caller that waits for its request commits all queued ones on its own thread, unless another is doing so
+//! (`queue.rs`, `commit.rs`). A write is acknowledged only when its entry is durable, applied and published. Without
+//! [`Options::syncs_writes`], the entry is written later, in order, and before any checkpoint that contains it.
+//!
+//! The thread `graven-store` does the work that no caller brings, and sleeps while there is none (`tasks.rs`).
 //!
 //! The server exits after a storage error. Here the first one poisons the member (`shared.rs`): every waiting and later
 //! call returns it, and no last checkpoint is written. The next open recovers as after a crash.
@@ -19,10 +24,12 @@
 //! call fails there before it takes a lock, and dropping the member does nothing.
 
 mod alarms;
+mod commit;
 mod directory;
 mod error;
 mod failures;
 mod leases;
+mod log;
 mod machine;
 mod member;
 mod membership;
@@ -30,25 +37,29 @@ mod open;
 mod options;
 mod progress;
 mod propose;
+mod queue;
+mod read_only;
 mod request;
 mod shared;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod timer;
 
 pub use crate::compaction::AutoCompaction;
-pub use error::{Cause, Error, Forked};
+pub use error::{Cause, Error, Forked, NotFound, ReadOnly};
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use open::Recovery;
-pub use options::{MaintenanceStep, Observer, Options};
-pub use request::{Request, Response};
+pub use options::{MaintenanceStep, Observer, OpenMode, Options};
+pub use propose::Pending;
+pub use request::{Check, Request, Response};
 pub use shared::MaintenanceStatus;
 
 /// Receives the applied changes, on whichever thread applies. It must not block, or call the member.
 pub trait ChangeSink: Send + Sync {
-    /// All changes of a batch, in revision order, never empty. They are durable and readers see them; their writers have
+    /// All changes of a batch, in revision order, never empty. Readers see them; their writers have
     /// no response yet. Also called during `open`, for replayed entries. Changes left in the list are dropped.
     fn publish(&self, changes: &mut Vec<engine::Change>);
 

@@ -1,29 +1,30 @@
-//! Opens or creates a member, and waits until it leads. Nothing is stored before the whole log is verified and the
+//! Opens or creates a member, and applies its whole log. Nothing is stored before the whole log is verified and the
 //! member is known to be alone.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
 use engine::{ForkDetector, OsFile, Store};
-use replication::{Bootstrap, Driver, Identity, InitialMember, Limits, LogOpener, NoPeers, ReadGate};
+use replication::{Bootstrap, Identity, InitialMember, Leadership, Limits, LogOpener, SoleLog};
 use text::since_epoch;
 
+use super::commit::Committer;
 use super::failures::{Paths, io_error};
 use super::leases::Leases;
 use super::machine::Machine;
-use super::member::Threads;
+use super::log::Log;
 use super::propose::Proposals;
+use super::queue::Queue;
 use super::shared::Shared;
-use super::{ChangeSink, Error, LocalMember, Options, alarms, directory, membership, tasks};
+use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only, tasks};
 use crate::auth::{AuthPolicy, ROOT};
 use crate::cluster::{self, ClusterOptions, Membership};
 use crate::compression::Compression;
 use crate::data_dir::DataDir;
 use crate::kv::{Header, RequestIds, entry_filter};
 use crate::lease::Lessor;
-use crate::limits::batch_bytes;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
 use crate::wal_method;
 
@@ -53,36 +54,55 @@ pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> 
         wal: wal::Options { watch: options.log_monitor.clone().unwrap_or_default(), ..options.wal.clone() },
         ..options.clone()
     };
-    let (mut config, store, opener) = open_files(&paths, &data_dir, options)?;
+    let is_read_only = options.mode == OpenMode::ReadOnly;
+    let (config, store, opener) = open_files(&paths, &data_dir, options)?;
     let (database, identity) = (started.elapsed(), opener.identity());
 
     let shared = Arc::new(Shared::new(paths, &store, sink));
-    let failing = Arc::clone(&shared);
-    config.fail_stop = Arc::new(move |error| _ = failing.poison(failing.paths.of_failed_log(error)));
-    let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
-    let machine =
+    let now = (options.clock)();
+    // No lease of a read-only member can expire, so none ages.
+    let clock = if is_read_only { Arc::new(move || now) } else { Arc::clone(&options.clock) };
+    let lessor = Arc::new(Lessor::new(clock, ClusterOptions::default().election));
+    let (mut machine, worker) =
         Machine::new(store, identity, Arc::clone(&lessor), Arc::clone(&shared), &data_dir, options)?;
-    let driver = start(config, opener, machine, &shared, &data_dir, &options.compression)?;
-    wait_until_leader(&driver, &shared)?;
-
-    let (proposer, ids) = (driver.proposer().clone(), RequestIds::new(identity.member_id, since_epoch()));
-    let proposals =
-        Proposals::new(Arc::clone(&shared), proposer, ids, own_user(&shared)?, options.max_request_bytes);
+    let (queue, entries) = if is_read_only {
+        let entries = read_only::replay(opener, machine, &shared, &data_dir)?;
+        lessor.resume(0);
+        (None, entries)
+    } else {
+        let mut log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
+        log.wal.grow_segments(options.wal.segment_bytes);
+        let entries = log.replayed;
+        let log = Log::new(log, identity.member_id);
+        // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
+        let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
+        machine.state_mut().leadership_changed(leadership);
+        let committer = Committer::new(machine, log, Arc::clone(&shared), Arc::clone(&data_dir), options)?;
+        lessor.resume(leadership.term);
+        (Some(Queue::new(Arc::clone(&shared), committer)), entries)
+    };
+    let proposals = Arc::new(Proposals {
+        shared: Arc::clone(&shared),
+        ids: RequestIds::new(identity.member_id, since_epoch()),
+        queue,
+        user: own_user(&shared)?,
+        max_request_bytes: options.max_request_bytes,
+    });
     alarms::reject_corrupt(&shared)?;
-    alarms::disarm_no_space(&proposals)?;
-    let proposals = Arc::new(proposals);
+    data_dir.check().map_err(io_error(dir))?;
     let leases = Arc::new(Leases::new(lessor, Arc::clone(&proposals), options.max_request_bytes));
-    let tasks = tasks::start(&proposals, &leases, &data_dir, options).map_err(io_error(dir))?;
-    let status = driver.status().clone();
-    let recovery = Recovery { database, entries: status.proposals_applied() };
-    let threads = Mutex::new(Some(Threads { driver, tasks }));
+    let mut tasks = None;
+    if !is_read_only {
+        alarms::disarm_no_space(&proposals)?;
+        tasks = Some(tasks::start(&proposals, &leases, worker, options).map_err(io_error(dir))?);
+    }
     Ok(LocalMember {
         shared,
         proposals,
         leases,
-        status,
-        recovery,
-        threads,
+        identity,
+        recovery: Recovery { database, entries },
+        tasks: Mutex::new(tasks),
         data_dir,
         fork: ForkDetector::default(),
     })
@@ -94,12 +114,13 @@ fn open_files(
     options: &Options,
 ) -> Result<(replication::Config, Store, LogOpener), Error> {
     let failed = |error| paths.of_storage(error);
-    let file = options
-        .database
-        .clone()
-        .map_or(DatabaseFile::InDirectory(OsFile::without_signal_handler), DatabaseFile::Given);
+    let file = match options.mode {
+        OpenMode::ReadOnly => Some(read_only::database(paths, data_dir, options)?),
+        OpenMode::Create | OpenMode::Existing => options.database.clone(),
+    };
+    let file = file.map_or(DatabaseFile::InDirectory(OsFile::without_signal_handler), DatabaseFile::Given);
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
-    let stored = stored.with_compression(&options.compression);
+    let stored = stored.with_compression(&options.compression).with_small_growth();
     if !stored.has_log {
         directory::reject_joiner(paths)?;
     }
@@ -116,9 +137,13 @@ fn open_files(
             changes => membership::check_sole(paths, Membership::default(), &changes, id)?,
         }
     }
-    let (store, mut opener) = stored.open_database(opener).map_err(failed)?;
+    let (store, mut opener) = match options.mode {
+        OpenMode::ReadOnly => (stored.open_database_unverified().map_err(failed)?, opener),
+        OpenMode::Create | OpenMode::Existing => stored.open_database(opener).map_err(failed)?,
+    };
     let has_peer_file = directory::has_peer_file(paths);
-    if !has_peer_file {
+    // A read-only member finds a foreign database after its replay, which does not list it.
+    if !has_peer_file && options.mode != OpenMode::ReadOnly {
         opener = storage::reject_foreign_database(&store, opener, data_dir).map_err(failed)?;
     }
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
@@ -153,32 +178,30 @@ fn replication_config(
     let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
     let seed = since_epoch().as_nanos() as u64;
     let mut config = replication::Config::new(identity, bootstrap, paths.log.clone(), seed, Arc::new(|_| {}));
-    (config.wal, config.tick) = (options.wal.clone(), options.tick);
+    // The segments grow from this length once the log is open.
+    config.wal = wal::Options { segment_bytes: wal::SMALL_SEGMENT_BYTES, spares: 0, ..options.wal.clone() };
     // A measurement would take a quarter of a second. `Method::Ring` aborts the process if io_uring is denied later.
     let measured = wal_method::cached(&data_dir.wal_method_file(), &paths.log)
         .filter(|picked| *picked != wal::Method::Ring);
     if let (wal::Method::Auto, Some(picked)) = (config.wal.method, measured) {
         config.wal.method = wal_method::automatic(picked);
     }
-    config.limits = Limits {
-        batch_bytes: batch_bytes(options.wal.segment_bytes),
-        // No follower needs applied entries.
-        catch_up_entries: 0,
-        catch_up_bytes: 0,
-        ..Limits::for_memory(crate::memory::bytes()).with_proposal_bytes(options.max_request_bytes)
-    };
+    // A longer log is replayed in parts.
+    let memory = options.max_changed_bytes.map_or_else(crate::memory::bytes, |bytes| (bytes as u64).saturating_mul(8));
+    // No follower needs applied entries, and `Log` makes the batches.
+    config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };
     Ok(config)
 }
 
-/// Replays the log and starts the driver, which applies the rest.
-fn start(
-    config: replication::Config,
+/// Applies the whole log.
+fn replay(
+    config: &replication::Config,
     mut opener: LogOpener,
-    mut machine: Machine,
+    machine: &mut Machine,
     shared: &Shared,
     data_dir: &DataDir,
     compression: &Compression,
-) -> Result<Driver<Machine>, Error> {
+) -> Result<SoleLog, Error> {
     let (paths, id) = (&shared.paths, opener.identity().member_id);
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
     // The replay of a long log writes checkpoints.
@@ -186,7 +209,7 @@ fn start(
         opener = opener.verify().map_err(failed)?;
         data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     }
-    let log = opener.replay(&mut machine);
+    let log = opener.replay(machine);
     shared.check()?;
     let (mut log, store) = (log.map_err(failed)?, machine.state().store());
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
@@ -197,27 +220,14 @@ fn start(
         id,
     )?;
     alarms::reject_corrupt(shared)?;
-    // The driver writes to the log.
+    // The rest of the replay may write a checkpoint.
     data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     if let Some(filter) = entry_filter(compression) {
         log.compress(filter);
     }
-    replication::start_with(config, log, machine, Box::new(NoPeers)).map_err(failed)
-}
-
-/// The member has then applied and published its whole log.
-fn wait_until_leader(driver: &Driver<Machine>, shared: &Shared) -> Result<(), Error> {
-    while let ReadGate::Wait(waiter) = driver.reads().read_index() {
-        let (done, result) = mpsc::channel();
-        waiter.then(move |read| _ = done.send(read));
-        match result.recv() {
-            Ok(Ok(_)) => break,
-            Ok(Err(replication::RejectReason::Stopped)) | Err(_) => return Err(shared.wait_for_end()),
-            // The read times out during a long replay.
-            Ok(Err(_)) => shared.sleep(Duration::from_millis(1))?,
-        }
-    }
-    shared.check()
+    let log = log.apply_as_sole_member(config, machine);
+    shared.check()?;
+    log.map_err(failed)
 }
 
 /// With authentication on, the member's own entries name root, as those of the server do.

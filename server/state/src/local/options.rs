@@ -13,7 +13,7 @@ use crate::lease::Clock;
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
 use crate::{memory, wal_method};
 
-/// Opening reads the newest segment and the next one in full, and an empty log takes the space of both.
+/// The length to which segments grow. After a crash, opening reads the newest segment and the next one in full.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Any request without a key fits.
 const MIN_REQUEST_BYTES: usize = 256;
@@ -34,7 +34,19 @@ pub struct MaintenanceStep<'a> {
     pub removed_records: usize,
 }
 
-/// Settings. The defaults are those of the server, except that segments have 8 MiB and there is no quota.
+/// What opening may do to the directory.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenMode {
+    /// Create the member if there is none.
+    Create,
+    /// Fail if there is none.
+    Existing,
+    /// Also change no file.
+    ReadOnly,
+}
+
+/// Settings. The defaults are those of the server, except that segments grow to 8 MiB and there is no quota.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
@@ -55,8 +67,20 @@ pub struct Options {
     pub checkpoints: CheckpointPolicy,
     /// The log's segments and write method. [`wal::Method::Auto`] uses the server's measurement, if there is one.
     pub wal: wal::Options,
-    /// The interval of maintenance, and of the check for expired leases, while no request arrives.
+    /// The longest wait for a step of maintenance that has work, and for the write of entries that are not synced.
     pub tick: Duration,
+    /// Whether an idle member reads [`Options::clock`] at every tick. A clock that jumps needs this.
+    #[doc(hidden)]
+    pub polls: bool,
+    /// Whether a put, a delete or a transaction is durable when it returns.
+    #[doc(hidden)]
+    pub syncs_writes: bool,
+    /// What opening may do.
+    #[doc(hidden)]
+    pub mode: OpenMode,
+    /// The limit for changes that wait for a checkpoint, if it is below that of [`Options::checkpoints`].
+    #[doc(hidden)]
+    pub max_changed_bytes: Option<usize>,
     /// Shows the latencies of the log's writes. It takes the place of `wal.watch`, and must serve only one member.
     pub log_monitor: Option<wal::SyncMonitor>,
     /// For measurements.
@@ -86,6 +110,10 @@ impl Default for Options {
             },
             wal: wal::Options { segment_bytes: SEGMENT_BYTES, ..wal::Options::default() },
             tick: Duration::from_millis(100),
+            polls: true,
+            syncs_writes: true,
+            mode: OpenMode::Create,
+            max_changed_bytes: None,
             log_monitor: None,
             observer: None,
             clock: Arc::new(Instant::now),

@@ -1,80 +1,66 @@
-//! The write path: backpressure, the entry, and the wait for its result.
+//! The callers' side of a write: backpressure, the entry, and the wait for its result.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use api::etcdserverpb::DeleteRangeRequest;
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 use prost::Message;
-use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
+use replication::SpaceEffect;
 
-use super::request::EncodedRequest;
+use super::commit::{NewEntry, Queued};
+use super::queue::Queue;
+use super::request::{EncodedRequest, Origin};
 use super::shared::Shared;
-use super::ticket::{Outcome, Ticket};
-use super::{Error, Response};
+use super::ticket::{Outcome, Slot, Ticket};
+use super::{Check, Error, ReadOnly, Response};
+use crate::apply::Caller;
 use crate::kv::{Deletions, Failure, Header, Operation, Proposal, RequestIds, Txn};
 use crate::status;
-
-/// How often a caller that waits for maintenance gives it a step. Without requests it would get one per tick.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Proposes for the callers and for the member's own tasks.
 pub(super) struct Proposals {
     pub(super) shared: Arc<Shared>,
     pub(super) ids: RequestIds,
-    proposer: Proposer<Ticket>,
+    /// `None` if the member is read-only.
+    pub(super) queue: Option<Queue>,
     /// The user and the auth revision of all entries. No request of this member changes the policy.
-    user: Header<'static>,
-    max_request_bytes: usize,
-    /// The threads inside `propose`.
-    blocked: AtomicUsize,
+    pub(super) user: Header<'static>,
+    pub(super) max_request_bytes: usize,
 }
 
-/// Who runs the write and the apply of a proposal.
-#[derive(Clone, Copy)]
-enum Runner {
-    Caller,
-    Worker,
+/// A request that has its place in the order of writes. If it is dropped, it is written with a later one.
+#[doc(hidden)]
+#[must_use]
+pub struct Pending<'a> {
+    queue: &'a Queue,
+    shared: &'a Shared,
+    slot: Arc<Slot>,
 }
 
-/// Counts a thread in [`Proposals::blocked`].
-struct Blocked<'a>(&'a AtomicUsize);
-
-impl Drop for Blocked<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+impl Pending<'_> {
+    /// Returns when the request and all that its check has seen are visible. `None`: the check returned false.
+    pub fn wait(self) -> Result<Option<Response>, Error> {
+        result(self.shared, self.queue.wait(&self.slot))
     }
 }
 
 impl Proposals {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        proposer: Proposer<Ticket>,
-        ids: RequestIds,
-        user: Header<'static>,
-        max_request_bytes: usize,
-    ) -> Proposals {
-        Proposals { shared, ids, proposer, user, max_request_bytes, blocked: AtomicUsize::new(0) }
-    }
-
     /// Returns when the request is durable and published.
     pub(super) fn propose(&self, request: EncodedRequest<'_>) -> Result<Response, Error> {
-        // The only writer saves two wake-ups by doing the work itself. Several writers leave it to a worker, which
-        // collects their proposals while it wakes up.
-        let runner =
-            if self.blocked.fetch_add(1, Ordering::SeqCst) == 0 { Runner::Caller } else { Runner::Worker };
-        let _blocked = Blocked(&self.blocked);
-        loop {
-            let (ticket, slot) = Ticket::blocking();
-            self.enqueue(request, ticket, runner)?;
-            match slot.wait() {
-                // Scrubbing has found corruption in the log, which restarts after a checkpoint.
-                Outcome::NotApplied(RejectReason::LogDamaged) => self.wait_for_checkpoints()?,
-                Outcome::NotApplied(RejectReason::Stopped) => return Err(self.shared.wait_for_end()),
-                outcome => return result(&self.shared, outcome),
-            }
-        }
+        Ok(self.submit(request, Caller::Request, None)?.wait()?.expect("it has no check"))
+    }
+
+    pub(super) fn submit(
+        &self,
+        request: EncodedRequest<'_>,
+        caller: Caller,
+        check: Option<Check>,
+    ) -> Result<Pending<'_>, Error> {
+        let queue = self.queue()?;
+        let entry = Some(self.entry(request, caller, check)?);
+        let (ticket, slot) = Ticket::with_slot();
+        queue.push(Queued { entry, ticket, is_detached: false }, request.origin)?;
+        Ok(Pending { queue, shared: &self.shared, slot })
     }
 
     /// Returns when the request is queued. `done` runs only if this succeeds.
@@ -83,34 +69,48 @@ impl Proposals {
         request: EncodedRequest<'_>,
         done: impl FnOnce(Result<Response, Error>) + Send + 'static,
     ) -> Result<(), Error> {
+        let queue = self.queue()?;
+        let entry = Some(self.entry(request, Caller::Request, None)?);
         let shared = Arc::clone(&self.shared);
-        let ticket = Ticket::with_callback(move |outcome| done(result(&shared, outcome)));
-        self.enqueue(request, ticket, Runner::Worker)
+        let ticket =
+            Ticket::with_callback(move |outcome| done(result(&shared, outcome).map(Option::unwrap_or_default)));
+        queue.push(Queued { entry, ticket, is_detached: true }, request.origin)?;
+        self.shared.timer.set_now();
+        Ok(())
+    }
+
+    /// Returns when all earlier requests are durable.
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        let Some(queue) = &self.queue else { return self.shared.check() };
+        let (request, slot) = Queued::sync();
+        queue.push(request, Origin::Caller)?;
+        result(&self.shared, queue.wait(&slot)).map(drop)
+    }
+
+    /// Fails if the member is read-only.
+    pub(super) fn queue(&self) -> Result<&Queue, Error> {
+        self.queue.as_ref().ok_or_else(|| {
+            let read_only = || Error::Io { path: self.shared.paths.dir.clone(), cause: Arc::new(ReadOnly) };
+            self.shared.check().err().unwrap_or_else(read_only)
+        })
     }
 
     /// Waits while memory or the queue is full.
-    fn enqueue(&self, request: EncodedRequest<'_>, mut ticket: Ticket, runner: Runner) -> Result<(), Error> {
-        if let Err(error) = self.check_room(request) {
-            ticket.discard();
-            return Err(error);
+    fn entry(&self, request: EncodedRequest<'_>, caller: Caller, check: Option<Check>) -> Result<NewEntry, Error> {
+        let EncodedRequest { operation, body, space_effect, origin } = request;
+        self.check_room(request)?;
+        let parts = Proposal::wrap(Header { id: self.ids.next(), ..self.user }, operation, body);
+        if parts.remaining() > self.max_request_bytes {
+            self.shared.check()?;
+            return Err(Error::TooLarge { bytes: parts.remaining(), limit: self.max_request_bytes });
         }
-        loop {
-            let Err(rejected) = self.try_enqueue(request, ticket, runner) else { return Ok(()) };
-            ticket = rejected.ticket;
-            let error = match rejected.why {
-                RejectReason::TooMany => match self.wait_for_checkpoints() {
-                    Ok(()) => continue,
-                    Err(error) => error,
-                },
-                RejectReason::TooLarge => {
-                    Error::TooLarge { bytes: self.entry(request).remaining(), limit: self.max_request_bytes }
-                }
-                RejectReason::Stopped => self.shared.wait_for_end(),
-                why => rejection(&self.shared, why),
-            };
-            ticket.discard();
-            return Err(error);
+        if origin == Origin::Caller && !self.shared.has_memory(space_effect) {
+            self.shared.wait_until(|_| self.shared.has_memory(space_effect))?;
         }
+        let mut data = Vec::with_capacity(parts.remaining());
+        data.put(parts);
+        let writes_keys = matches!(operation, Operation::Put | Operation::DeleteRange | Operation::Txn);
+        Ok(NewEntry { data: data.into(), space_effect, writes_keys, caller, check })
     }
 
     /// Rejects a deletion that is too large for the disk. On a full disk, a transaction with puts is rejected anyway.
@@ -133,60 +133,11 @@ impl Proposals {
             })
         })
     }
-
-    fn try_enqueue(
-        &self,
-        request: EncodedRequest<'_>,
-        ticket: Ticket,
-        runner: Runner,
-    ) -> Result<(), Rejected<Ticket>> {
-        let entry = self.entry(request);
-        let why = if self.shared.check().is_err() {
-            RejectReason::Stopped
-        } else if entry.remaining() > self.max_request_bytes {
-            RejectReason::TooLarge
-        } else if !self.shared.has_memory(request.space_effect) {
-            RejectReason::TooMany
-        } else {
-            return match runner {
-                Runner::Caller => self.proposer.propose_and_work(entry, ticket, request.space_effect),
-                Runner::Worker => self.proposer.propose(entry, ticket, request.space_effect),
-            };
-        };
-        Err(Rejected { ticket, why })
-    }
-
-    fn entry<'a>(&self, request: EncodedRequest<'a>) -> impl Buf + use<'a> {
-        Proposal::wrap(Header { id: self.ids.next(), ..self.user }, request.operation, request.body)
-    }
-
-    /// One step of a wait for maintenance. Fails while checkpoints find no space, because their backoff may take a minute.
-    pub(super) fn wait_for_checkpoints(&self) -> Result<(), Error> {
-        self.proposer.request_maintenance();
-        self.shared.sleep(POLL_INTERVAL)?;
-        match self.shared.status().is_out_of_space {
-            true => Err(Error::NoSpace { path: self.shared.paths.database.clone() }),
-            false => Ok(()),
-        }
-    }
-
-    /// Call it once the member is closing.
-    pub(super) fn wait_for_last_maintenance(&self) {
-        self.proposer.request_maintenance();
-        self.shared.wait_until_stopped();
-    }
-
-    /// After the driver has ended: waits for a caller that is still writing the log or applying on its own thread.
-    pub(super) fn wait_for_callers(&self) {
-        while self.blocked.load(Ordering::SeqCst) > 0 {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-    }
 }
 
-fn result(shared: &Shared, outcome: Outcome) -> Result<Response, Error> {
+fn result(shared: &Shared, outcome: Outcome) -> Result<Option<Response>, Error> {
     match outcome {
-        Outcome::Applied(Ok(response)) => Ok(response),
+        Outcome::Applied(Ok(response)) => Ok(Some(response)),
         Outcome::Applied(Err(status)) if status == status::LEASE_NOT_FOUND => Err(Error::LeaseNotFound),
         Outcome::Applied(Err(status)) if status == status::COMPACTED => Err(Error::Compacted),
         Outcome::Applied(Err(status)) if status == status::FUTURE_REV => Err(Error::FutureRevision),
@@ -194,14 +145,8 @@ fn result(shared: &Shared, outcome: Outcome) -> Result<Response, Error> {
             Err(Error::NoSpace { path: shared.paths.dir.clone() })
         }
         Outcome::Applied(Err(status)) => Err(Error::Rejected(status.message.to_string())),
-        Outcome::NotApplied(why) => Err(rejection(shared, why)),
-    }
-}
-
-fn rejection(shared: &Shared, why: RejectReason) -> Error {
-    match why {
-        RejectReason::NoSpace => shared.no_space(),
-        RejectReason::Stopped => shared.failure().cloned().unwrap_or(Error::Closed),
-        why => Error::Rejected(why.to_string()),
+        Outcome::Skipped => Ok(None),
+        Outcome::Rejected(error) => Err(error),
+        Outcome::Stopped => Err(shared.failure().cloned().unwrap_or(Error::Closed)),
     }
 }

@@ -1,8 +1,6 @@
 //! Requests and responses, in the encoding of etcd's API.
 
-use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
-use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use replication::SpaceEffect;
 
@@ -21,17 +19,37 @@ pub enum Request<'a> {
     TxnWithoutPuts(&'a [u8]),
 }
 
+/// Decides whether a request is written. It sees all earlier requests, also those of the same group.
+#[doc(hidden)]
+pub type Check = Box<dyn FnOnce(engine::Contents<'_>) -> Result<bool, engine::Error> + Send>;
+
+/// Who proposes a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It waits while memory is full.
+    Caller,
+    /// It never waits for maintenance, which may need its thread.
+    Task,
+    /// Like a task, but accepted while the member is closing.
+    Close,
+}
+
 /// Any request that the member proposes.
 #[derive(Clone, Copy)]
 pub(super) struct EncodedRequest<'a> {
     pub(super) operation: Operation,
     pub(super) body: &'a [u8],
     pub(super) space_effect: SpaceEffect,
+    pub(super) origin: Origin,
 }
 
 impl<'a> EncodedRequest<'a> {
     pub(super) fn new(operation: Operation, body: &'a [u8]) -> EncodedRequest<'a> {
-        EncodedRequest { operation, body, space_effect: operation.space_effect() }
+        EncodedRequest { operation, body, space_effect: operation.space_effect(), origin: Origin::Caller }
+    }
+
+    pub(super) fn of(self, origin: Origin) -> EncodedRequest<'a> {
+        EncodedRequest { origin, ..self }
     }
 }
 
@@ -42,7 +60,7 @@ impl<'a> From<Request<'a>> for EncodedRequest<'a> {
             Request::DeleteRange(body) => EncodedRequest::new(Operation::DeleteRange, body),
             Request::Txn(body) => EncodedRequest::new(Operation::Txn, body),
             Request::TxnWithoutPuts(body) => {
-                EncodedRequest { operation: Operation::Txn, body, space_effect: SpaceEffect::Frees }
+                EncodedRequest { space_effect: SpaceEffect::Frees, ..EncodedRequest::new(Operation::Txn, body) }
             }
         }
     }
@@ -50,15 +68,18 @@ impl<'a> From<Request<'a>> for EncodedRequest<'a> {
 
 /// An encoded response of etcd's API, which starts with its header.
 #[derive(Clone, Debug, Default)]
-pub struct Response(pub(super) Bytes);
+pub struct Response {
+    pub(super) encoded: Bytes,
+    /// The store's revision after the request.
+    pub(super) revision: i64,
+}
 
 const SUCCEEDED_FIELD: u32 = 2;
 
 impl Response {
     /// The revision in the header.
     pub fn revision(&self) -> i64 {
-        let header = self.split_header().and_then(|(header, _)| ResponseHeader::decode(header).ok());
-        header.map_or(0, |header| header.revision)
+        self.revision
     }
 
     /// `TxnResponse::succeeded`, without decoding the responses of the operations.
@@ -70,11 +91,11 @@ impl Response {
 
     /// The whole message.
     pub fn into_bytes(self) -> Bytes {
-        self.0
+        self.encoded
     }
 
     fn split_header(&self) -> Option<(&[u8], &[u8])> {
-        let mut rest = &self.0[..];
+        let mut rest = &self.encoded[..];
         decode_key(&mut rest).ok()?;
         let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
         rest.split_at_checked(length)

@@ -1,15 +1,18 @@
 //! What the callers share with the state machine: whether the member is usable, and the progress of maintenance.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use replication::SpaceEffect;
 
 use super::failures::Paths;
+use super::timer::Timer;
 use super::{ChangeSink, Error};
+use crate::apply::StateMachine;
 
-const MAX_STOP_WAIT: Duration = Duration::from_secs(10);
+/// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// The state of maintenance, as of its last step.
 #[derive(Clone, Copy, Debug)]
@@ -28,26 +31,22 @@ pub struct MaintenanceStatus {
     /// The requests for a checkpoint that are served.
     pub(super) served_checkpoints: u64,
     pub(super) served_defragmentations: u64,
-    /// The member is closing, and the last step has begun.
-    pub(super) has_stopped: bool,
+    pub(super) steps: u64,
 }
 
 /// How much memory is left for changes that wait for a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Memory {
+enum Memory {
     Available,
     /// Only for requests that free space.
     Full,
     Exhausted,
 }
 
-/// What is full if the driver rejects a write for lack of space.
-#[derive(Clone, Copy)]
-pub(super) enum NoSpaceCause {
-    Log,
-    Database,
-    /// The program's views pin the address space for changes.
-    AddressSpace,
+/// The status, and the number of threads that wait for it to change.
+struct Published {
+    status: MaintenanceStatus,
+    waiters: usize,
 }
 
 pub(super) struct Shared {
@@ -58,14 +57,16 @@ pub(super) struct Shared {
     is_closing: AtomicBool,
     has_ended_sink: AtomicBool,
     memory: AtomicU8,
-    no_space_cause: AtomicU8,
+    queued_bytes: AtomicUsize,
+    pub(super) timer: Arc<Timer>,
     /// The number of calls so far; [`MaintenanceStatus`] says how many of them are served.
     pub(super) requested_checkpoints: AtomicU64,
     pub(super) requested_defragmentations: AtomicU64,
     pub(super) applies_early: AtomicBool,
-    status: Mutex<MaintenanceStatus>,
-    /// Notified when the member is poisoned or closed, and when maintenance has stopped.
-    ended: Condvar,
+    log_stats: Mutex<Option<wal::Stats>>,
+    published: Mutex<Published>,
+    /// Notified after each step, and when the member is poisoned or closed.
+    changed: Condvar,
 }
 
 impl Shared {
@@ -78,7 +79,7 @@ impl Shared {
             is_out_of_space: false,
             served_checkpoints: 0,
             served_defragmentations: 0,
-            has_stopped: false,
+            steps: 0,
         };
         Shared {
             paths,
@@ -88,12 +89,14 @@ impl Shared {
             is_closing: AtomicBool::new(false),
             has_ended_sink: AtomicBool::new(false),
             memory: AtomicU8::new(Memory::Available as u8),
-            no_space_cause: AtomicU8::new(NoSpaceCause::Log as u8),
+            queued_bytes: AtomicUsize::new(0),
+            timer: Arc::default(),
             requested_checkpoints: AtomicU64::new(0),
             requested_defragmentations: AtomicU64::new(0),
             applies_early: AtomicBool::new(true),
-            status: Mutex::new(status),
-            ended: Condvar::new(),
+            log_stats: Mutex::default(),
+            published: Mutex::new(Published { status, waiters: 0 }),
+            changed: Condvar::new(),
         }
     }
 
@@ -122,6 +125,11 @@ impl Shared {
         first.clone()
     }
 
+    pub(super) fn poison_after_panic(&self) {
+        let cause = std::io::Error::other("a thread panicked while it worked on the store");
+        self.poison(Error::Io { path: self.paths.dir.clone(), cause: Arc::new(cause) });
+    }
+
     pub(super) fn read_failed(&self, error: engine::Error) -> Error {
         self.poison(self.paths.of_engine(error))
     }
@@ -138,58 +146,83 @@ impl Shared {
         }
     }
 
-    pub(super) fn notify_end(&self) {
+    fn notify_end(&self) {
         // A waiter checks under this lock.
-        drop(self.status());
-        self.ended.notify_all();
+        drop(self.published());
+        self.changed.notify_all();
+        self.timer.set_now();
     }
 
     /// Sleeps, but fails as soon as the member is poisoned or closed.
     pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
-        drop(self.ended.wait_timeout_while(self.status(), time, |_| self.check().is_ok()));
+        drop(self.changed.wait_timeout_while(self.published(), time, |_| self.check().is_ok()));
         self.check()
     }
 
-    /// Why the driver has stopped. It rejects proposals a moment before it reports a failure.
-    pub(super) fn wait_for_end(&self) -> Error {
-        drop(self.ended.wait_while(self.status(), |_| self.check().is_ok()));
-        self.check().expect_err("a member that has ended stays so")
+    /// Waits for the steps of maintenance that make `is_done` true. The work depends on checkpoints, so this fails while
+    /// they find no space, because their backoff may take a minute.
+    pub(super) fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {
+        self.check()?;
+        let mut published = self.published();
+        // The step that is running may have begun too early to see the caller's request, or new space.
+        let stale_steps = published.status.steps + 1;
+        while !is_done(&published.status) {
+            self.check()?;
+            if published.status.steps <= stale_steps {
+                self.timer.set_now();
+            } else if published.status.is_out_of_space {
+                return Err(Error::NoSpace { path: self.paths.database.clone() });
+            }
+            published.waiters += 1;
+            published = self.changed.wait(published).unwrap_or_else(PoisonError::into_inner);
+            published.waiters -= 1;
+        }
+        Ok(())
     }
 
-    /// Waits until the last step of maintenance begins, or for a failure.
-    pub(super) fn wait_until_stopped(&self) {
-        // Maintenance waits for a write in flight, which may wait for disk space. The stop of the driver ends that.
-        let is_running = |status: &mut MaintenanceStatus| !status.has_stopped && self.failure().is_none();
-        drop(self.ended.wait_timeout_while(self.status(), MAX_STOP_WAIT, is_running));
+    pub(super) fn status(&self) -> MaintenanceStatus {
+        self.published().status
     }
 
-    pub(super) fn status(&self) -> MutexGuard<'_, MaintenanceStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn set_status(&self, status: MaintenanceStatus) {
+        let mut published = self.published();
+        published.status = status;
+        if published.waiters > 0 {
+            self.changed.notify_all();
+        }
     }
 
-    pub(super) fn set_memory(&self, memory: Memory) {
+    fn published(&self) -> MutexGuard<'_, Published> {
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn log_stats(&self) -> Option<wal::Stats> {
+        self.log_stats.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_log_stats(&self, stats: wal::Stats) {
+        *self.log_stats.lock().unwrap_or_else(PoisonError::into_inner) = Some(stats);
+    }
+
+    /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.
+    pub(super) fn set_memory(&self, state: &StateMachine) {
+        let memory = match state.maintainer().is_full(state.store()) {
+            false => Memory::Available,
+            true if state.maintainer().is_exhausted(state.store()) => Memory::Exhausted,
+            true => Memory::Full,
+        };
         // Every caller reads it, so avoid needless writes.
         if self.memory.load(Ordering::Relaxed) != memory as u8 {
             self.memory.store(memory as u8, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn set_no_space_cause(&self, cause: NoSpaceCause) {
-        if self.no_space_cause.load(Ordering::Relaxed) != cause as u8 {
-            self.no_space_cause.store(cause as u8, Ordering::Relaxed);
-        }
+    pub(super) fn add_queued(&self, bytes: usize) {
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The error for a write that the driver has rejected for lack of space.
-    pub(super) fn no_space(&self) -> Error {
-        let (Paths { database, log, .. }, cause) = (&self.paths, self.no_space_cause.load(Ordering::Relaxed));
-        if cause == NoSpaceCause::AddressSpace as u8 {
-            return Error::Rejected(format!(
-                "old views of {} hold the address space for changes: drop them, or raise the limit (ulimit -v)",
-                database.display()
-            ));
-        }
-        Error::NoSpace { path: if cause == NoSpaceCause::Database as u8 { database } else { log }.clone() }
+    pub(super) fn remove_queued(&self, bytes: usize) {
+        self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn has_memory(&self, effect: SpaceEffect) -> bool {
@@ -198,5 +231,6 @@ impl Shared {
             SpaceEffect::Frees => Memory::Exhausted,
         };
         self.memory.load(Ordering::Relaxed) < limit as u8
+            && self.queued_bytes.load(Ordering::Relaxed) < MAX_QUEUED_BYTES
     }
 }

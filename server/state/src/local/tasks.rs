@@ -1,4 +1,5 @@
-//! The thread `graven-leases`: lease expiry, lease checkpoints, auto-compaction and the check of the directory.
+//! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller, lease
+//! expiry, lease checkpoints, auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
 
 use std::io;
 use std::sync::Arc;
@@ -8,15 +9,15 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::CompactionRequest;
 use prost::Message;
 
-use super::failures::io_error;
 use super::leases::Leases;
 use super::propose::Proposals;
-use super::request::EncodedRequest;
+use super::queue::Queue;
+use super::request::{EncodedRequest, Origin};
 use super::{Error, Options};
 use crate::compaction::Compactor;
-use crate::data_dir::DataDir;
 use crate::kv::Operation;
 use crate::lease::{RevocationPacer, checkpoint_interval};
+use crate::maintenance::Worker;
 
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
@@ -24,46 +25,78 @@ const PACE_INTERVAL: Duration = Duration::from_millis(1);
 struct Tasks {
     proposals: Arc<Proposals>,
     leases: Arc<Leases>,
+    worker: Worker,
     pacer: RevocationPacer,
     last_checkpoint: Instant,
     compactor: Option<Compactor>,
+    /// Set if the member polls.
+    tick: Option<Duration>,
 }
 
-/// The thread ends when the member is closed or poisoned.
+/// The thread ends when the member is closed or poisoned. It returns the worker, which must outlive the last step.
 pub(super) fn start(
     proposals: &Arc<Proposals>,
     leases: &Arc<Leases>,
-    data_dir: &Arc<DataDir>,
+    worker: Worker,
     options: &Options,
-) -> io::Result<JoinHandle<()>> {
-    data_dir.check()?;
-    let data_dir = Arc::clone(data_dir);
-    let (now, revision, tick) =
-        (leases.lessor.now(), proposals.shared.reader.view().revision(), options.tick);
+) -> io::Result<JoinHandle<Worker>> {
+    let now = leases.lessor.now();
     let mut tasks = Tasks {
         proposals: Arc::clone(proposals),
         leases: Arc::clone(leases),
+        worker,
         pacer: RevocationPacer::default(),
         last_checkpoint: now,
-        compactor: Compactor::new(options.auto_compaction, now, revision),
+        compactor: Compactor::new(options.auto_compaction, now, proposals.shared.reader.view().revision()),
+        tick: options.polls.then_some(options.tick),
     };
-    thread::Builder::new().name("graven-leases".into()).spawn(move || {
-        let mut pause = tick;
-        while tasks.proposals.shared.sleep(pause).is_ok() {
-            if let Err(error) = data_dir.check() {
-                let shared = &tasks.proposals.shared;
-                shared.poison(io_error(&shared.paths.dir)(error));
-                return;
-            }
-            pause = if tasks.leases.revoke_expired(&mut tasks.pacer) { PACE_INTERVAL } else { tick };
-            let now = tasks.leases.lessor.now();
-            tasks.checkpoint_leases(now);
-            tasks.compact(now);
+    let proposals = Arc::clone(proposals);
+    proposals.shared.timer.set_now();
+    thread::Builder::new().name("graven-store".into()).spawn(move || {
+        let queue = proposals.queue.as_ref().expect("a read-only member has no tasks");
+        let run = std::panic::AssertUnwindSafe(|| tasks.run(queue));
+        if std::panic::catch_unwind(run).is_err() {
+            proposals.shared.poison_after_panic();
         }
+        // Fails the requests that no thread waits for.
+        queue.step();
+        tasks.worker
     })
 }
 
 impl Tasks {
+    fn run(&mut self, queue: &Queue) {
+        let shared = Arc::clone(&self.proposals.shared);
+        let mut sleep = Some(Duration::ZERO);
+        // Closing sets the timer, which another wait may have cleared.
+        while shared.check().is_ok() {
+            let is_step_due = shared.timer.wait(sleep);
+            if shared.check().is_err() {
+                return;
+            }
+            if is_step_due || self.tick.is_some() {
+                queue.step();
+            }
+            if self.worker.run_one(Duration::ZERO) == Some(true) {
+                shared.timer.set_now();
+            }
+            let has_more = self.leases.revoke_expired(&mut self.pacer);
+            let now = self.leases.lessor.now();
+            self.checkpoint_leases(now);
+            self.compact(now);
+            sleep = self.time_to_next_task(has_more);
+        }
+    }
+
+    fn time_to_next_task(&self, has_more_revocations: bool) -> Option<Duration> {
+        let lessor = &self.leases.lessor;
+        let now = lessor.now();
+        let expiry = lessor.time_to_next_expiry().map(|left| if has_more_revocations { left.max(PACE_INTERVAL) } else { left });
+        let checkpoint = (self.last_checkpoint + checkpoint_interval(lessor.count())).saturating_duration_since(now);
+        let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
+        [expiry, expiry.and(Some(checkpoint)), compaction, self.worker.wait(), self.tick].into_iter().flatten().min()
+    }
+
     fn checkpoint_leases(&mut self, now: Instant) {
         if now < self.last_checkpoint + checkpoint_interval(self.leases.lessor.count()) {
             return;
@@ -78,7 +111,7 @@ impl Tasks {
         let Some(compactor) = &mut self.compactor else { return };
         let revision = || self.proposals.shared.reader.view().revision();
         let Some(at) = compactor.check(now, revision(), true) else { return };
-        let outcome = match compact(&self.proposals, at) {
+        let outcome = match compact(&self.proposals, at, Origin::Task) {
             Ok(()) | Err(Error::Compacted) => Ok(()),
             Err(error) => Err(error.to_status()),
         };
@@ -86,7 +119,7 @@ impl Tasks {
     }
 }
 
-pub(super) fn compact(proposals: &Proposals, revision: i64) -> Result<(), Error> {
+pub(super) fn compact(proposals: &Proposals, revision: i64, origin: Origin) -> Result<(), Error> {
     let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    proposals.propose(EncodedRequest::new(Operation::Compaction, &request)).map(drop)
+    proposals.propose(EncodedRequest::new(Operation::Compaction, &request).of(origin)).map(drop)
 }

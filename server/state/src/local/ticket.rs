@@ -1,19 +1,21 @@
 //! How the result of a proposal reaches its caller.
 //!
-//! After a storage failure the driver drops its tickets instead of completing them. A dropped ticket therefore
-//! completes itself, so that no caller waits forever.
+//! A poisoned member drops its tickets. A dropped ticket completes itself, so that no caller waits forever.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 
-use replication::RejectReason;
-
-use super::Response;
+use super::{Error, Response};
 use crate::status::Status;
 
 pub(super) enum Outcome {
     Applied(Result<Response, Status>),
-    NotApplied(RejectReason),
+    /// Nothing was written, because the request's check returned false.
+    Skipped,
+    /// Nothing was written, for this reason.
+    Rejected(Error),
+    /// The member has failed. The request may be durable.
+    Stopped,
 }
 
 /// The caller of a proposal.
@@ -24,21 +26,32 @@ enum Caller {
     Callback(Box<dyn FnOnce(Outcome) + Send>),
 }
 
-/// A blocked thread has a slot of its own, so a batch wakes only its own callers.
-pub(super) struct Slot {
-    outcome: Mutex<Option<Outcome>>,
-    thread: Thread,
+/// A blocked thread has a slot of its own, so a group wakes only its own callers.
+#[derive(Default)]
+pub(super) struct Slot(Mutex<SlotState>);
+
+#[derive(Default)]
+struct SlotState {
+    outcome: Option<Outcome>,
+    waiter: Option<Thread>,
 }
 
 impl Ticket {
-    /// For the current thread, which then calls [`Slot::wait`].
-    pub(super) fn blocking() -> (Ticket, Arc<Slot>) {
-        let slot = Arc::new(Slot { outcome: Mutex::new(None), thread: thread::current() });
+    pub(super) fn with_slot() -> (Ticket, Arc<Slot>) {
+        let slot = Arc::<Slot>::default();
         (Ticket(Some(Caller::Thread(Arc::clone(&slot)))), slot)
     }
 
     pub(super) fn with_callback(done: impl FnOnce(Outcome) + Send + 'static) -> Ticket {
         Ticket(Some(Caller::Callback(Box::new(done))))
+    }
+
+    /// The thread that waits for this ticket.
+    pub(super) fn waiter(&self) -> Option<Thread> {
+        match &self.0 {
+            Some(Caller::Thread(slot)) => slot.state().waiter.clone(),
+            _ => None,
+        }
     }
 
     pub(super) fn complete(mut self, outcome: Outcome) {
@@ -53,8 +66,11 @@ impl Ticket {
     fn deliver(&mut self, outcome: Outcome) {
         match self.0.take() {
             Some(Caller::Thread(slot)) => {
-                *slot.outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
-                slot.thread.unpark();
+                let mut state = slot.state();
+                state.outcome = Some(outcome);
+                let waiter = state.waiter.take();
+                drop(state);
+                waiter.inspect(|waiter| waiter.unpark());
             }
             Some(Caller::Callback(done)) => done(outcome),
             None => {}
@@ -64,17 +80,19 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.deliver(Outcome::NotApplied(RejectReason::Stopped));
+        self.deliver(Outcome::Stopped);
     }
 }
 
 impl Slot {
-    pub(super) fn wait(&self) -> Outcome {
-        loop {
-            if let Some(outcome) = self.outcome.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                return outcome;
-            }
-            thread::park();
-        }
+    /// Without an outcome, the current thread is unparked when there is one.
+    pub(super) fn poll(&self) -> Option<Outcome> {
+        let mut state = self.state();
+        state.waiter.get_or_insert_with(thread::current);
+        state.outcome.take()
+    }
+
+    fn state(&self) -> MutexGuard<'_, SlotState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

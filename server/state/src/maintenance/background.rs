@@ -1,6 +1,7 @@
 //! A low-priority thread for long reads: compaction hashes, read-ahead for maintenance slices, and scrubbing.
 //!
-//! It is separate from the writer thread, so that a long hash never delays a checkpoint.
+//! It is separate from the writer thread, so that a long hash never delays a checkpoint. A member that computes no
+//! hashes may run the [`Worker`] on a thread that it has anyway.
 
 use std::io;
 use std::sync::Arc;
@@ -54,13 +55,18 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 impl Background {
     pub(super) fn start() -> io::Result<Background> {
-        let (jobs, work) = channel::<Job>();
-        let (report, done) = channel();
+        let (background, mut worker) = Background::without_thread();
         let thread = thread::Builder::new().name("graven-background".into()).spawn(move || {
             priority::lower(priority::BACKGROUND);
-            run(&work, &report);
+            while worker.run_one(worker.wait().unwrap_or(FOREVER)).is_some() {}
         })?;
-        Ok(Background { thread: Some(thread), ..Background::with(jobs, done) })
+        Ok(Background { thread: Some(thread), ..background })
+    }
+
+    pub(super) fn without_thread() -> (Background, Worker) {
+        let (jobs, work) = channel();
+        let (report, done) = channel();
+        (Background::with(jobs, done), Worker { work, report, scrubber: None })
     }
 
     /// Waits until the thread has ended, which may take as long as a hash.
@@ -159,36 +165,46 @@ impl Background {
     }
 }
 
-/// Runs until the job channel is closed.
-fn run(work: &Receiver<Job>, report: &Sender<Done>) {
-    let mut scrubber = None;
-    loop {
-        let wait = scrubber.as_deref().map_or(FOREVER, Scrubber::wait);
-        let done = match work.recv_timeout(wait) {
+/// Runs the jobs, and scrubs while there is none.
+pub(crate) struct Worker {
+    work: Receiver<Job>,
+    report: Sender<Done>,
+    scrubber: Option<Box<Scrubber>>,
+}
+
+impl Worker {
+    /// The time until the next slice of scrubbing.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        self.scrubber.as_deref().map(Scrubber::wait)
+    }
+
+    /// Runs a job that arrives within `timeout`, or else a slice that is due. Returns whether it has taken a job or has a
+    /// result for the maintainer, and `None` once that is dropped.
+    pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
+        let done = match self.work.recv_timeout(timeout) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
             Ok(Job::Warm { ahead, reader }) => Done::Warm(ahead.read(&reader.view(), READ_AHEAD_BYTES)),
             Ok(Job::Scrub(given)) => {
-                scrubber = Some(given);
-                continue;
+                self.scrubber = Some(given);
+                return Some(true);
             }
-            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Disconnected) => return None,
             Err(RecvTimeoutError::Timeout) => {
-                let Some(mut running) = scrubber.take() else { continue };
+                let due = self.scrubber.take_if(|scrubber| scrubber.wait() <= timeout);
+                let Some(mut running) = due else { return Some(false) };
                 match running.slice() {
                     Ok(()) => {
-                        scrubber = Some(running);
-                        continue;
+                        self.scrubber = Some(running);
+                        return Some(false);
                     }
                     // Stop scrubbing until the corruption is handled.
                     Err(corruption) => Done::Damaged(corruption, running),
                 }
             }
         };
-        if report.send(done).is_err() {
-            return;
-        }
+        self.report.send(done).ok().map(|()| true)
     }
 }
 

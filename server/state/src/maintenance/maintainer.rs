@@ -11,7 +11,7 @@ use engine::{
 use mutants::fault;
 use replication::Maintenance;
 
-use super::background::{Background, Completion};
+use super::background::{Background, Completion, Worker};
 use super::error::Error;
 use super::events::Event;
 use super::long_views::LongViews;
@@ -75,6 +75,29 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Maintainer> {
+        Maintainer::with_background(options, clock, memory, observer, Background::start()?)
+    }
+
+    /// Starts only the writer thread, which calls `wake` after each write. The caller runs the worker.
+    pub(crate) fn with_worker(
+        options: Options,
+        clock: Clock,
+        observer: Arc<dyn Observer>,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> io::Result<(Maintainer, Worker)> {
+        let (background, worker) = Background::without_thread();
+        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background)?;
+        maintainer.writer.on_done(wake);
+        Ok((maintainer, worker))
+    }
+
+    fn with_background(
+        options: Options,
+        clock: Clock,
+        memory: Arc<MemoryPressure>,
+        observer: Arc<dyn Observer>,
+        background: Background,
+    ) -> io::Result<Maintainer> {
         let Options { checkpoints, auto_defragment, scrub, long_view } = options;
         let now = clock();
         let scrubber =
@@ -91,7 +114,7 @@ impl Maintainer {
         Ok(Maintainer {
             engine,
             writer,
-            background: Background::start()?,
+            background,
             scrubber,
             defragmented: None,
             log_corruption: None,
@@ -236,6 +259,11 @@ impl Maintainer {
     /// The log is durable up to `index`, so a checkpoint may include it.
     pub fn log_durable(&mut self, index: u64) {
         self.log_durable = index;
+    }
+
+    /// Whether a checkpoint waits for [`Maintainer::log_durable`].
+    pub(crate) fn holds_checkpoint(&self) -> bool {
+        self.held_checkpoint.is_some()
     }
 
     /// A member applies entries that only a quorum of others has written. A crash must not leave them in the database

@@ -31,6 +31,7 @@ mod scrub;
 mod scrub_rate;
 
 pub use crate::deprecated::Parts;
+pub(crate) use background::Worker;
 pub use engine::CheckpointPolicy;
 pub use error::Error;
 pub use events::{Event, Events};

@@ -88,21 +88,22 @@ fn a_failed_write_reaches_every_waiting_and_later_call() {
         hook.pass();
         if hook.arrived.load(Ordering::SeqCst) > 0 { Err(io::Error::from_raw_os_error(5)) } else { Ok(()) }
     });
-    let member =
-        LocalMember::open(dir.path(), Options { wal_io: Arc::new(io), ..options() }, sink.clone()).unwrap();
+    // Without a tick, the log is not sealed.
+    let options_with_io = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    let member = LocalMember::open(dir.path(), options_with_io, sink.clone()).unwrap();
     put(&member, "key", b"acknowledged").unwrap();
     gate.set_closed(true);
     let mut results: Vec<_> = thread::scope(|scope| {
-        let writers: Vec<_> =
-            (0..4).map(|_| scope.spawn(|| put(&member, "key", b"lost").map(drop))).collect();
+        let spawn_writer = || scope.spawn(|| put(&member, "key", b"lost").map(drop));
+        let mut writers = vec![spawn_writer()];
+        wait_until("a write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
+        writers.extend([(); 3].map(|()| spawn_writer()));
         let (done, results) = channel();
         let request = put_request("key", b"lost", 0).encode_to_vec();
         member
             .propose_then(Request::Put(&request), move |result| done.send(result.map(drop)).unwrap())
             .unwrap();
-        wait_until("the write has begun", || {
-            member.status.proposals_pending() == 5 && gate.arrived.load(Ordering::SeqCst) > 0
-        });
+        wait_until("the others wait for it", || queued(&member) == 4);
         gate.set_closed(false);
         writers.into_iter().map(|writer| writer.join().unwrap()).chain(results).collect()
     });
@@ -161,4 +162,44 @@ fn a_panic_on_the_thread_of_a_writer_poisons_the_member() {
     assert!(matches!(member.close(), Err(Error::Io { .. })));
     drop(member);
     assert!(get(&open(dir.path()), "key").is_some());
+}
+
+#[test]
+fn an_option_lowers_the_limit_of_memory() {
+    const LIMIT: usize = 4 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { max_changed_bytes: Some(LIMIT), polls: false, tick: 10 * TIMEOUT, ..options() };
+    let (member, file) = with_failing_database(dir.path(), options);
+    let (release, released) = channel();
+    *file.sync_gate.lock().unwrap() = Some(released);
+    thread::scope(|scope| {
+        scope.spawn(|| member.checkpoint().unwrap());
+        wait_until("the sync has begun", || file.sync_gate.try_lock().map_or(true, |gate| gate.is_none()));
+        scope.spawn(|| (0..24).for_each(|_| _ = put(&member, "key", &incompressible(VALUE_BYTES)).unwrap()));
+        wait_until("memory is full", || !member.shared.has_memory(SpaceEffect::Needs));
+        assert!(member.reader().view().revision() as usize <= 2 + LIMIT / VALUE_BYTES);
+        release.send(()).unwrap();
+    });
+    assert_eq!(member.reader().view().revision(), 25);
+}
+
+#[test]
+fn a_corrupt_log_is_replaced_without_a_loss() {
+    use std::os::unix::fs::FileExt as _;
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    let advance = manual_clock(&mut options);
+    // No checkpoint becomes due.
+    (options.checkpoints.spacing, options.checkpoints.interval) = (Duration::MAX, Duration::MAX);
+    options.scrub_interval = Some(Duration::from_secs(1));
+    let member = try_open(dir.path(), options).unwrap();
+    (0..3).for_each(|key| _ = put(&member, &format!("{key}"), &incompressible(8000)).unwrap());
+    let segment = files::wal(dir.path()).join("0000000000000001.wal");
+    std::fs::File::options().write(true).open(&segment).unwrap().write_all_at(&[7; 100], 6000).unwrap();
+    wait_until("the segment is released", || {
+        advance(1);
+        !segment.exists()
+    });
+    put(&member, "later", b"").unwrap();
+    kill(member);
+    assert_eq!(open(dir.path()).reader().view().revision(), 5);
 }

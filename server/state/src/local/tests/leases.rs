@@ -48,6 +48,25 @@ fn a_reopened_member_continues_from_the_checkpoint_unless_it_was_renewed() {
     member.keep_alive(renewed).unwrap();
     kill(member);
     let (member, _) = open_with_clock(dir.path());
-    // A checkpoint rounds up, and a new leader adds its election timeout.
-    assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [101, 32]);
+    // A checkpoint rounds up.
+    assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [100, 31]);
+}
+
+#[test]
+fn closing_stores_the_time_of_leases() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, _) = open_with_clock(dir.path());
+    let [renewed, aging] = [(); 2].map(|()| member.grant_lease(5).unwrap().0);
+    put_with_lease(&member, "key", b"", aging).unwrap();
+    drop(member);
+    for left in [5, 3] {
+        let (member, advance) = open_with_clock(dir.path());
+        assert_eq!([renewed, aging].map(|id| member.lease_time(id).unwrap().remaining_seconds), [5, left]);
+        advance(2);
+        member.keep_alive(renewed).unwrap();
+    }
+    let (member, advance) = open_with_clock(dir.path());
+    advance(2);
+    wait_until("the lease expires", || get(&member, "key").is_none());
+    assert_eq!(member.leases(), [renewed]);
 }

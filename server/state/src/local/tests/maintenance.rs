@@ -17,7 +17,7 @@ fn overwrite(member: &LocalMember) -> i64 {
 #[test]
 fn calls_wait_for_their_work_without_a_tick() {
     let (dir, removed) = (tempfile::tempdir().unwrap(), Arc::new(AtomicUsize::new(0)));
-    let mut options = Options { tick: 10 * TIMEOUT, auto_defragment: false, ..options() };
+    let mut options = Options { tick: 10 * TIMEOUT, polls: false, auto_defragment: false, ..options() };
     let observed = Arc::clone(&removed);
     options.observer =
         Some(Arc::new(move |step| _ = observed.fetch_add(step.removed_records, Ordering::SeqCst)));
@@ -64,4 +64,17 @@ fn closing_releases_the_log() {
     let log =
         wal::inspect(&files::wal(dir.path()), Arc::new(wal::OsIo::new())).unwrap().rest.verdict.unwrap();
     assert!(log.last_index - log.start.index <= 4, "one segment is left: {log:?}");
+}
+
+#[test]
+fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), Options { polls: false, ..options() });
+    options.checkpoints.spacing = Duration::ZERO;
+    let member = try_open(dir.path(), options).unwrap();
+    let revision = (0..10).map(|_| put(&member, "key", b"").unwrap()).last().unwrap();
+    member.compact(revision).unwrap();
+    let applied = member.reader().view().applied().index;
+    wait_until("a checkpoint", || durable_index(dir.path()) == applied);
+    wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());
+    assert_eq!(member.maintenance().compacted_revision, revision);
 }

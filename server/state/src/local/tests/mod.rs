@@ -37,6 +37,11 @@ fn kill(member: LocalMember) {
     member.read_failed(engine::Error::Poisoned);
 }
 
+/// The requests that wait for the next round.
+fn queued(member: &LocalMember) -> usize {
+    member.proposals.queue().unwrap().len()
+}
+
 fn put_request(key: &str, value: &[u8], lease: i64) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), lease, ..PutRequest::default() }
 }

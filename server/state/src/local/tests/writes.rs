@@ -88,16 +88,15 @@ fn writers_that_wait_share_one_write() {
         }
         Ok(())
     });
-    let mut options = Options { wal_io: Arc::new(io), ..options() };
-    // Writes that take no time do not overlap.
-    options.wal.clock = || *START;
+    // Without a tick, the log is not sealed.
+    let options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
     let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
     gate.set_closed(true);
     thread::scope(|scope| {
         scope.spawn(|| put(&member, "first", b"").unwrap());
         wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
         (1..WRITERS).for_each(|_| _ = scope.spawn(|| put(&member, "key", b"").unwrap()));
-        wait_until("all puts are pending", || member.status.proposals_pending() == WRITERS as u64);
+        wait_until("all puts are pending", || queued(&member) == WRITERS - 1);
         assert_eq!(member.reader().view().revision(), 1, "nothing is visible before it is durable");
         gate.set_closed(false);
     });
@@ -106,14 +105,12 @@ fn writers_that_wait_share_one_write() {
     assert!(sizes.len() <= 2 && sizes.iter().sum::<usize>() == WRITERS, "{sizes:?}");
 }
 
-static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
-
 #[test]
 fn the_only_writer_applies_on_its_own_thread() {
     let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
     let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
     for bytes in [10, 20_000] {
-        // A worker takes over if it happens to be awake.
+        // The thread of the tasks takes over if it happens to be awake.
         wait_until("the caller publishes its put", || {
             put(&member, "key", &vec![0; bytes]).unwrap();
             sink.batches.lock().unwrap().last().unwrap().1 == thread::current().id()
@@ -177,4 +174,20 @@ fn the_log_is_compressed_except_for_secrets() {
             assert_eq!(get(&member, key).unwrap(), [byte; 2000]);
         }
     }
+}
+
+#[test]
+fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = open(dir.path());
+    let before = member.reader().view().applied().index;
+    let put_if_absent = |key: &'static str| {
+        let check = Box::new(move |contents: engine::Contents<'_>| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
+        member.submit(Request::Put(&put_request(key, b"", 0).encode_to_vec()), Some(check)).unwrap()
+    };
+    let [first, second, third] = ["a", "a", "b"].map(put_if_absent);
+    assert!(second.wait().unwrap().is_none());
+    assert!(get(&member, "a").is_some(), "what the check has seen is visible");
+    assert_eq!([first, third].map(|pending| pending.wait().unwrap().unwrap().revision()), [2, 3]);
+    assert_eq!(member.reader().view().applied().index, before + 2);
 }

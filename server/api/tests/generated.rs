@@ -1,11 +1,13 @@
-//! Compiles the `.proto` files without protoc.
+//! Compiles the `.proto` files without protoc, and compares the result with `generated/`. `GRAVEN_BLESS=1` updates that.
 
-#[path = "schema.rs"]
+#[path = "../schema.rs"]
 mod schema;
 
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::ffi::OsString;
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// All files, including those that would be found through imports.
 const FILES: &[&str] = &[
@@ -27,13 +29,29 @@ const FILES: &[&str] = &[
     "watch",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=proto");
-    println!("cargo::rerun-if-changed=schema.rs");
+#[test]
+fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
+    let (checked_in, fresh) = (Path::new("generated"), tempfile::tempdir()?);
+    if std::env::var_os("GRAVEN_BLESS").is_some() {
+        generate(checked_in)?;
+    }
+    generate(fresh.path())?;
+    assert!(
+        files_in(checked_in)? == files_in(fresh.path())?,
+        "run GRAVEN_BLESS=1 cargo test -p graven-api --test generated"
+    );
+    Ok(())
+}
+
+fn files_in(dir: &Path) -> std::io::Result<BTreeMap<OsString, Vec<u8>>> {
+    let read = |entry: std::fs::DirEntry| Ok((entry.file_name(), std::fs::read(entry.path())?));
+    std::fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
+}
+
+fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
     let root = Path::new("proto");
     let files: Vec<_> = FILES.iter().map(|name| root.join(format!("{name}.proto"))).collect();
     let mut set = protox::compile(files, [root])?;
-    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema::generate(&set, &["grpc.health.v1"])?)?;
 
     // The names on the wire are etcd's. The generator would turn `peerURLs` into `peer_ur_ls`.
@@ -62,9 +80,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(out.join("methods.rs"), methods)?;
 
     let mut config = prost_build::Config::new();
-    config.bytes(["."]);
-    #[cfg(feature = "client")]
-    config.service_generator(tonic_prost_build::configure().build_server(false).service_generator());
+    config.bytes(["."]).out_dir(out);
+    let clients = tonic_prost_build::configure().build_server(false);
+    config.service_generator(clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]").service_generator());
     config.compile_fds(set)?;
     Ok(())
 }

@@ -1,0 +1,45 @@
+//! Opens a data directory without changing it. Its locks are shared, so they keep out only processes that write.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+use files::OsDisk;
+use wal::Directory;
+
+use super::{DataDir, DataDirError, check_contents, failed};
+
+impl DataDir {
+    /// The directory must have a log. The caller must not call the methods that write.
+    pub(crate) fn open_read_only(path: &Path, wal_dir: Option<&Path>) -> Result<DataDir, DataDirError> {
+        let locked = |file: &Path| DataDirError::Locked { path: path.to_owned(), file: file.to_owned() };
+        let lock = |file: &Path| {
+            let opened = File::open(file).map_err(failed("open", file))?;
+            match opened.try_lock_shared() {
+                Ok(()) => Ok(opened),
+                Err(TryLockError::WouldBlock) => Err(locked(file)),
+                Err(TryLockError::Error(error)) => Err(failed("lock", file)(error)),
+            }
+        };
+        let markers = files::markers(path).into_iter().map(|file| lock(&file).map(|marker| (file, marker)));
+        let markers = markers.collect::<Result<Vec<_>, _>>()?;
+        check_contents(path, wal_dir, &markers)?;
+        let open = |dir: &Path| Directory::open(dir).map(Arc::new).map_err(failed("open", dir));
+        let member = open(&files::member(path))?;
+        if let Err(TryLockError::WouldBlock) = member.file().try_lock_shared() {
+            return Err(locked(member.path()));
+        }
+        let wal_lock = wal_dir.map(|dir| dir.join(files::WAL_LOCK)).filter(|file| file.exists());
+        Ok(DataDir {
+            disk: Arc::new(OsDisk),
+            path: path.to_owned(),
+            wal_lock: wal_lock.as_deref().map(lock).transpose()?,
+            wal: open(&wal_dir.map_or_else(|| files::wal(path), Path::to_owned))?,
+            member,
+            has_database: AtomicBool::new(false),
+            markers,
+            created_marker: OnceLock::new(),
+        })
+    }
+}

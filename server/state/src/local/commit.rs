@@ -1,0 +1,347 @@
+//! One round: commits a group of requests, runs a step of maintenance, and says when the next step is needed.
+//!
+//! ```text
+//!   for each request   its check, after the earlier requests are applied; space on the disk; its entry
+//!   write              one durable write. Writes of keys are applied meanwhile, because no reader sees them yet
+//!   publish            apply the rest, publish the view and the changes, respond
+//! ```
+//!
+//! A request whose check fails has no entry. It may have seen its group, so its response waits for that too.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use replication::{Position, SpaceEffect};
+
+use super::failures::io_error;
+use super::log::{self, Log};
+use super::machine::Machine;
+use super::shared::Shared;
+use super::ticket::{Outcome, Slot, Ticket};
+use super::{Check, Error, Options, Response};
+use crate::apply::Caller;
+use crate::data_dir::DataDir;
+
+/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
+const MIN_EARLY_APPLY_BYTES: u64 = 4096;
+/// The engine pauses its slices for at most this long after a request.
+const FIRST_BACKOFF: Duration = Duration::from_millis(2);
+/// The engine writes a checkpoint when it has applied nothing for this long, and the log shrinks after that.
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+/// An automatic defragmentation starts only if the engine still finds the waste some steps later.
+const WASTE_CHECKS: u32 = 4;
+
+/// A request in the queue.
+pub(super) struct Queued {
+    /// `None` only waits until all earlier requests are durable.
+    pub(super) entry: Option<NewEntry>,
+    pub(super) ticket: Ticket,
+    /// No thread will wait for it.
+    pub(super) is_detached: bool,
+}
+
+pub(super) struct NewEntry {
+    pub(super) data: Bytes,
+    pub(super) space_effect: SpaceEffect,
+    /// It changes nothing but the store, so it may be applied before it is durable.
+    pub(super) writes_keys: bool,
+    pub(super) caller: Caller,
+    pub(super) check: Option<Check>,
+}
+
+impl Queued {
+    pub(super) fn sync() -> (Queued, Arc<Slot>) {
+        let (ticket, slot) = Ticket::with_slot();
+        (Queued { entry: None, ticket, is_detached: false }, slot)
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.entry.as_ref().map_or(0, |entry| entry.data.len())
+    }
+}
+
+/// The requests of the current round.
+#[derive(Default)]
+struct Group {
+    unapplied: VecDeque<(Position, NewEntry, Ticket)>,
+    finished: Vec<(Ticket, Outcome)>,
+    bytes: u64,
+    must_write: bool,
+    /// An entry must not be applied before it is durable.
+    has_late_entry: bool,
+}
+
+/// The log and the state machine. One thread at a time has them.
+pub(super) struct Committer {
+    machine: Machine,
+    log: Log,
+    shared: Arc<Shared>,
+    data_dir: Arc<DataDir>,
+    group: Group,
+    /// An empty queue, kept for its memory.
+    pub(super) spare_queue: VecDeque<Queued>,
+    syncs_writes: bool,
+    tick: Duration,
+    /// The time after which an idle engine has work that depends only on the time.
+    idle_step: Duration,
+    backoff: Duration,
+    waste_checks: u32,
+    last_request: Instant,
+    last_directory_check: Instant,
+    last_stats: Instant,
+    /// The database's applied index at the opening. A state that this process has only read may not be durable.
+    opened_at: u64,
+    /// Scrubbing has found corruption in the log, and there was no space to replace it.
+    is_log_corrupt: bool,
+}
+
+impl Committer {
+    /// If the log has entries that the database lacks, this commits them with an empty entry, as a new leader does.
+    pub(super) fn new(
+        machine: Machine,
+        log: Log,
+        shared: Arc<Shared>,
+        data_dir: Arc<DataDir>,
+        options: &Options,
+    ) -> Result<Box<Committer>, Error> {
+        let now = Instant::now();
+        let mut committer = Box::new(Committer {
+            opened_at: machine.state().store().durable_applied().index,
+            machine,
+            log,
+            shared,
+            data_dir,
+            group: Group::default(),
+            spare_queue: VecDeque::new(),
+            syncs_writes: options.syncs_writes,
+            tick: options.tick,
+            idle_step: options.checkpoints.spacing.max(IDLE_AFTER),
+            backoff: FIRST_BACKOFF,
+            waste_checks: WASTE_CHECKS,
+            last_request: now,
+            last_directory_check: now,
+            last_stats: now,
+            is_log_corrupt: false,
+        });
+        if committer.log.durable_index() > committer.opened_at && committer.has_space(0, SpaceEffect::Frees)? {
+            let at = committer.log.push(Bytes::new(), now);
+            committer.log.write(&committer.shared, None)?;
+            committer.machine.state_mut().advance(at);
+            committer.machine.publish()?;
+        }
+        committer.shared.set_log_stats(committer.log.stats());
+        Ok(committer)
+    }
+
+    /// Takes a group from the front of `requests`. Returns the time until the next round is needed without a request.
+    pub(super) fn run_round(&mut self, requests: &mut VecDeque<Queued>) -> Option<Duration> {
+        let now = Instant::now();
+        let round = match self.shared.failure() {
+            Some(error) => Err(error.clone()),
+            None => self.commit(requests, now).and_then(|()| self.maintain(now)),
+        };
+        round.unwrap_or_else(|error| {
+            self.shared.poison(error);
+            self.drop_group();
+            None
+        })
+    }
+
+    /// Call it once the member is poisoned.
+    pub(super) fn drop_group(&mut self) {
+        self.group = Group::default();
+    }
+
+    fn commit(&mut self, requests: &mut VecDeque<Queued>, now: Instant) -> Result<(), Error> {
+        if now >= self.last_directory_check + self.tick {
+            self.last_directory_check = now;
+            self.data_dir.check().map_err(io_error(&self.shared.paths.dir))?;
+        }
+        let is_overdue = self.log.unwritten_since().is_some_and(|since| now >= since + self.tick);
+        self.group.must_write = self.syncs_writes || is_overdue || self.machine.holds_checkpoint();
+        while let Some(next) = requests.front() {
+            let has_check = next.entry.as_ref().is_some_and(|entry| entry.check.is_some());
+            if self.log.is_group_full(next.size_bytes()) || (has_check && self.group.has_late_entry) {
+                self.group.must_write = true;
+                break;
+            }
+            self.admit(requests, now)?;
+        }
+        let Committer { log, machine, group, shared, .. } = self;
+        if group.must_write {
+            let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES
+                && !group.unapplied.is_empty()
+                && !group.has_late_entry
+                && shared.applies_early.load(Ordering::Relaxed);
+            let mut applied = Ok(());
+            let mut apply = || applied = group.apply(machine);
+            log.write(shared, applies_early.then_some(&mut apply))?;
+            applied?;
+        }
+        group.apply(machine)?;
+        if std::mem::take(&mut group.bytes) > 0 {
+            machine.publish()?;
+            self.last_request = now;
+            self.waste_checks = WASTE_CHECKS;
+        }
+        group.has_late_entry = false;
+        group.finished.drain(..).for_each(|(ticket, outcome)| ticket.complete(outcome));
+        Ok(())
+    }
+
+    /// Adds the first request to the group. After an error it is still queued, and fails once the member is poisoned.
+    fn admit(&mut self, requests: &mut VecDeque<Queued>, now: Instant) -> Result<(), Error> {
+        let request = requests.front_mut().expect("the caller has seen a request");
+        let outcome = match &mut request.entry {
+            Some(entry) => self.examine(entry)?,
+            None => {
+                self.group.must_write = true;
+                Some(Outcome::Applied(Ok(Response::default())))
+            }
+        };
+        let request = requests.pop_front().expect("it is still there");
+        self.shared.remove_queued(request.size_bytes());
+        match (outcome, request.entry) {
+            (Some(outcome), _) => self.group.finished.push((request.ticket, outcome)),
+            (None, entry) => {
+                let entry = entry.expect("a request without an entry has an outcome");
+                let at = self.log.push(entry.data.clone(), now);
+                self.group.bytes += entry.data.len() as u64;
+                self.group.has_late_entry |= !entry.writes_keys;
+                self.group.must_write |= !entry.writes_keys;
+                self.group.unapplied.push_back((at, entry, request.ticket));
+            }
+        }
+        Ok(())
+    }
+
+    /// The outcome of an entry that is not written.
+    fn examine(&mut self, entry: &mut NewEntry) -> Result<Option<Outcome>, Error> {
+        if let Some(check) = entry.check.take() {
+            self.group.apply(&mut self.machine)?;
+            let passed = check(self.machine.state().store().contents());
+            if !passed.map_err(|error| self.shared.paths.of_engine(error))? {
+                return Ok(Some(Outcome::Skipped));
+            }
+        }
+        let bytes = entry.data.len();
+        if entry.space_effect == SpaceEffect::Needs
+            && let Err(error) = self.machine.check_room(log::cost(self.group.bytes + bytes as u64))
+        {
+            return Ok(Some(Outcome::Rejected(error)));
+        }
+        let has_space = !self.is_log_corrupt && self.has_space(bytes, entry.space_effect)?;
+        Ok((!has_space).then(|| Outcome::Rejected(Error::NoSpace { path: self.shared.paths.log.clone() })))
+    }
+
+    fn has_space(&mut self, bytes: usize, effect: SpaceEffect) -> Result<bool, Error> {
+        self.log.has_space(bytes, effect).map_err(|error| self.shared.paths.of_log(error.into()))
+    }
+
+    fn with_log<T>(&mut self, call: impl FnOnce(&mut Log) -> Result<T, wal::Error>) -> Result<T, Error> {
+        call(&mut self.log).map_err(|error| self.shared.paths.of_log(error.into()))
+    }
+
+    /// Whether a checkpoint of this process has every entry.
+    fn is_log_obsolete(&self) -> bool {
+        let stored = self.machine.state().store().durable_applied().index;
+        stored > self.opened_at && stored == self.log.durable_index() && self.log.unwritten_since().is_none()
+    }
+
+    fn maintain(&mut self, now: Instant) -> Result<Option<Duration>, Error> {
+        if self.shared.is_closing() {
+            return Ok(None);
+        }
+        self.machine.state_mut().maintainer_mut().log_durable(self.log.durable_index());
+        let step = self.machine.step()?;
+        if step.maintenance.short_of_space {
+            self.log.release_spares();
+        }
+        if step.maintenance.log_damaged {
+            self.replace_corrupt_log()?;
+        } else if let Some(index) = step.maintenance.release_before {
+            self.with_log(|log| log.release_before(index))?;
+        }
+        let idle = now.saturating_duration_since(self.last_request);
+        if idle >= IDLE_AFTER && !self.log.is_small() && self.is_log_obsolete() {
+            self.with_log(Log::shrink)?;
+        } else if idle >= self.tick && self.log.needs_seal() {
+            self.with_log(Log::seal)?;
+        }
+        if now >= self.last_stats + self.tick || idle >= self.tick {
+            self.last_stats = now;
+            self.shared.set_log_stats(self.log.stats());
+        }
+
+        let store = self.machine.state().store();
+        Ok(if step.maintenance.again_soon || step.needs_worker || self.machine.holds_checkpoint() {
+            Some(Duration::ZERO)
+        } else if step.made_progress {
+            self.backoff = FIRST_BACKOFF;
+            self.waste_checks = WASTE_CHECKS;
+            Some(self.backoff.min(self.tick))
+        } else if step.has_work || self.is_log_corrupt {
+            self.backoff = (2 * self.backoff).min(self.tick);
+            Some(self.backoff)
+        } else if self.log.needs_seal() || self.log.unwritten_since().is_some() {
+            let since = self.log.unwritten_since().unwrap_or(self.last_request);
+            Some((since + self.tick).saturating_duration_since(now))
+        } else if !store.is_checkpointed() || (!self.log.is_small() && self.is_log_obsolete()) {
+            Some(self.idle_step)
+        } else if step.has_waste && self.waste_checks > 0 {
+            self.waste_checks -= 1;
+            Some(self.idle_step)
+        } else {
+            None
+        })
+    }
+
+    /// Stores the state while memory still has it, and starts a new log. See `maintenance/scrub.rs`.
+    fn replace_corrupt_log(&mut self) -> Result<(), Error> {
+        self.store_everything()?;
+        let stored = self.machine.state().store().durable_applied().index;
+        self.is_log_corrupt = !(stored == self.log.durable_index() && self.with_log(Log::restart)?);
+        if !self.is_log_corrupt {
+            self.machine.state_mut().maintainer_mut().log_restarted();
+        }
+        Ok(())
+    }
+
+    /// Writes the log, and a checkpoint at full speed unless the disk is full.
+    fn store_everything(&mut self) -> Result<(), Error> {
+        self.log.write(&self.shared, None)?;
+        let state = self.machine.state_mut();
+        state.maintainer_mut().log_durable(self.log.durable_index());
+        state.checkpoint_before_stop().map_err(|error| self.shared.paths.of_maintenance(error))
+    }
+
+    /// Writes a last checkpoint, so that the next opening has no log to read. A poisoned member writes nothing more.
+    pub(super) fn close(mut self: Box<Self>) -> Result<(), Error> {
+        if self.shared.failure().is_some() {
+            return Ok(());
+        }
+        self.store_everything()?;
+        let stored = self.machine.state().store().durable_applied().index;
+        if self.is_log_obsolete() {
+            self.with_log(Log::shrink)?;
+        } else if stored > self.opened_at {
+            self.with_log(|log| log.release_before(stored + 1))?;
+        }
+        self.shared.set_log_stats(self.log.stats());
+        self.log.close().map_err(|error| self.shared.paths.of_log(error.into()))
+    }
+}
+
+impl Group {
+    fn apply(&mut self, machine: &mut Machine) -> Result<(), Error> {
+        while let Some((at, entry, _)) = self.unapplied.front() {
+            let result = machine.apply(*at, entry.data.clone(), entry.caller)?;
+            let (_, _, ticket) = self.unapplied.pop_front().expect("it is still there");
+            self.finished.push((ticket, Outcome::Applied(result)));
+        }
+        Ok(())
+    }
+}

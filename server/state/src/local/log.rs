@@ -1,0 +1,180 @@
+//! The member's log: numbers the entries, admits them by the space on the disk, and writes them.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use replication::{EntryKind, Position, SoleLog, SpaceEffect};
+
+use super::Error;
+use super::shared::Shared;
+
+/// A larger group would only delay its first request.
+const MAX_GROUP_BYTES: u64 = 1 << 20;
+/// The space that even a request that frees space leaves, for the frames that release segments.
+const SEAL_RESERVE_BYTES: u64 = 4096;
+/// Upper bounds of what the log adds to an entry and to a frame.
+const ENTRY_OVERHEAD_BYTES: u64 = 32;
+const FRAME_OVERHEAD_BYTES: u64 = 512;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Log {
+    wal: wal::Wal,
+    member_id: u64,
+    /// The term of all new entries. It is recorded with the first of them.
+    term: u64,
+    unwritten: Vec<wal::Entry>,
+    unwritten_bytes: u64,
+    /// When the oldest of them was added.
+    unwritten_since: Option<Instant>,
+    needs_seal: bool,
+    is_small: bool,
+}
+
+/// The space that entries of this size need at most.
+pub(super) fn cost(bytes: u64) -> u64 {
+    bytes + bytes / 32 + FRAME_OVERHEAD_BYTES
+}
+
+impl Log {
+    pub(super) fn new(log: SoleLog, member_id: u64) -> Log {
+        Log {
+            wal: log.wal,
+            member_id,
+            term: log.term,
+            unwritten: Vec::new(),
+            unwritten_bytes: 0,
+            unwritten_since: None,
+            needs_seal: false,
+            is_small: true,
+        }
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        self.term
+    }
+
+    pub(super) fn durable_index(&self) -> u64 {
+        self.wal.last_index()
+    }
+
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.unwritten_bytes
+    }
+
+    pub(super) fn unwritten_since(&self) -> Option<Instant> {
+        self.unwritten_since
+    }
+
+    /// Whether the unwritten entries must be written before one of this size is added. Groups grow with the segments.
+    pub(super) fn is_group_full(&self, bytes: usize) -> bool {
+        let limit = (2 * self.wal.reserve_bytes()).min(MAX_GROUP_BYTES);
+        !self.unwritten.is_empty() && self.unwritten_bytes + bytes as u64 > limit
+    }
+
+    /// Whether an entry of this size can be written with the unwritten ones. An applied entry cannot be taken back, so
+    /// this comes first.
+    pub(super) fn has_space(&mut self, bytes: usize, effect: SpaceEffect) -> Result<bool, wal::Error> {
+        let reserve = match effect {
+            SpaceEffect::Needs => self.wal.reserve_bytes(),
+            SpaceEffect::Frees => SEAL_RESERVE_BYTES,
+        };
+        let needed = cost(self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES) + reserve;
+        unless_full(self.wal.reserve(needed))
+    }
+
+    pub(super) fn push(&mut self, data: Bytes, now: Instant) -> Position {
+        let at = Position { index: self.wal.last_index() + self.unwritten.len() as u64 + 1, term: self.term };
+        self.unwritten_bytes += data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+        self.unwritten_since.get_or_insert(now);
+        self.unwritten.push(wal::Entry { index: at.index, term: at.term, kind: EntryKind::Proposal as u8, data });
+        at
+    }
+
+    /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
+    ///
+    /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
+    /// repeated until there is space, or the member is closed.
+    pub(super) fn write(&mut self, shared: &Shared, meanwhile: Option<&mut dyn FnMut()>) -> Result<(), Error> {
+        let Some(last) = self.unwritten.last() else { return Ok(()) };
+        // The frame is atomic, so it may commit its own entries.
+        let hard_state = Some(wal::HardState { term: self.term, vote: self.member_id, commit: last.index });
+        let batch = wal::Batch { entries: &self.unwritten, hard_state };
+        let mut written = match meanwhile {
+            Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
+                meanwhile();
+                self.wal.finish()
+            }),
+            None => self.wal.append(&batch),
+        };
+        while !unless_full(written).map_err(|error| shared.paths.of_log(error.into()))? {
+            if shared.sleep(RETRY_INTERVAL).is_err() {
+                let cause = std::io::ErrorKind::StorageFull.into();
+                return Err(super::failures::io_error(&shared.paths.log)(cause));
+            }
+            written = self.wal.append(&batch);
+        }
+        self.unwritten.clear();
+        self.unwritten_bytes = 0;
+        self.unwritten_since = None;
+        self.needs_seal = true;
+        self.is_small = false;
+        Ok(())
+    }
+
+    pub(super) fn needs_seal(&self) -> bool {
+        self.needs_seal
+    }
+
+    /// On a full disk the next write takes the place of the seal.
+    pub(super) fn seal(&mut self) -> Result<(), wal::Error> {
+        self.needs_seal = false;
+        unless_full(self.wal.seal()).map(drop)
+    }
+
+    /// The database has the entries before `index`.
+    pub(super) fn release_before(&mut self, index: u64) -> Result<(), wal::Error> {
+        self.wal.release_before(index)?;
+        self.needs_seal = true;
+        // A segment is reused only after a frame has recorded its release.
+        if self.wal.is_out_of_space() { self.seal() } else { Ok(()) }
+    }
+
+    pub(super) fn release_spares(&mut self) {
+        self.wal.trim_spares();
+    }
+
+    /// Whether this process has written nothing since the log was opened or shrunk.
+    pub(super) fn is_small(&self) -> bool {
+        self.is_small
+    }
+
+    /// The database has all entries.
+    pub(super) fn shrink(&mut self) -> Result<(), wal::Error> {
+        self.is_small = true;
+        self.needs_seal = false;
+        self.unwritten.shrink_to_fit();
+        unless_full(self.wal.shrink()).map(drop)
+    }
+
+    /// Continues in a new segment, and reads no older one again. The database has all entries. Returns false on a full
+    /// disk.
+    pub(super) fn restart(&mut self) -> Result<bool, wal::Error> {
+        unless_full(self.wal.seal().and_then(|()| self.wal.release_all()))
+    }
+
+    pub(super) fn stats(&self) -> wal::Stats {
+        self.wal.stats()
+    }
+
+    pub(super) fn close(self) -> Result<(), wal::Error> {
+        unless_full(self.wal.close()).map(drop)
+    }
+}
+
+/// False if the disk is full, which leaves the log usable.
+fn unless_full(result: Result<(), wal::Error>) -> Result<bool, wal::Error> {
+    match result {
+        Err(wal::Error::NoSegment { .. }) => Ok(false),
+        result => result.map(|()| true),
+    }
+}

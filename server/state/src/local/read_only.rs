@@ -1,0 +1,89 @@
+//! Opens a member without changing a file: the entries that its database lacks are applied in memory.
+
+use std::io;
+use std::sync::Arc;
+
+use engine::{File, Map, OsFile};
+use replication::LogOpener;
+
+use super::failures::{Paths, io_error};
+use super::machine::Machine;
+use super::shared::Shared;
+use super::{Error, Options, directory, membership};
+use crate::cluster::Membership;
+use crate::data_dir::DataDir;
+use crate::storage::StorageError;
+
+/// Rejects writes, whatever the file below allows.
+struct ReadOnlyFile(Arc<dyn File>);
+
+impl File for ReadOnlyFile {
+    fn write_at(&self, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Err(unfinished())
+    }
+
+    /// Opening syncs the state that it reads. A file system that is never written may not know the call.
+    fn sync(&self) -> io::Result<()> {
+        use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
+        self.0.sync().or_else(|error| matches!(error.kind(), InvalidInput | ReadOnlyFilesystem).then_some(()).ok_or(error))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, _bytes: u64) -> io::Result<()> {
+        Err(unfinished())
+    }
+
+    fn map(&self, reserve: u64) -> io::Result<Map> {
+        self.0.map(reserve)
+    }
+
+    fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.0.read_device_at(offset, bytes)
+    }
+
+    fn describe(&self) -> String {
+        self.0.describe()
+    }
+}
+
+const UNFINISHED: &str = "the database is missing or was never completed; open the store once for writing";
+
+/// Opening writes only to a file that has no state yet.
+fn unfinished() -> io::Error {
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, UNFINISHED)
+}
+
+pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> Result<Arc<dyn File>, Error> {
+    if let Some(given) = &options.database {
+        return Ok(Arc::new(ReadOnlyFile(Arc::clone(given))));
+    }
+    let locked = data_dir.locked(&paths.database).map_err(|error| directory::error(paths, error))?;
+    let file = OsFile::open_read_only(&locked).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() },
+        _ => io_error(&paths.database)(error),
+    })?;
+    Ok(Arc::new(ReadOnlyFile(Arc::new(file.without_signal_handler().named(&paths.database)))))
+}
+
+/// Returns the number of requests and membership changes. The member's reader keeps the state.
+pub(super) fn replay(
+    opener: LogOpener,
+    mut machine: Machine,
+    shared: &Shared,
+    data_dir: &DataDir,
+) -> Result<u64, Error> {
+    let (paths, id) = (&shared.paths, opener.identity().member_id);
+    let entries = opener.apply_without_writing(&mut machine);
+    shared.check()?;
+    let entries = entries.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
+    let store = machine.state().store();
+    // A crash right after the log was created has left no entry, and no member.
+    if store.applied().index > 0 {
+        let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
+        membership::check_sole(paths, members, &[], id)?;
+    }
+    Ok(entries)
+}
