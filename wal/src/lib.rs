@@ -21,6 +21,7 @@
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
 //! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not
 //!   ready, and fails with [`Error::NoSegment`] if there is no space for one.
+//! * Segments have one length, or grow with the load and shrink again ([`Wal::grow_segments`], [`Wal::shrink`]).
 //!
 //! # Assumptions
 //!
@@ -146,6 +147,8 @@
 //!   before it is renamed.
 //! * *During a release:* the next frame records which segments are no longer needed, and only then are their files
 //!   renamed. The rename is durable before the contents change. The next open releases any files that a crash left.
+//! * *During a change of length:* only a spare or the preallocated file changes its length, and is synced before a header
+//!   records that. The next open replaces a preallocated file whose length it does not expect.
 //! * *During creation:* the first segment gets its name after its header is durable. Until then there is no log.
 
 mod batch;
@@ -189,7 +192,7 @@ pub use io::{
 };
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
-pub use options::{Fill, Maintenance, Options};
+pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
 pub use recovered::{Recovered, TornTail};
 pub use recovery::read_ahead::RecoveredBatch;

@@ -5,6 +5,9 @@ use std::time::Instant;
 use crate::io::Method;
 use crate::monitor::SyncMonitor;
 
+/// A value of [`Options::segment_bytes`] for a log that starts small: see [`Wal::grow_segments`](crate::Wal::grow_segments).
+pub const SMALL_SEGMENT_BYTES: u64 = 64 << 10;
+
 /// The log's configuration. The defaults are for production.
 #[derive(Clone, Debug)]
 pub struct Options {

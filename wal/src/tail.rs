@@ -123,6 +123,10 @@ impl Tail {
         self.capacity.saturating_sub(self.used_bytes())
     }
 
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.capacity / BLOCK_LANES * BLOCK as u64
+    }
+
     pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
         lane_bytes(file_bytes) - LANE as u64
     }
@@ -169,6 +173,14 @@ impl Tail {
             if let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > limit) {
                 buffer.resize(limit);
             }
+        }
+    }
+
+    /// Frees the memory of an earlier burst at once. No write may be in flight.
+    pub(crate) fn free_buffers(&mut self) {
+        self.spare_buffers.clear();
+        if let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > BUFFER_BYTES) {
+            buffer.resize(BUFFER_BYTES);
         }
     }
 

@@ -66,9 +66,13 @@ impl Wal {
         self.write(&Content::seal(self.last))
     }
 
-    /// Seals and closes.
+    /// Seals and closes. After [`Wal::grow_segments`], it first waits until unneeded files are removed.
     pub fn close(mut self) -> Result<(), Error> {
-        self.seal()
+        self.seal()?;
+        if self.grown_segment_bytes.is_some() {
+            self.maintainer.finish();
+        }
+        Ok(())
     }
 
     /// Finishes the append that [`Wal::begin`] started, and fails if the log is poisoned.

@@ -5,7 +5,7 @@
 
 use super::{Wal, fatal, no_segment};
 use crate::error::Error;
-use crate::maintenance::Failure;
+use crate::maintenance::{Failure, Preallocated};
 use crate::poison::Poison;
 use crate::segment::MAX_EXTENDED_BYTES;
 use crate::segment::sector::{BLOCK, LANE, offset_of};
@@ -37,16 +37,23 @@ impl Wal {
 
     /// Does nothing if the next segment is long enough for the frame.
     pub(super) fn extend_next_segment(&mut self, frame_bytes: u64) -> Result<(), Error> {
-        if frame_bytes <= Tail::max_frame_bytes(self.next_segment_bytes) {
+        if frame_bytes <= Tail::max_frame_bytes(self.options.segment_bytes) {
             return Ok(());
         }
-        let file_bytes = offset_of(LANE as u64 + frame_bytes).next_multiple_of(BLOCK as u64);
-        let mut next = self.take_segment(self.tail.id + 1)?;
+        let next = self.take_segment(self.tail.id + 1)?;
+        if frame_bytes <= Tail::max_frame_bytes(next.file_bytes) {
+            self.maintainer.put(next);
+            return Ok(());
+        }
+        self.resize_next_segment(next, offset_of(LANE as u64 + frame_bytes).next_multiple_of(BLOCK as u64))
+    }
+
+    /// Changes the length of the next segment, and gives it back to maintenance.
+    pub(super) fn resize_next_segment(&mut self, mut next: Preallocated, file_bytes: u64) -> Result<(), Error> {
         let allocated = next.file.allocate(file_bytes).map_err(|source| ("allocate", source));
         let extended = allocated.and_then(|()| next.file.sync().map_err(|source| ("sync", source)));
         let Err((operation, source)) = extended else {
-            self.next_segment_bytes = file_bytes;
-            self.maintainer.put(next);
+            self.maintainer.put(Preallocated { file_bytes, ..next });
             return Ok(());
         };
         let failure = Failure { operation, path: next.path.clone(), source };
@@ -55,11 +62,10 @@ impl Wal {
             self.failed = Some(Poison::of(&error));
             return Err(error);
         }
-        if next.file.length().is_ok_and(|length| length == self.next_segment_bytes) {
+        if next.file.length().is_ok_and(|length| length == next.file_bytes) {
             self.maintainer.put(next);
         } else {
             // The file has a length whose space is not reserved, so a new file replaces it.
-            self.next_segment_bytes = self.options.segment_bytes;
             self.maintainer.release([next.id]);
             self.maintainer.request(next.id);
         }

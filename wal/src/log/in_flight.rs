@@ -335,7 +335,7 @@ impl Wal {
         self.counters.entries += u64::from(header.entries);
         self.options.watch.set_durable(self.sequence);
         self.maintainer.set_used_bytes(offset_of(encoded.end));
-        if let Some(bytes) = self.tail.expected_unused_bytes(self.options.segment_bytes) {
+        if let Some(bytes) = self.tail.expected_unused_bytes(self.maintainer.wanted_bytes()) {
             self.maintainer.set_unused_bytes(bytes);
         }
         // A release during the write is recorded only by a later frame.
@@ -347,6 +347,7 @@ impl Wal {
         }
         if previous_segment.is_some() {
             self.counters.rotations += 1;
+            self.grow_next_segment();
             self.maintainer.request(self.tail.id + 1);
         }
     }

@@ -12,6 +12,7 @@
 
 mod append;
 mod extend;
+mod grow;
 mod in_flight;
 mod open;
 mod reset;
@@ -60,9 +61,10 @@ pub struct Wal {
     tail_closed: bool,
     /// The rest of the tail segment can be written even on a full file system.
     tail_has_space: bool,
-    /// The length of the next segment. It exceeds the configured one if it was extended.
-    next_segment_bytes: u64,
+    /// The length to which a segment may be extended for one batch.
     max_segment_bytes: u64,
+    /// The length up to which segments grow, if they do.
+    grown_segment_bytes: Option<u64>,
     /// The last frame is a seal, or there is nothing to seal.
     sealed: bool,
     /// The frame being written makes all earlier segments obsolete.
@@ -173,9 +175,7 @@ impl Wal {
     /// the rest of a segment into which it does not fit is wasted. So keep a reserve of several times the largest
     /// batch. Writes in flight are already subtracted.
     pub fn headroom(&self) -> u64 {
-        let next =
-            if self.maintainer.is_ready() { Tail::max_frame_bytes(self.next_segment_bytes) } else { 0 };
-        self.tail_headroom() + next
+        self.tail_headroom() + self.maintainer.ready_bytes().map_or(0, Tail::max_frame_bytes)
     }
 
     fn tail_headroom(&self) -> u64 {
@@ -267,7 +267,7 @@ impl Wal {
     fn rotate(&mut self) -> Result<SegmentEnd, Error> {
         let id = self.tail.id + 1;
         let preallocated = self.take_segment(id)?;
-        let file_bytes = mem::replace(&mut self.next_segment_bytes, self.options.segment_bytes);
+        let file_bytes = preallocated.file_bytes;
         let header = SegmentHeader {
             id,
             file_bytes,

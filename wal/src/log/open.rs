@@ -82,7 +82,7 @@ impl Wal {
         let mut wal = Self {
             io,
             metadata,
-            next_segment_bytes: options.segment_bytes,
+            grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
             options,
             tail,
@@ -192,7 +192,7 @@ impl Wal {
         let wal = Self {
             io,
             metadata: state.metadata.clone(),
-            next_segment_bytes: options.segment_bytes,
+            grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
             options,
             tail,

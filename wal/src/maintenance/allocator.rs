@@ -3,20 +3,20 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
 use mutants::fault;
 
 use super::handoff::Worker;
+use super::shared::Shared;
 use crate::io::{Access, AlignedBuffer, File, Io, Method, Overwriting};
-use crate::options::{Fill, Options};
+use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::segment::name::Name;
 use crate::segment::sector::BLOCK;
 use crate::stats::NextSegment;
-use crate::sync::lock;
 
 /// The size of the writes that fill a new file. An append waits for at most one of them.
 const FILL_BYTES: usize = 256 << 10;
@@ -26,6 +26,7 @@ pub(crate) struct Preallocated {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Box<dyn File>,
+    pub(crate) file_bytes: u64,
     /// It contains an older segment's bytes instead of zeros.
     pub(crate) recycled: bool,
 }
@@ -67,66 +68,12 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// State that the allocator and the log share outside the handoff.
-#[derive(Default)]
-pub(crate) struct Shared {
-    /// The log is being created, so the fill is not rate limited.
-    unpaced: AtomicBool,
-    /// An append is waiting for the segment being preallocated.
-    awaited: AtomicBool,
-    /// The last completed attempt to preallocate a segment found no space.
-    out_of_space: AtomicBool,
-    stop: AtomicBool,
-    used: AtomicU64,
-    /// The bytes at the end of a segment that compressed frames are not expected to reach.
-    unused: AtomicU64,
-    /// Failed recycling steps. Only for statistics.
-    failures: AtomicU64,
-    next: Mutex<Option<NextSegment>>,
-}
-
-impl Shared {
-    pub(super) fn set_next(&self, next: NextSegment) {
-        if next != NextSegment::Preparing {
-            self.out_of_space.store(matches!(next, NextSegment::Refused { .. }), Ordering::Relaxed);
-        }
-        *lock(&self.next) = Some(next);
-    }
-
-    pub(super) fn is_out_of_space(&self) -> bool {
-        self.out_of_space.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn next(&self) -> NextSegment {
-        lock(&self.next).clone().unwrap_or(NextSegment::Preparing)
-    }
-
-    pub(super) fn set_awaited(&self, awaited: bool) {
-        self.awaited.store(awaited, Ordering::Relaxed);
-    }
-
-    pub(super) fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn set_used_bytes(&self, bytes: u64) {
-        self.used.store(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn set_unused_bytes(&self, bytes: u64) {
-        self.unused.store(bytes, Ordering::Relaxed);
-    }
-
-    pub(super) fn failures(&self) -> u64 {
-        self.failures.load(Ordering::Relaxed)
-    }
-}
-
 /// Creates segment files, from spares if possible.
 pub(crate) struct SegmentAllocator {
     dir: PathBuf,
     io: Arc<dyn Io>,
     method: Method,
+    /// The least length of a segment.
     segment_bytes: u64,
     fill: Fill,
     /// Released segments kept for reuse.
@@ -148,6 +95,8 @@ impl SegmentAllocator {
         spares: Vec<u64>,
         unfinished: Vec<u64>,
     ) -> Self {
+        let shared = Arc::<Shared>::default();
+        shared.set_wanted_bytes(options.segment_bytes);
         Self {
             dir: dir.to_path_buf(),
             io: Arc::clone(io),
@@ -158,7 +107,7 @@ impl SegmentAllocator {
             spares: spares.into(),
             surplus: unfinished.into_iter().map(Name::New).collect(),
             failed: None,
-            shared: Arc::default(),
+            shared,
         }
     }
 
@@ -200,9 +149,10 @@ impl SegmentAllocator {
     }
 
     fn reuse_or_build(&mut self, id: u64) -> Result<Preallocated, Failure> {
+        let mut file_bytes = self.shared.wanted_bytes();
         for _ in 0..self.spares.len() {
             let Some(spare) = self.spares.pop_front() else { break };
-            match self.reuse(spare, id) {
+            match self.reuse(spare, id, file_bytes) {
                 Ok(Some(preallocated)) => return Ok(preallocated),
                 Ok(None) => {}
                 Err(failure) if failure.is_permanent() => return Err(failure),
@@ -218,14 +168,18 @@ impl SegmentAllocator {
             }
         }
         let (from, file) = loop {
-            match self.build(id) {
+            match self.build(id, file_bytes) {
                 // Removing a surplus file may free enough space.
                 Err(failure) if failure.is_transient() && self.remove_surplus() => {}
+                // A short segment may still fit.
+                Err(failure) if failure.is_transient() && file_bytes > self.segment_bytes => {
+                    file_bytes = self.segment_bytes;
+                }
                 built => break built?,
             }
         };
         let path = self.publish(&from, id)?;
-        Ok(Preallocated { id, path, file, recycled: false })
+        Ok(Preallocated { id, path, file, file_bytes, recycled: false })
     }
 
     /// Adopts a file that an earlier process preallocated, and renames it again: that process may have been killed
@@ -235,7 +189,7 @@ impl SegmentAllocator {
         let path = self.republish(id)?;
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
-        Ok(keeps.then_some(Preallocated { id, path, file, recycled }))
+        Ok(keeps.then_some(Preallocated { id, path, file, file_bytes: self.segment_bytes, recycled }))
     }
 
     fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
@@ -247,16 +201,16 @@ impl SegmentAllocator {
 
     /// Creates a new log's first file without a rate limit, because the caller is waiting.
     pub(crate) fn build_first(&mut self) -> Result<(PathBuf, Box<dyn File>), Failure> {
-        self.shared.unpaced.store(true, Ordering::Relaxed);
-        let built = self.build(1);
-        self.shared.unpaced.store(false, Ordering::Relaxed);
+        self.shared.set_unpaced(true);
+        let built = self.build(1, self.segment_bytes);
+        self.shared.set_unpaced(false);
         built
     }
 
     /// Creates a file under its temporary name. Its contents are durable, but its name is not.
-    fn build(&mut self, id: u64) -> Result<(PathBuf, Box<dyn File>), Failure> {
+    fn build(&mut self, id: u64, file_bytes: u64) -> Result<(PathBuf, Box<dyn File>), Failure> {
         let path = Name::New(id).in_dir(&self.dir);
-        if let Err(failure) = self.build_at(&path) {
+        if let Err(failure) = self.build_at(&path, file_bytes) {
             if !self.shared.stop.load(Ordering::Relaxed) {
                 // Frees the partly allocated space at once, because others need it more.
                 let _ = self.io.remove(&path);
@@ -267,14 +221,14 @@ impl SegmentAllocator {
         Ok((path, file))
     }
 
-    fn build_at(&self, path: &Path) -> Result<(), Failure> {
+    fn build_at(&self, path: &Path, file_bytes: u64) -> Result<(), Failure> {
         // Always with direct I/O: zeros in the page cache would reach the device in one burst.
         let mut file = step("create", path, self.io.open(path, Access::Create, Method::DirectDsync))?;
-        step("allocate", path, file.allocate(self.segment_bytes))?;
+        step("allocate", path, file.allocate(file_bytes))?;
         match self.fill {
             // Filling is useless unless overwrites happen in place.
             Fill::Zeros { pace } if keeps_space(path, &mut *file)? == Overwriting::InPlace => {
-                self.fill_with_zeros(path, &mut *file, pace)?
+                self.fill_with_zeros(path, &mut *file, file_bytes, pace)?
             }
             Fill::Zeros { .. } | Fill::Allocate => {}
         }
@@ -290,7 +244,7 @@ impl SegmentAllocator {
         Ok(path)
     }
 
-    fn reuse(&mut self, spare: u64, id: u64) -> Result<Option<Preallocated>, Failure> {
+    fn reuse(&mut self, spare: u64, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
         let from = Name::Spare(spare).in_dir(&self.dir);
         let mut file = match self.io.open(&from, Access::Write, self.method) {
             Ok(file) => file,
@@ -298,33 +252,46 @@ impl SegmentAllocator {
             Err(source) => return Err(Failure { operation: "open", path: from, source }),
         };
         // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
-        let usable = spare < id
-            && step("measure", &from, file.length())? == self.segment_bytes
-            && keeps_space(&from, &mut *file)? != Overwriting::Elsewhere;
-        if !usable {
+        let length = if spare < id { step("measure", &from, file.length())? } else { 0 };
+        let file_bytes = length.min(wanted_bytes);
+        if !self.is_reusable(length, wanted_bytes) || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere {
             self.surplus.push_back(Name::Spare(spare));
             return Ok(None);
         }
         self.sync_released_names()?;
+        if file_bytes < length {
+            step("truncate", &from, file.allocate(file_bytes))?;
+            step(SYNC, &from, file.sync())?;
+        }
         clear_header(&from, &mut *file)?;
         let path = self.publish(&from, id).inspect_err(|_| {
             // The rename may have succeeded. Undo it, or a newly built file would replace the spare.
             let _ = self.io.rename(&Name::Segment(id).in_dir(&self.dir), &from);
         })?;
-        Ok(Some(Preallocated { id, path, file, recycled: true }))
+        Ok(Some(Preallocated { id, path, file, file_bytes, recycled: true }))
+    }
+
+    /// Where segments grow, a longer spare is truncated. A shorter one serves on a full disk, because another program
+    /// could take its space between a removal and an allocation.
+    fn is_reusable(&self, length: u64, wanted_bytes: u64) -> bool {
+        let is_valid = length >= self.segment_bytes && length.is_multiple_of(BLOCK as u64);
+        length == wanted_bytes
+            || (self.shared.max_bytes() > 0 && is_valid && (length > wanted_bytes || self.shared.is_out_of_space()))
     }
 
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the
     /// clients of a member that has just started; `pace` applies when the appends catch up. If an append is waiting and
     /// the space is reserved, the rest stays unwritten. It reads as zeros too, and each first write there costs about
     /// 50 us more, whereas filling it would take 0.1 s. The part that compressed frames are not expected to reach
-    /// stays unwritten too.
-    fn fill_with_zeros(&self, path: &Path, file: &mut dyn File, pace: u64) -> Result<(), Failure> {
-        let zeros = AlignedBuffer::new(FILL_BYTES.min(self.segment_bytes as usize));
+    /// stays unwritten too. While segments still grow there is no pause, because the appends would soon wait.
+    fn fill_with_zeros(&self, path: &Path, file: &mut dyn File, file_bytes: u64, pace: u64) -> Result<(), Failure> {
+        let is_short = file_bytes < self.shared.max_bytes() || file_bytes <= SMALL_SEGMENT_BYTES;
+        let pace = if is_short { 0 } else { pace };
+        let zeros = AlignedBuffer::new(FILL_BYTES.min(file_bytes as usize));
         let direct = matches!(file.chosen().method, Method::DirectDsync | Method::Ring);
         let mut offset = 0;
-        while offset < self.segment_bytes {
-            let bytes = (self.segment_bytes - offset).min(zeros.len() as u64) as usize;
+        while offset < file_bytes {
+            let bytes = (file_bytes - offset).min(zeros.len() as u64) as usize;
             check_written("fill", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
             offset += bytes as u64;
             if self.shared.stop.load(Ordering::Relaxed) {
@@ -333,7 +300,7 @@ impl SegmentAllocator {
             }
             // After a full disk, rejected writes wait for this segment too.
             let is_awaited = self.shared.awaited.load(Ordering::Relaxed) || self.shared.is_out_of_space();
-            let is_enough = offset + self.shared.unused.load(Ordering::Relaxed) >= self.segment_bytes;
+            let is_enough = offset + self.shared.unused.load(Ordering::Relaxed) >= file_bytes;
             if (is_awaited || is_enough) && file.takes_space() {
                 break;
             }
@@ -373,6 +340,10 @@ impl SegmentAllocator {
         let Some(name) = self.surplus.pop_front() else { return false };
         let removed = self.sync_released_names().and_then(|()| {
             let path = name.in_dir(&self.dir);
+            if self.shared.unpaced.load(Ordering::Relaxed) {
+                // The removal of a long file pauses. If this fails, it is only slower.
+                let _ = self.io.open(&path, Access::Write, self.method).and_then(|mut file| file.allocate(BLOCK as u64));
+            }
             match self.io.remove(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 result => step("remove", &path, result),

@@ -4,6 +4,9 @@
 //! waits for them. A failed preallocation is retried with exponential backoff, and immediately when a segment is
 //! released (its file can be reused) or the appending thread needs it.
 //!
+//! After [`Handoff::exit_when_idle`] the thread exists only while it has work, which includes a retry. It leaves the worker
+//! in the shared state, and the next work starts another thread.
+//!
 //! This module uses no files, and only the primitives of `sync`, so that `tests/log/handoff.rs` can compile it against
 //! a scheduler that tries thousands of interleavings.
 
@@ -11,7 +14,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use crate::sync::{Arc, Condvar, JoinHandle, Mutex, lock, spawn, wait, wait_timeout};
+use crate::sync::{Arc, Condvar, JoinHandle, Mutex, MutexGuard, lock, spawn, wait, wait_timeout};
 
 /// Doubles after each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -33,23 +36,29 @@ pub(crate) trait Worker: Send + 'static {
 /// The appending thread's side. Dropping it stops the maintenance thread, which still retires released segments but
 /// preallocates no more.
 pub(crate) struct Handoff<W: Worker> {
-    shared: Arc<Shared<W::Ready, W::Failure>>,
-    thread: Option<JoinHandle<()>>,
+    shared: Arc<Shared<W>>,
 }
 
-struct Shared<R, F> {
-    state: Mutex<State<R, F>>,
+struct Shared<W: Worker> {
+    state: Mutex<State<W>>,
     /// Signals new work.
     work: Condvar,
     /// Signals a finished attempt, or that the thread is idle.
     done: Condvar,
 }
 
-struct State<R, F> {
+struct State<W: Worker> {
+    /// `None` while a thread has it.
+    worker: Option<W>,
+    /// The last thread, which may have ended.
+    thread: Option<JoinHandle<()>>,
+    /// A thread will see new work.
+    is_running: bool,
+    exits_when_idle: bool,
     /// The segment to preallocate, until it is ready.
     requested: Option<u64>,
     /// The result of the last attempt, until it is taken.
-    result: Option<Result<R, F>>,
+    result: Option<Result<W::Ready, W::Failure>>,
     released: VecDeque<u64>,
     set_spare_limit: Option<usize>,
     /// The delay before the next attempt, after a failure.
@@ -57,7 +66,7 @@ struct State<R, F> {
     /// The thread waits for work.
     idle: bool,
     closing: bool,
-    /// The thread has exited.
+    /// The thread has exited without leaving the worker.
     exited: bool,
 }
 
@@ -70,6 +79,10 @@ pub(crate) struct Taken<W: Worker> {
 impl<W: Worker> Handoff<W> {
     pub(crate) fn start(worker: W) -> io::Result<Self> {
         let state = State {
+            worker: Some(worker),
+            thread: None,
+            is_running: true,
+            exits_when_idle: false,
             requested: None,
             result: None,
             released: VecDeque::new(),
@@ -81,9 +94,31 @@ impl<W: Worker> Handoff<W> {
         };
         let shared =
             Arc::new(Shared { state: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
-        let theirs = ExitGuard(Arc::clone(&shared));
-        let thread = spawn("wal-maintenance", move || theirs.0.run(worker))?;
-        Ok(Self { shared, thread: Some(thread) })
+        let thread = Shared::spawn(&shared)?;
+        lock(&shared.state).thread = Some(thread);
+        Ok(Self { shared })
+    }
+
+    /// From now on, the thread exists only while it has work.
+    pub(crate) fn exit_when_idle(&self) {
+        lock(&self.shared.state).exits_when_idle = true;
+        self.shared.work.notify_one();
+    }
+
+    /// Tells the thread about new work, or starts one. If that fails, does the work on this thread.
+    fn wake(&self, mut state: MutexGuard<'_, State<W>>) {
+        if std::mem::replace(&mut state.is_running, true) {
+            return self.shared.work.notify_one();
+        }
+        state.idle = false;
+        let ended = state.thread.take();
+        drop(state);
+        // It has left the worker, so it has not panicked.
+        let _ = ended.map(JoinHandle::join);
+        match Shared::spawn(&self.shared) {
+            Ok(thread) => lock(&self.shared.state).thread = Some(thread),
+            Err(_) => self.shared.run(Runner::Caller),
+        }
     }
 
     /// Stores a segment that is already preallocated.
@@ -98,26 +133,27 @@ impl<W: Worker> Handoff<W> {
             "segments are preallocated one at a time"
         );
         state.requested = Some(id);
-        self.shared.work.notify_one();
+        self.wake(state);
     }
 
     pub(crate) fn release(&self, ids: impl IntoIterator<Item = u64>) {
         let mut state = lock(&self.shared.state);
         state.released.extend(ids);
         if !state.released.is_empty() {
-            self.shared.work.notify_one();
+            self.wake(state);
         }
     }
 
     /// Takes effect before any later release.
     pub(crate) fn set_spare_limit(&self, spares: usize) {
-        lock(&self.shared.state).set_spare_limit = Some(spares);
-        self.shared.work.notify_one();
+        let mut state = lock(&self.shared.state);
+        state.set_spare_limit = Some(spares);
+        self.wake(state);
     }
 
-    /// Whether the next segment can be taken without waiting.
-    pub(crate) fn is_ready(&self) -> bool {
-        matches!(lock(&self.shared.state).result, Some(Ok(_)))
+    /// Inspects the next segment, if it can be taken without waiting.
+    pub(crate) fn peek<T>(&self, inspect: impl FnOnce(&W::Ready) -> T) -> Option<T> {
+        lock(&self.shared.state).result.as_ref()?.as_ref().ok().map(inspect)
     }
 
     /// Takes the requested segment. Waits if it is not ready, and for a new attempt if the last one failed.
@@ -131,7 +167,8 @@ impl<W: Worker> Handoff<W> {
         if waited {
             state.result = None;
             state.backoff = None;
-            self.shared.work.notify_one();
+            self.wake(state);
+            state = lock(&self.shared.state);
             while state.result.is_none() && !state.exited {
                 state = wait(&self.shared.done, state);
             }
@@ -149,7 +186,7 @@ impl<W: Worker> Handoff<W> {
     }
 }
 
-impl<R, F> State<R, F> {
+impl<W: Worker> State<W> {
     fn is_idle(&self) -> bool {
         let backing_off = self.requested.is_some() && self.backoff.is_some();
         self.idle
@@ -163,21 +200,35 @@ impl<W: Worker> Drop for Handoff<W> {
     fn drop(&mut self) {
         lock(&self.shared.state).closing = true;
         self.shared.work.notify_one();
-        if let Some(thread) = self.thread.take() {
+        let thread = lock(&self.shared.state).thread.take();
+        if let Some(thread) = thread {
             // A panic was already reported by its thread.
             let _ = thread.join();
         }
     }
 }
 
-/// Reports the thread's exit, also by a panic, so that the appending thread does not wait forever.
-struct ExitGuard<R, F>(Arc<Shared<R, F>>);
+/// Holds the worker while a thread runs. If it is dropped with the worker, also by a panic, it reports the exit, so that
+/// the appending thread does not wait forever.
+struct Running<'a, W: Worker> {
+    shared: &'a Shared<W>,
+    worker: Option<W>,
+}
 
-impl<R, F> Drop for ExitGuard<R, F> {
+impl<W: Worker> Drop for Running<'_, W> {
     fn drop(&mut self) {
-        lock(&self.0.state).exited = true;
-        self.0.done.notify_one();
+        if self.worker.take().is_some() {
+            lock(&self.shared.state).exited = true;
+            self.shared.done.notify_one();
+        }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Runner {
+    Thread,
+    /// The appending thread, which does not wait for a retry.
+    Caller,
 }
 
 enum Job {
@@ -187,11 +238,18 @@ enum Job {
     RemoveSurplus,
 }
 
-impl<R, F> Shared<R, F> {
-    fn run<W: Worker<Ready = R, Failure = F>>(&self, mut worker: W) {
+impl<W: Worker> Shared<W> {
+    fn spawn(shared: &Arc<Self>) -> io::Result<JoinHandle<()>> {
+        let shared = Arc::clone(shared);
+        spawn("wal-maintenance", move || shared.run(Runner::Thread))
+    }
+
+    fn run(&self, runner: Runner) {
+        let mut running = Running { shared: self, worker: lock(&self.state).worker.take() };
         let mut next_backoff = INITIAL_BACKOFF;
         let mut remove_surplus = true;
-        while let Some(job) = self.next_job(remove_surplus) {
+        while let Some(job) = self.next_job(&mut running, runner, remove_surplus) {
+            let worker = running.worker.as_mut().expect("one thread runs at a time");
             match job {
                 Job::SetSpareLimit(spares) => {
                     worker.set_spare_limit(spares);
@@ -222,8 +280,9 @@ impl<R, F> Shared<R, F> {
         }
     }
 
-    /// Waits for work. Returns `None` when the log is closing and all released segments are retired.
-    fn next_job(&self, remove_surplus: bool) -> Option<Job> {
+    /// Waits for work. Returns `None` when the log is closing and all released segments are retired, and after
+    /// leaving the worker for a later thread.
+    fn next_job(&self, running: &mut Running<'_, W>, runner: Runner, remove_surplus: bool) -> Option<Job> {
         let mut state = lock(&self.state);
         loop {
             if let Some(spares) = state.set_spare_limit.take() {
@@ -241,7 +300,12 @@ impl<R, F> Shared<R, F> {
                 (requested, backoff) => {
                     state.idle = true;
                     self.done.notify_one();
-                    match backoff.filter(|_| requested.is_some()) {
+                    let backoff = backoff.filter(|_| requested.is_some());
+                    if runner == Runner::Caller || (state.exits_when_idle && backoff.is_none()) {
+                        (state.worker, state.is_running) = (running.worker.take(), false);
+                        return None;
+                    }
+                    match backoff {
                         Some(time) => {
                             let timed_out;
                             (state, timed_out) = wait_timeout(&self.work, state, time);

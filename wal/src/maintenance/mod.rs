@@ -4,18 +4,19 @@
 //! newest segment with a zeroed header was never started. No step here affects the log's contents: a crash between any
 //! two leaves at most a file to reuse.
 //!
-//! `allocator.rs` has the file operations; `handoff.rs` runs them on a thread.
+//! `allocator.rs` has the file operations; `handoff.rs` runs them on a thread; `shared.rs` has what both threads see.
 
 mod allocator;
 mod handoff;
+mod shared;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use allocator::Shared;
 pub(crate) use allocator::{Failure, Preallocated, SegmentAllocator};
 use handoff::{Handoff, Taken};
+use shared::Shared;
 
 use crate::options::Maintenance;
 use crate::stats::NextSegment;
@@ -106,10 +107,39 @@ impl Maintainer {
 
     /// Whether a rotation would find its segment ready.
     pub(crate) fn is_ready(&self) -> bool {
+        self.ready_bytes().is_some()
+    }
+
+    /// The length of the next segment, if it is ready.
+    pub(crate) fn ready_bytes(&self) -> Option<u64> {
         match &self.mode {
-            Mode::Inline { next, .. } => matches!(next, Next::Ready(_)),
-            Mode::Thread(handoff) => handoff.is_ready(),
+            Mode::Inline { next: Next::Ready(next), .. } => Some(next.file_bytes),
+            Mode::Inline { .. } => None,
+            Mode::Thread(handoff) => handoff.peek(|next| next.file_bytes),
         }
+    }
+
+    /// From now on, segments have the length of [`Maintainer::set_wanted_bytes`], and the thread exits when it is idle.
+    pub(crate) fn allow_growth(&mut self, max_bytes: u64) {
+        self.shared.set_max_bytes(max_bytes);
+        if let Mode::Thread(handoff) = &self.mode {
+            handoff.exit_when_idle();
+        }
+    }
+
+    /// Sets the length of the segments that are preallocated from now on.
+    pub(crate) fn set_wanted_bytes(&self, bytes: u64) {
+        self.shared.set_wanted_bytes(bytes);
+    }
+
+    pub(crate) fn wanted_bytes(&self) -> u64 {
+        self.shared.wanted_bytes()
+    }
+
+    /// Finishes all work without the pauses that leave the device to appends.
+    pub(crate) fn finish(&self) {
+        self.shared.set_unpaced(true);
+        self.await_idle();
     }
 
     pub(crate) fn release(&mut self, ids: impl IntoIterator<Item = u64>) {

@@ -22,6 +22,9 @@ pub(crate) mod sync {
     /// Every timed wait times out.
     pub(crate) static ALWAYS_TIME_OUT: AtomicBool = AtomicBool::new(false);
 
+    /// Starting a thread fails at random.
+    pub(crate) static LACKS_THREADS: AtomicBool = AtomicBool::new(false);
+
     pub(crate) struct Mutex<T>(inner::Mutex<T>);
 
     pub(crate) struct MutexGuard<'a, T> {
@@ -76,6 +79,9 @@ pub(crate) mod sync {
     }
 
     pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+        if LACKS_THREADS.load(Ordering::Relaxed) && thread_rng().gen_bool(0.3) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         shuttle::thread::Builder::new().name(name.to_owned()).spawn(run)
     }
 }
@@ -141,8 +147,13 @@ impl Worker for FakeWorker {
 
 /// Calls the handoff as a log does, in a random order.
 fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
+    sync::LACKS_THREADS.store(false, Ordering::Relaxed);
     let done = Arc::new(Mutex::new(WorkDone::default()));
     let handoff = Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
+    if thread_rng().gen_bool(0.5) {
+        handoff.exit_when_idle();
+    }
+    sync::LACKS_THREADS.store(true, Ordering::Relaxed);
     let mut next = 1;
     let mut released = Vec::new();
     let mut kept = None;
@@ -160,7 +171,7 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
                 handoff.release(ids);
             }
             1 => {
-                let ready = handoff.is_ready();
+                let ready = handoff.peek(|_| ()).is_some();
                 let Taken { result, waited } = handoff.take();
                 assert!(!(ready && waited), "taking a ready segment does not wait");
                 waits.fetch_add(u64::from(waited), Ordering::Relaxed);
@@ -175,7 +186,7 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
             }
             2 => {
                 handoff.await_idle();
-                let ready = handoff.is_ready();
+                let ready = handoff.peek(|_| ()).is_some();
                 let done = done.lock().unwrap();
                 assert_eq!(
                     (&done.released, done.removed, done.kept),
@@ -229,6 +240,7 @@ fn nothing_hangs_and_nothing_is_lost() {
 fn retries_a_failed_preallocation_after_the_backoff() {
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     sync::ALWAYS_TIME_OUT.store(true, Ordering::Relaxed);
+    sync::LACKS_THREADS.store(false, Ordering::Relaxed);
     let failures = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&failures);
     let run = catch_unwind(AssertUnwindSafe(|| {
@@ -237,8 +249,11 @@ fn retries_a_failed_preallocation_after_the_backoff() {
                 let done = Arc::new(Mutex::new(WorkDone::default()));
                 let handoff =
                     Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
+                if thread_rng().gen_bool(0.5) {
+                    handoff.exit_when_idle();
+                }
                 handoff.request(1);
-                while !handoff.is_ready() {
+                while handoff.peek(|_| ()).is_none() {
                     shuttle::thread::yield_now();
                 }
                 assert!(!handoff.take().waited);

@@ -9,6 +9,7 @@ mod crash;
 mod denied_ring;
 mod faults;
 mod format;
+mod growth;
 mod handoff;
 mod in_flight;
 mod inspect;

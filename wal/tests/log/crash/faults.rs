@@ -5,7 +5,7 @@ use fake_disk::{Disk, Fault};
 use mutants::WalFault;
 use wal::exists;
 
-use super::workload::{OVERLAPPING, Workload};
+use super::workload::{GROWING, OVERLAPPING, Workload};
 use super::{each_seed, must_find, scaled};
 use crate::support::dir;
 
@@ -71,6 +71,13 @@ fn every_operation_fails_once() {
 #[test]
 fn every_operation_fails_once_with_several_writes_in_flight() {
     let [stopped, survived, lost] = each_seed(scaled(24), |seed| run(OVERLAPPING + seed, &FAULTS));
+    println!("{stopped} runs stopped, {survived} continued, {lost} syncs lost data");
+    assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
+}
+
+#[test]
+fn every_operation_fails_once_while_segments_grow_and_shrink() {
+    let [stopped, survived, lost] = each_seed(scaled(24), |seed| run(GROWING + seed, &FAULTS));
     println!("{stopped} runs stopped, {survived} continued, {lost} syncs lost data");
     assert!(stopped > scaled(1600) && survived > scaled(600) && lost > scaled(240));
 }

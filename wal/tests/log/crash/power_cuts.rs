@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Options, exists};
 
-use super::workload::{Expected, OVERLAPPING, Workload, open, overlaps};
+use super::workload::{Expected, GROWING, OVERLAPPING, Workload, grows, open, overlaps};
 use super::{each_seed, must_find, scaled};
 use crate::support::{Model, dir};
 
@@ -42,7 +42,7 @@ impl Explorer<'_> {
     ) -> Result<(), String> {
         let max_states = match crash {
             // Padded frames have too many sectors to try every subset.
-            Crash::First if overlaps(self.options) => 16,
+            Crash::First if overlaps(self.options) || grows(self.options) => 16,
             Crash::First => 1024,
             Crash::Second => 6,
         };
@@ -98,7 +98,7 @@ impl Explorer<'_> {
 
 /// A step with overlapping writes has several batches.
 fn steps_for(seed: u64) -> u64 {
-    if seed >= OVERLAPPING { STEPS / 2 } else { STEPS }
+    if (OVERLAPPING..GROWING).contains(&seed) { STEPS / 2 } else { STEPS }
 }
 
 fn explore(mut workload: Workload, seed: u64) -> Result<[u64; 3], String> {
@@ -169,6 +169,21 @@ fn survives_power_cuts_after_enospc_with_several_writes_in_flight() {
         explore(workload, OVERLAPPING + seed)
     });
     assert!(states + twice >= scaled(12_000));
+}
+
+#[test]
+fn survives_power_cuts_while_segments_grow_and_shrink() {
+    let [states, twice, torn] = campaign(scaled(120), |seed| {
+        let (workload, number) = with_random_operation(GROWING + seed)?;
+        if seed % 5 < 2 {
+            workload.disk.fail_at(number, Fault::Full);
+        }
+        explore(workload, GROWING + seed)
+    });
+    assert!(states + twice >= scaled(20_000) && twice > 0 && torn > 0);
+    for fault in [WalFault::KeepsOldHeader, WalFault::ReleasesEarly] {
+        must_find(fault, 40, |seed| run(GROWING + seed));
+    }
 }
 
 /// An append fails in every segment that it tries, and a different batch follows. If that batch overwrote the failed one, a

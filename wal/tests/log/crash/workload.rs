@@ -51,9 +51,15 @@ pub(crate) const OVERLAPPING: u64 = 1 << 32;
 /// Their segment size: each of their writes takes a block.
 const OVERLAPPING_SEGMENT: u64 = 40 << 10;
 
+/// The workloads from this seed on have segments that grow and shrink.
+pub(crate) const GROWING: u64 = 1 << 33;
+/// Their least segment size, and the largest.
+const GROWING_SEGMENTS: (u64, u64) = (12 << 10, 64 << 10);
+
 /// Small segments and inline maintenance. The other options depend on the seed.
 pub(crate) fn options(seed: u64) -> Options {
     let segment_bytes = match seed % 24 {
+        _ if seed >= GROWING => GROWING_SEGMENTS.0,
         _ if seed >= OVERLAPPING => OVERLAPPING_SEGMENT,
         7 => LONG_SEGMENT,
         seed if seed.is_multiple_of(3) => 16384,
@@ -71,6 +77,10 @@ pub(crate) fn options(seed: u64) -> Options {
 
 pub(crate) fn overlaps(options: &Options) -> bool {
     options.segment_bytes == OVERLAPPING_SEGMENT
+}
+
+pub(crate) fn grows(options: &Options) -> bool {
+    options.segment_bytes == GROWING_SEGMENTS.0
 }
 
 /// A third of the workloads compress their entries.
@@ -217,7 +227,11 @@ impl Workload {
         if compresses(&self.options) {
             compress(&mut wal);
         }
+        if grows(&self.options) {
+            wal.grow_segments(GROWING_SEGMENTS.1);
+        }
         match self.rng.random_range(0..20) {
+            0..3 if grows(&self.options) => self.shrink(&mut wal)?,
             0..8 if overlaps(&self.options) => self.overlap_writes(&mut wal)?,
             0..14 => self.append(&mut wal)?,
             14..17 => self.release(&mut wal)?,
@@ -246,8 +260,17 @@ impl Workload {
         wal.release_before(self.expected.released_before)
     }
 
+    fn shrink(&mut self, wal: &mut Wal) -> Result<(), Error> {
+        self.expected.released_before = wal.last_index() + 1;
+        self.record_expected();
+        match wal.shrink() {
+            Err(Error::NoSegment { .. }) => Ok(()),
+            shrunk => shrunk,
+        }
+    }
+
     fn entry(&mut self, index: u64) -> Entry {
-        let long = self.options.segment_bytes == LONG_SEGMENT;
+        let long = self.options.segment_bytes == LONG_SEGMENT || (grows(&self.options) && index % 3 == 1);
         let entry = entry(&mut self.rng, index, self.term, self.twin, long);
         if !compresses(&self.options) || index.is_multiple_of(4) {
             return entry;

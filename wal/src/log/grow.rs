@@ -1,0 +1,74 @@
+//! A log whose files follow its load: segments grow from [`Options::segment_bytes`](crate::Options::segment_bytes), and
+//! return to that length when the caller needs no entry any more.
+//!
+//! The format is the same, because each segment's header records its own length.
+
+use super::Wal;
+use crate::error::Error;
+use crate::segment::MAX_EXTENDED_BYTES;
+use crate::segment::sector::BLOCK;
+
+/// Each segment is this many times as long as the previous one.
+const GROWTH_FACTOR: u64 = 4;
+
+impl Wal {
+    /// From now on, each segment is four times as long as the previous one, up to `max_bytes` and 1 GiB. On a full disk
+    /// it may have the configured length instead. The maintenance thread exists only while it has work.
+    ///
+    /// Implies [`Wal::allow_longer_segments`]. Only [`Wal::reserve`] tells whether a batch fits.
+    pub fn grow_segments(&mut self, max_bytes: u64) {
+        let max_bytes = max_bytes.min(MAX_EXTENDED_BYTES) / BLOCK as u64 * BLOCK as u64;
+        let max_bytes = max_bytes.max(self.options.segment_bytes);
+        self.allow_longer_segments();
+        self.grown_segment_bytes = Some(max_bytes);
+        self.maintainer.allow_growth(max_bytes);
+    }
+
+    /// The space that a batch which adds data should leave for those that free space on a full disk: an eighth of the
+    /// current segment, and at least half of the configured length.
+    pub fn reserve_bytes(&self) -> u64 {
+        let current = self.tail.file_bytes().min(self.grown_segment_bytes.unwrap_or(0));
+        (current / 8).max(self.options.segment_bytes / 2)
+    }
+
+    /// Returns the log to two segments of the configured length, and [`Options::spares`](crate::Options::spares). For a
+    /// caller that has checkpointed all entries: any of them may be released. Writes at most a seal if the log is that
+    /// small already. The other files are removed in the background.
+    ///
+    /// After [`Error::NoSegment`] the log continues, but is not yet small.
+    pub fn shrink(&mut self) -> Result<(), Error> {
+        self.check_idle()?;
+        let small = self.options.segment_bytes;
+        self.maintainer.set_wanted_bytes(small);
+        // On a full disk, a released segment becomes the next one.
+        self.release_before(self.last.index + 1)?;
+        self.seal()?;
+        self.truncate_next_segment()?;
+        if self.tail.file_bytes() > small || self.segments.len() > 1 {
+            self.release_all()?;
+            self.truncate_next_segment()?;
+        }
+        self.trim_spares();
+        self.tail.free_buffers();
+        Ok(())
+    }
+
+    /// Truncating keeps the space that is still needed, which a new file might not get.
+    fn truncate_next_segment(&mut self) -> Result<(), Error> {
+        let next = self.take_segment(self.tail.id + 1)?;
+        if next.file_bytes > self.options.segment_bytes {
+            return self.resize_next_segment(next, self.options.segment_bytes);
+        }
+        self.maintainer.put(next);
+        Ok(())
+    }
+
+    /// Chooses the length of the segment after one that has just started.
+    pub(super) fn grow_next_segment(&self) {
+        // A segment that starts with a seal was not started for lack of room.
+        if let Some(max_bytes) = self.grown_segment_bytes.filter(|_| !self.sealed) {
+            let grown = (self.tail.file_bytes() * GROWTH_FACTOR).next_power_of_two();
+            self.maintainer.set_wanted_bytes(grown.min(max_bytes));
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! State that the allocator and the log share outside the handoff.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::stats::NextSegment;
+use crate::sync::lock;
+
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// The log is being created or closed, so nothing is rate limited.
+    pub(super) unpaced: AtomicBool,
+    /// An append is waiting for the segment being preallocated.
+    pub(super) awaited: AtomicBool,
+    /// The last completed attempt to preallocate a segment found no space.
+    out_of_space: AtomicBool,
+    pub(super) stop: AtomicBool,
+    pub(super) used: AtomicU64,
+    /// The bytes at the end of a segment that compressed frames are not expected to reach.
+    pub(super) unused: AtomicU64,
+    /// Failed recycling steps. Only for statistics.
+    pub(super) failures: AtomicU64,
+    /// The length of the next segment, if there is space for it.
+    wanted_bytes: AtomicU64,
+    /// The length up to which segments grow, or 0 if they do not.
+    max_bytes: AtomicU64,
+    next: Mutex<Option<NextSegment>>,
+}
+
+impl Shared {
+    pub(super) fn set_next(&self, next: NextSegment) {
+        if next != NextSegment::Preparing {
+            self.out_of_space.store(matches!(next, NextSegment::Refused { .. }), Ordering::Relaxed);
+        }
+        *lock(&self.next) = Some(next);
+    }
+
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.out_of_space.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn next(&self) -> NextSegment {
+        lock(&self.next).clone().unwrap_or(NextSegment::Preparing)
+    }
+
+    pub(super) fn set_awaited(&self, awaited: bool) {
+        self.awaited.store(awaited, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_unpaced(&self, unpaced: bool) {
+        self.unpaced.store(unpaced, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_wanted_bytes(&self, bytes: u64) {
+        if self.wanted_bytes.swap(bytes, Ordering::Relaxed) != bytes {
+            // The estimate was for another length.
+            self.set_unused_bytes(0);
+        }
+    }
+
+    pub(super) fn wanted_bytes(&self) -> u64 {
+        self.wanted_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_max_bytes(&self, bytes: u64) {
+        self.max_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn max_bytes(&self) -> u64 {
+        self.max_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn stop(&self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_used_bytes(&self, bytes: u64) {
+        self.used.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_unused_bytes(&self, bytes: u64) {
+        self.unused.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+}
