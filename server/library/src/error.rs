@@ -25,6 +25,20 @@ pub enum Error {
         /// The directory.
         path: PathBuf,
     },
+    /// The directory holds no store, and the options forbid creating one.
+    #[error("there is no store in {path}")]
+    #[non_exhaustive]
+    NotFound {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The call would write, and the store was opened with [`Options::read_only`](crate::Options::read_only).
+    #[error("the store in {path} was opened read-only")]
+    #[non_exhaustive]
+    ReadOnly {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The directory belongs to a member that has peers. Writing to it would make it differ from them.
     #[error(
         "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
@@ -153,6 +167,8 @@ impl Error {
             local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
             local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
             local::Error::Io { path, cause } if cause.is::<local::Forked>() => Error::Forked { path },
+            local::Error::Io { path, cause } if cause.is::<local::NotFound>() => Error::NotFound { path },
+            local::Error::Io { path, cause } if cause.is::<local::ReadOnly>() => Error::ReadOnly { path },
             local::Error::Io { path, cause } => Error::io(path, &*cause),
             local::Error::NoSpace { path } => Error::NoSpace { path },
             local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },

@@ -26,8 +26,9 @@
 //!
 //! # Threads and failures
 //!
-//! An open store has background threads for its log, checkpoints, compaction, defragmentation, scrubbing and the expiry
-//! of leases. It never ends the process, prints, or installs a signal handler. An I/O error or corruption in its own
+//! A write runs on the thread that calls it. An open store has two background threads, for checkpoints, compaction,
+//! defragmentation, scrubbing and the expiry of leases, which sleep while it is idle.
+//! It never ends the process, prints, or installs a signal handler. An I/O error or corruption in its own
 //! files *poisons* the store: that call and all later ones return the [`Error`], until the directory is opened again.
 //!
 //! The database file is memory-mapped. As with any mapped file, the kernel sends `SIGBUS` if the device cannot read a
@@ -76,7 +77,7 @@ pub use watch::{Event, Watcher};
 /// the numbers that etcd's clients see when a server runs on the directory.
 pub type Revision = i64;
 
-/// Compiles the examples of the manual.
+/// Compiles the examples of the manual. The file is a link to `docs/LIBRARY.md`, which a package has as a copy.
 #[cfg(all(doctest, feature = "server"))]
-#[doc = include_str!("../../../docs/LIBRARY.md")]
+#[doc = include_str!("../manual.txt")]
 struct Manual;

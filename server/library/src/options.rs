@@ -3,9 +3,12 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use state::local::{self, AutoCompaction};
+use state::local::{self, AutoCompaction, OpenMode};
 
 use crate::{Error, Result, Retention};
+
+/// Less would mean a checkpoint for every few writes.
+const MIN_MEMORY_BYTES: usize = 4 << 20;
 
 /// The settings of a [`Store`](crate::Store). They are not stored, and may differ each time it is opened.
 ///
@@ -20,6 +23,9 @@ use crate::{Error, Result, Retention};
 #[must_use]
 pub struct Options {
     pub(crate) retention: Retention,
+    is_read_only: bool,
+    creates: bool,
+    memory_bytes: Option<usize>,
     member: local::Options,
 }
 
@@ -28,12 +34,59 @@ impl Options {
     pub fn new() -> Options {
         let mut member = local::Options::default();
         member.max_request_bytes = state::limits::MAX_REQUEST_BYTES;
-        Options { retention: Retention::default(), member }
+        member.polls = false;
+        Options { retention: Retention::default(), is_read_only: false, creates: true, memory_bytes: None, member }
     }
 
     /// Sets how much history is kept.
     pub fn retention(mut self, retention: Retention) -> Options {
         self.retention = retention;
+        self
+    }
+
+    /// Whether opening creates a store that does not exist, which is the default. Otherwise it fails with
+    /// [`Error::NotFound`], and creates nothing.
+    pub fn create_if_missing(mut self, creates: bool) -> Options {
+        self.creates = creates;
+        self
+    }
+
+    /// Opens an existing store without changing any file, so its directory may be read-only. The store has no threads,
+    /// its leases do not age, and writes fail with [`Error::ReadOnly`].
+    ///
+    /// Several processes may read a store in this way, but none while it is open for writing. After a crash, the writes
+    /// that only the log has are applied in memory.
+    pub fn read_only(mut self, is_read_only: bool) -> Options {
+        self.is_read_only = is_read_only;
+        self
+    }
+
+    /// Whether a write of keys waits until it is durable, which is the default.
+    ///
+    /// Otherwise it returns as soon as it is visible, and a crash or a kill may lose it. The store then has all writes up
+    /// to some revision, and none after that. Writes become durable about every 100 ms, and by
+    /// [`Store::sync`](crate::Store::sync) and by closing.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let store = graven::Options::new().sync_writes(false).open(&dir)?;
+    /// for number in 0..1000_u32 {
+    ///     store.put(number.to_be_bytes(), "")?;
+    /// }
+    /// store.sync()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn sync_writes(mut self, syncs: bool) -> Options {
+        self.member.syncs_writes = syncs;
+        self
+    }
+
+    /// Limits the memory of changes that wait for a checkpoint, to at least 4 MiB. Writes that add data wait at half of
+    /// it, and all others at the limit. By default it is an eighth of the machine's memory, from 128 MiB to 2 GiB.
+    ///
+    /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
+    pub fn memory_bytes(mut self, bytes: usize) -> Options {
+        self.memory_bytes = Some(bytes);
         self
     }
 
@@ -68,6 +121,19 @@ impl Options {
     /// Validates the options, and converts them.
     pub(crate) fn for_member(&self) -> Result<local::Options> {
         let mut member = self.member.clone();
+        member.mode = match (self.is_read_only, self.creates) {
+            (true, _) => OpenMode::ReadOnly,
+            (false, true) => OpenMode::Create,
+            (false, false) => OpenMode::Existing,
+        };
+        if let Some(bytes) = self.memory_bytes {
+            if bytes < MIN_MEMORY_BYTES {
+                let reason = format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}");
+                return Err(Error::InvalidArgument { reason });
+            }
+            member.checkpoints.dirty_bytes = bytes / 8;
+            member.max_changed_bytes = Some(bytes / 2);
+        }
         if let Retention::Period(period) = self.retention {
             if period.is_zero() {
                 return Err(Error::InvalidArgument {
@@ -90,6 +156,10 @@ impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("retention", &self.retention)
+            .field("create_if_missing", &self.creates)
+            .field("read_only", &self.is_read_only)
+            .field("sync_writes", &self.member.syncs_writes)
+            .field("memory_bytes", &self.memory_bytes)
             .field("wal_dir", &self.member.wal_dir)
             .field("compression", &self.member.compression.is_enabled())
             .finish_non_exhaustive()

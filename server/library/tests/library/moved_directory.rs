@@ -35,7 +35,8 @@ fn a_moved_directory_poisons_the_store() {
     let parent = memory_dir();
     let store = small().open(parent.path().join("store")).unwrap();
     fs::rename(parent.path().join("store"), parent.path().join("moved")).unwrap();
-    let error = poll(|| store.revision().err()).unwrap();
+    let error = poll(|| store.put("key", "").err()).unwrap();
+    assert_eq!(store.revision().as_ref(), Err(&error));
     assert!(matches!(error, Error::Io { .. }) && error.to_string().contains("was moved to"), "{error}");
 }
 

@@ -37,6 +37,7 @@ impl Clock {
         let seconds = Arc::clone(&self.0);
         small().member_options(|options| {
             options.tick = Duration::from_millis(5);
+            options.polls = true;
             options.clock =
                 Arc::new(move || Instant::now() + Duration::from_secs(seconds.load(Ordering::SeqCst)));
         })

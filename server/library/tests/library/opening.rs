@@ -1,0 +1,129 @@
+//! Opening only an existing store, opening it read-only, and what an open store costs.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fake_disk::{Disk, Image};
+use graven::{Batch, Condition, Error, Options, Store};
+use test_support::{assert_process_unchanged, memory_dir};
+
+use crate::workload;
+
+fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files_in(&path));
+        } else {
+            found.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    found
+}
+
+#[test]
+fn a_store_that_must_exist_is_not_created() {
+    let parent = memory_dir();
+    let dir = parent.path().join("store");
+    let must_exist = [Options::new().create_if_missing(false), Options::new().read_only(true)];
+    for options in &must_exist {
+        for path in [&dir, parent.path()] {
+            assert!(matches!(options.open(path), Err(Error::NotFound { path: told, .. }) if told == path));
+        }
+        assert_eq!(fs::read_dir(&parent).unwrap().count(), 0);
+    }
+    Store::open(&dir).unwrap().put("key", "value").unwrap();
+    for options in &must_exist {
+        assert_eq!(options.open(&dir).unwrap().get("key").unwrap().unwrap(), b"value");
+    }
+}
+
+#[test]
+fn a_read_only_store_rejects_writes_and_changes_no_file() {
+    let dir = memory_dir();
+    let store = Store::open(&dir).unwrap();
+    let lease = store.grant_lease(Duration::from_secs(600)).unwrap();
+    store.put_with_lease("key", "old", lease).unwrap();
+    store.put_with_lease("key", "new", lease).unwrap();
+    let read_only = Options::new().read_only(true);
+    assert!(matches!(read_only.open(&dir), Err(Error::Locked { .. })));
+    drop(store);
+
+    let before = files_in(dir.path());
+    let [store, second] = [(); 2].map(|()| read_only.open(&dir).unwrap());
+    assert!(matches!(Store::open(&dir), Err(Error::Locked { .. })));
+    let batch = Batch::new().put("key", "").clone();
+    for result in [
+        store.put("key", "").map(drop),
+        store.delete("key").map(drop),
+        store.write(&batch).map(drop),
+        store.write_if([Condition::absent("key")], &batch).map(drop),
+        store.grant_lease(Duration::ZERO).map(drop),
+        store.keep_alive(lease).map(drop),
+        store.revoke_lease(lease).map(drop),
+        store.compact(3),
+        store.defragment(),
+    ] {
+        assert!(matches!(result, Err(Error::ReadOnly { .. })), "{result:?}");
+    }
+    assert_eq!(store.view_at(2).unwrap().get("key").unwrap().unwrap(), b"old");
+    assert_eq!(second.lease_keys(lease).unwrap(), [b"key"]);
+    assert_eq!((store.sync(), store.close(), second.close()), (Ok(()), Ok(()), Ok(())));
+    assert!(files_in(dir.path()) == before);
+}
+
+#[test]
+fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
+    for seed in 0..4 * workload::scale() {
+        println!("seed {seed}");
+        let (disk, dir, records) = (Disk::new(Image::default()), memory_dir(), std::sync::Mutex::new(Vec::new()));
+        let store = workload::options_on(&disk).open(&dir).unwrap();
+        assert_eq!(workload::run(&store, 3 + seed % 4 * 8, &|record| records.lock().unwrap().push(record)), []);
+        let revision = store.put("last", "").unwrap();
+        let cut = Disk::recording(disk.power_cut(seed).image());
+        drop(store);
+        let store = workload::options_on(&cut).read_only(true).open(&dir).unwrap();
+        assert_eq!(store.revision(), Ok(revision));
+        workload::check(&store, &records.into_inner().unwrap()).unwrap();
+        drop(store);
+        assert!(cut.journal().iter().all(|op| matches!(op, fake_disk::Op::Sync { .. })));
+    }
+}
+
+#[test]
+fn too_little_memory_is_an_error() {
+    let dir = memory_dir();
+    assert!(matches!(Options::new().memory_bytes(1 << 20).open(&dir), Err(Error::InvalidArgument { .. })));
+    Options::new().memory_bytes(usize::MAX).open(&dir).unwrap().put("key", "").unwrap();
+}
+
+#[test]
+fn a_store_fits_a_small_stack() {
+    let dir = memory_dir();
+    let run = move || {
+        for _ in 0..2 {
+            let store = Store::open(&dir).unwrap();
+            store.put("key", "value".repeat(10_000)).unwrap();
+            store.close().unwrap();
+        }
+    };
+    std::thread::Builder::new().stack_size(128 << 10).spawn(run).unwrap().join().unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_small_store_has_two_threads() {
+    assert_process_unchanged("opening::a_small_store_has_two_threads", &[], || {
+        let threads = || fs::read_dir("/proc/self/task").unwrap().count();
+        let (dir, before) = (memory_dir(), threads());
+        let store = Store::open(&dir).unwrap();
+        store.compact(store.put("key", "value").unwrap()).unwrap();
+        store.defragment().unwrap();
+        test_support::wait_until("the log's thread has ended", || threads() <= before + 2);
+        drop(store);
+        let _store = Options::new().read_only(true).open(&dir).unwrap();
+        test_support::wait_until("no thread is left", || threads() == before);
+    });
+}
