@@ -117,6 +117,7 @@ fn versions_are_in_the_root_manifest_with_a_reason() {
     let mut has_reason = false;
     for line in section.take_while(|line| !line.starts_with('[')) {
         has_reason |= line.starts_with('#') && !line.starts_with("# ---");
+        has_reason &= !line.starts_with("graven");
         let is_external = !line.is_empty() && !line.starts_with('#') && !line.starts_with("graven");
         assert!(has_reason || !is_external, "no reason above: {line}");
     }

@@ -13,9 +13,8 @@ impl Store {
     /// Creates a lease. Unless it is kept alive, it expires after `ttl`, and its keys are deleted at one revision.
     ///
     /// The TTL is rounded up to whole seconds, and to at least 2. It must not exceed 9 billion seconds. Leases are
-    /// durable, and do not age while the store is closed. Their remaining time is stored in steps of a fiftieth of the
-    /// TTL, between 5 and 300 seconds, and opening the store gives back the incomplete step. So leases do not expire in
-    /// a program that always ends within one step.
+    /// durable, and do not age while the store is closed. Closing stores their remaining time, rounded up to whole
+    /// seconds. After a crash a lease may get back a fiftieth of its TTL, between 5 and 300 seconds.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
