@@ -1,11 +1,10 @@
-//! Encodes writes as etcd's requests, and validates them with the server's functions.
+//! Encodes writes as etcd's requests, and validates them by the server's rules.
 
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use api::etcdserverpb::Compare;
 use bytes::Bytes;
-use prost::Message as _;
 use prost::encoding::message;
 use state::kv::{self, Txn};
-use state::local::Request;
+use state::local::{Check, LocalMember, Pending, Request};
 use state::status::{self, Status};
 
 use crate::last_write::keep_last_writes;
@@ -18,27 +17,25 @@ const VALID_ENCODING: &str = "the request was just encoded";
 pub(crate) struct ValidRequest {
     encoded: Bytes,
     kind: fn(&[u8]) -> Request<'_>,
+    /// They are checked before the request is written, so the log does not need them.
+    conditions: Vec<Compare>,
 }
 
 impl ValidRequest {
     pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest> {
         let bytes = operation.request_len();
         check_size(bytes, 1)?;
+        let (key, kind): (_, fn(&[u8]) -> Request<'_>) = match operation {
+            Operation::Put { key, .. } => (key, |bytes| Request::Put(bytes)),
+            Operation::Delete { key, .. } => (key, |bytes| Request::DeleteRange(bytes)),
+        };
+        // An `Operation` cannot break the server's other rules.
+        if key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
         let mut encoded = Vec::with_capacity(bytes);
         operation.encode_request(&mut encoded);
-        let encoded = Bytes::from(encoded);
-        match operation {
-            Operation::Put { .. } => {
-                let put = PutRequest::decode(encoded.clone()).expect(VALID_ENCODING);
-                kv::check_put(&put).map_err(rejection)?;
-                Ok(ValidRequest { encoded, kind: |bytes| Request::Put(bytes) })
-            }
-            Operation::Delete { .. } => {
-                let delete = DeleteRangeRequest::decode(encoded.clone()).expect(VALID_ENCODING);
-                kv::check_delete(&delete).map_err(rejection)?;
-                Ok(ValidRequest { encoded, kind: |bytes| Request::DeleteRange(bytes) })
-            }
-        }
+        Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new() })
     }
 
     pub(crate) fn txn(conditions: &[Condition], batch: &Batch) -> Result<ValidRequest> {
@@ -54,8 +51,13 @@ impl ValidRequest {
         Ok(request)
     }
 
-    pub(crate) fn as_request(&self) -> Request<'_> {
-        (self.kind)(&self.encoded)
+    /// Requests are applied in the order of these calls. A false condition makes the response `None`.
+    pub(crate) fn submit(self, member: &LocalMember) -> Result<Pending<'_>> {
+        let ValidRequest { encoded, kind, conditions } = self;
+        let check = (!conditions.is_empty()).then(|| -> Check {
+            Box::new(move |contents| kv::all_succeed(contents, &conditions).map(|(all, _)| all))
+        });
+        member.submit(kind(&encoded), check).map_err(Error::from_member)
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -66,16 +68,15 @@ impl ValidRequest {
         let compares = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
         let bytes = compares.fold(batch.size_bytes(), usize::saturating_add);
         check_size(bytes, batch.len().max(conditions.len()))?;
-        let mut encoded = Vec::with_capacity(bytes);
-        for condition in conditions {
-            message::encode(COMPARE, &condition.0, &mut encoded);
+        if conditions.iter().any(|condition| condition.0.key.is_empty()) {
+            return Err(Error::EmptyKey);
         }
-        encoded.extend_from_slice(&batch.encoded);
+        let conditions = conditions.iter().map(|condition| condition.0.clone()).collect();
         let kind: fn(&[u8]) -> Request<'_> = match batch.has_put {
             true => |bytes| Request::Txn(bytes),
             false => |bytes| Request::TxnWithoutPuts(bytes),
         };
-        Ok(ValidRequest { encoded: encoded.into(), kind })
+        Ok(ValidRequest { encoded: Bytes::copy_from_slice(&batch.encoded), kind, conditions })
     }
 
     fn check_txn(&self) -> Result<(), Status> {

@@ -75,7 +75,7 @@ impl Store {
     /// writes a checkpoint and ends the background threads.
     ///
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
-    /// durability.
+    /// durability, unless [`Options::sync_writes`] is off.
     pub fn close(self) -> Result<()> {
         self.shared.member.close().map_err(Error::from_member)
     }
@@ -154,7 +154,7 @@ impl Store {
         if batch.is_empty() {
             return self.revision();
         }
-        Ok(self.propose(&ValidRequest::txn(&[], batch)?)?.revision())
+        Ok(self.write_if([], batch)?.expect("it has no condition"))
     }
 
     /// Compare and swap: applies a batch if all conditions are true, with no other write in between. Returns the
@@ -181,11 +181,12 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
-        let Shared { member, compactor, .. } = &*self.shared;
-        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
-        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
-        let revision = response.succeeded().then(|| response.revision());
-        Ok(revision.inspect(|revision| compactor.after_write(member, *revision, batch.size_bytes())))
+        Ok(self.propose(ValidRequest::txn(conditions.as_ref(), batch)?)?.map(|response| response.revision()))
+    }
+
+    /// Returns when all writes that have returned are durable. Only [`Options::sync_writes`] can make that take time.
+    pub fn sync(&self) -> Result<()> {
+        self.shared.member.sync().map_err(Error::from_member)
     }
 
     fn apply_delete(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
@@ -195,14 +196,14 @@ impl Store {
     }
 
     fn apply(&self, operation: Operation<'_>) -> Result<Response> {
-        self.propose(&ValidRequest::single(operation)?)
+        Ok(self.propose(ValidRequest::single(operation)?)?.expect("it has no condition"))
     }
 
-    fn propose(&self, request: &ValidRequest) -> Result<Response> {
+    fn propose(&self, request: ValidRequest) -> Result<Option<Response>> {
         let Shared { member, compactor, .. } = &*self.shared;
-        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
-        compactor.after_write(member, response.revision(), request.size_bytes());
-        Ok(response)
+        let bytes = request.size_bytes();
+        let response = request.submit(member)?.wait().map_err(Error::from_member)?;
+        Ok(response.inspect(|response| compactor.after_write(member, response.revision(), bytes)))
     }
 }
 
