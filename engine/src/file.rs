@@ -21,16 +21,23 @@
 //! If a page were stale anyway, its checksum would differ from the one in its parent, which is compared on every visit
 //! (`btree::shared`). The result is a fatal error, never a wrong response.
 
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod unix;
+
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags};
 use rustix::io::Errno;
 
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use self::linux as system;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use self::unix as system;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{Map, PageBuffer};
 
@@ -108,13 +115,12 @@ impl OsFile {
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut options = std::fs::File::options();
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        let file_system = file_system(&file);
-        if file.metadata()?.len() == 0 && file_system == Some(BTRFS) {
+        if file.metadata()?.len() == 0 {
             // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
-            let _ = disable_copy_on_write(&file);
+            let _ = system::disable_copy_on_write(&file);
         }
-        let direct = Direct::open(path, options.create(false), alignment(&file));
-        Ok(OsFile { direct, is_coherent: is_coherent(file_system), ..OsFile::new(file).named(path) })
+        let direct = Direct::open(path, options.create(false), system::alignment(&file));
+        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
     }
 
     /// Sets the path that errors show, for a file that will be renamed.
@@ -125,8 +131,8 @@ impl OsFile {
     /// Opens the file at `path` read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;
-        let direct = Direct::open(path, std::fs::File::options().read(true), alignment(&file));
-        Ok(OsFile { direct, is_coherent: is_coherent(file_system(&file)), ..OsFile::new(file).named(path) })
+        let direct = Direct::open(path, std::fs::File::options().read(true), system::alignment(&file));
+        Ok(OsFile { direct, is_coherent: system::is_coherent(&file), ..OsFile::new(file).named(path) })
     }
 
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
@@ -160,41 +166,11 @@ impl OsFile {
     }
 }
 
-const BTRFS: u32 = 0x9123_683e;
-
-/// The file systems whose maps show direct writes: ext2 to ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs, and overlays,
-/// which pass both to a local file system.
-const COHERENT: [u32; 8] =
-    [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010, 0xca45_1a4e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
-
-/// The magic number of the file's file system.
-fn file_system(file: &std::fs::File) -> Option<u32> {
-    // The kernel's type is signed on some machines, and 32 bits wide on others.
-    rustix::fs::fstatfs(file).ok().map(|found| found.f_type as u32)
-}
-
-fn is_coherent(file_system: Option<u32>) -> bool {
-    file_system.is_some_and(|magic| COHERENT.contains(&magic))
-}
-
-/// Disables copy-on-write for an empty file on btrfs. With copy-on-write, even an overwrite fails on a full disk.
-fn disable_copy_on_write(file: &std::fs::File) -> io::Result<()> {
-    let flags = rustix::fs::ioctl_getflags(file)?;
-    Ok(rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?)
-}
-
 /// The alignment that direct I/O needs, in bytes; 0 if the file does not support direct I/O.
 #[derive(Clone, Copy, Debug)]
 struct Alignment {
     memory: u32,
     offset: u32,
-}
-
-/// The alignment from statx. Kernels before 6.1, and some file systems, do not report it.
-fn alignment(file: &std::fs::File) -> Option<Alignment> {
-    let reported = rustix::fs::statx(file.as_fd(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
-    let known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
-    known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
 }
 
 impl Direct {
@@ -205,7 +181,7 @@ impl Direct {
         if reported.is_some_and(|reported| !fits(reported.memory) || !fits(reported.offset)) {
             return None;
         }
-        let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
+        let flags = i32::try_from(system::DIRECT?.bits()).ok()?;
         let file = options.custom_flags(flags).open(path).ok()?;
         if reported.is_none() {
             let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
@@ -233,6 +209,7 @@ impl File for OsFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // On macOS this is `F_FULLFSYNC`.
         self.file.sync_data()
     }
 
@@ -242,19 +219,11 @@ impl File for OsFile {
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         let len = self.len()?;
-        if bytes > len {
-            let allocate = || rustix::fs::fallocate(&self.file, FallocateFlags::empty(), len, bytes - len);
-            match rustix::io::retry_on_intr(allocate) {
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
-                // Some file systems have already grown the file when they fail.
-                Err(e) => {
-                    self.file.set_len(len)?;
-                    return Err(e.into());
-                }
-                Ok(()) => return Ok(()),
-            }
+        if bytes <= len {
+            return self.file.set_len(bytes);
         }
-        self.file.set_len(bytes)
+        // The file may have grown in part.
+        system::grow(&self.file, len, bytes).or_else(|error| self.file.set_len(len).and(Err(error)))
     }
 
     fn available_bytes(&self) -> Option<u64> {
@@ -296,11 +265,13 @@ impl File for OsFile {
 }
 
 #[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod tests {
     use std::io::IoSliceMut;
 
     use rustix::io::ReadWriteFlags;
 
+    use super::linux::is_coherent_on as is_coherent;
     use super::*;
 
     fn page(byte: u8) -> PageBuffer {

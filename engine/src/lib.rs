@@ -27,7 +27,7 @@ pub use maintenance::{
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
-pub use mmap::{ForkDetector, Map, try_mincore};
+pub use mmap::{ForkDetector, Map, machine_memory, try_mincore};
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use mvcc::testing;

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
 use memmap2::{Advice, MmapMut, MmapOptions, MmapRaw, UncheckedAdvice};
-use rustix::mm::{MlockFlags, MprotectFlags};
+use rustix::mm::MprotectFlags;
 
 use crate::limits::PAGE_BYTES;
 
@@ -125,7 +125,7 @@ impl Map {
             || (offset as usize / page * page..end).step_by(step).all(|start| {
                 let (address, len) = (self.map.as_mut_ptr().wrapping_add(start), step.min(end - start));
                 // SAFETY: the call does not access the range. It writes one byte for each page, and `states` has room.
-                let failed = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr()) } != 0;
+                let failed = unsafe { libc::mincore(address.cast(), len, states.as_mut_ptr().cast()) } != 0;
                 failed || states[..len.div_ceil(page)].iter().all(|state| state & 1 == 1)
             })
     }
@@ -133,14 +133,25 @@ impl Map {
     /// Loads bytes into the page cache and maps them, so that accessing them causes no page fault. Falls back to a
     /// prefetch.
     pub(crate) fn populate(&self, offset: u64, bytes: usize) {
-        let Ok(index) = usize::try_from(offset) else { return };
-        if self.map.advise_range(Advice::PopulateRead, index, bytes).is_err() {
-            self.prefetch(offset, bytes);
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        if usize::try_from(offset)
+            .is_ok_and(|at| self.map.advise_range(Advice::PopulateRead, at, bytes).is_ok())
+        {
+            return;
         }
+        self.prefetch(offset, bytes);
+    }
+
+    /// `mlock` would load the whole map, which is longer than the file.
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    pub(crate) fn locked(self, _bytes: u64) -> io::Result<Self> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Locks pages in memory as they are accessed, and loads the first `bytes` bytes now.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(crate) fn locked(self, bytes: u64) -> io::Result<Self> {
+        use rustix::mm::MlockFlags;
         // SAFETY: the range is the map, and locking does not change its contents.
         unsafe {
             rustix::mm::mlock_with(self.map.as_mut_ptr().cast(), self.map.len(), MlockFlags::ONFAULT)?;
@@ -330,6 +341,14 @@ pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {
     requested.min(limit.map_or(u64::MAX, |limit| limit / share))
 }
 
+/// The memory of the machine in bytes, if it is known.
+#[doc(hidden)]
+pub fn machine_memory() -> Option<u64> {
+    // SAFETY: the call takes no pointer.
+    let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+    u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)
+}
+
 /// Anonymous memory for dirty pages, addressed by slot number.
 #[derive(Debug)]
 pub(crate) struct Arena {
@@ -478,7 +497,7 @@ impl ArenaWriter {
         }
     }
 
-    /// Returns the memory of free slots to the OS; they then read as zeros. If OS pages are larger than slots, a page
+    /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
     /// that also holds other slots is kept.
     pub(crate) fn release(&mut self, slot: u32, pages: u32) -> io::Result<()> {
         let (start, end) = (slot as usize, slot as usize + pages as usize);
@@ -591,6 +610,12 @@ pub struct ForkDetector {
 }
 
 impl Default for ForkDetector {
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    fn default() -> Self {
+        ForkDetector { page: None, process: std::process::id() }
+    }
+
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn default() -> Self {
         let page = MmapMut::map_anon(1).ok().and_then(|mut page| {
             page[0] = 1;
@@ -605,7 +630,7 @@ impl Default for ForkDetector {
 }
 
 impl ForkDetector {
-    /// Whether this process is a child. It makes no system call, unless the kernel is too old.
+    /// Whether this process is a child. It makes no system call, except on an old Linux or another system.
     #[inline]
     pub fn is_child(&self) -> bool {
         match &self.page {

@@ -188,8 +188,10 @@ pub use inspect::{
 };
 pub use io::{
     Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, OsIo, Overwriting,
-    RingSync, RingWriter, await_earlier_writes,
+    await_earlier_writes,
 };
+#[cfg(target_os = "linux")]
+pub use io::{RingSync, RingWriter};
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// For a system that does not report its memory.
+const ASSUMED_BYTES: u64 = 1 << 30;
+
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
 pub fn bytes() -> u64 {
-    let info = rustix::system::sysinfo();
-    let machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
+    let machine = engine::machine_memory().unwrap_or(ASSUMED_BYTES);
     limit(Path::new("/")).map_or(machine, |limit| limit.min(machine))
 }
 

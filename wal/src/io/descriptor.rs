@@ -1,16 +1,17 @@
 //! An open file of the log: the lock that covers its writes through io_uring, and the check that it is not deleted.
 
+use std::fs::File;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
 
-use rustix::fs::{AtFlags, FlockOperation, StatxFlags, flock, statx};
+use rustix::fs::{FlockOperation, flock};
 
-use super::file_system;
+use super::system;
 
 pub(super) struct Descriptor {
-    fd: OwnedFd,
+    fd: File,
     /// Set at the first attempt to lock the file.
     is_locked: OnceLock<bool>,
     detects_deletion: bool,
@@ -18,32 +19,27 @@ pub(super) struct Descriptor {
 
 impl Descriptor {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd, is_locked: OnceLock::new(), detects_deletion: false }
+        Self { fd: fd.into(), is_locked: OnceLock::new(), detects_deletion: false }
     }
 
     /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts. In memory nothing is
     /// durable, and the check would be a noticeable part of a write.
     pub(super) fn detect_deletion(&mut self) {
         self.detects_deletion =
-            !file_system::is_in_memory(&self.fd) && self.links().is_some_and(|links| links > 0);
+            !system::is_in_memory(&self.fd) && system::links(&self.fd).is_some_and(|links| links > 0);
     }
 
     /// Fails if the file was deleted. Call it after a durable write, which no start would find.
     pub(super) fn check_not_deleted(&self) -> io::Result<()> {
-        if self.detects_deletion && self.links() == Some(0) {
+        if self.detects_deletion && system::links(&self.fd) == Some(0) {
             return Err(io::Error::other("the file was deleted while it was in use: restore the data"));
         }
         Ok(())
     }
 
-    /// `fstat` would also read the file's times, after which each write must update them precisely.
-    fn links(&self) -> Option<u32> {
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        statx(&self.fd, c"", flags, StatxFlags::NLINK).ok().map(|found| found.stx_nlink)
-    }
-
     /// Takes a shared lock until this value is dropped, and returns whether the file is locked. Only then may it be
     /// written through io_uring: see `earlier_writes.rs`. Only the first call makes a system call.
+    #[cfg(target_os = "linux")]
     pub(super) fn lock(&self) -> bool {
         *self.is_locked.get_or_init(|| flock(&self.fd, FlockOperation::NonBlockingLockShared).is_ok())
     }
@@ -60,9 +56,9 @@ impl Drop for Descriptor {
 }
 
 impl Deref for Descriptor {
-    type Target = OwnedFd;
+    type Target = File;
 
-    fn deref(&self) -> &OwnedFd {
+    fn deref(&self) -> &File {
         &self.fd
     }
 }

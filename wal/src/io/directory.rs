@@ -3,9 +3,10 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
+
+use super::system;
 
 /// An open directory, with the path at which it was opened.
 #[doc(hidden)]
@@ -23,8 +24,9 @@ impl Directory {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
         let file = File::open(path)?;
-        let (link, own) = (PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())), file.metadata()?);
-        let link = fs::metadata(&link).is_ok_and(|found| is_same(&found, &own)).then_some(link);
+        let own = file.metadata()?;
+        let link =
+            system::path_of(&file).filter(|link| fs::metadata(link).is_ok_and(|found| is_same(&found, &own)));
         Ok(Directory { file, path: path.to_owned(), absolute: path::absolute(path)?, link })
     }
 
@@ -83,6 +85,7 @@ fn is_same(one: &Metadata, other: &Metadata) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod tests {
     use super::*;
 

@@ -17,10 +17,10 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags, fallocate, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::{Errno, retry_on_intr};
 
-use super::{Io as _, OsIo, file_system};
+use super::{Io as _, OsIo, system};
 use crate::segment::name::Name;
 
 const POLLS_PER_SECOND: u64 = 200;
@@ -56,13 +56,13 @@ fn await_file(path: &Path, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io
     let open = |write| File::options().read(true).write(write).custom_flags(flags).open(path);
     let readable = open(false)?;
     // On other file systems the log does not use io_uring.
-    if !file_system::has_durable_writes(&readable) {
+    if !system::allows_ring_writes(&readable) {
         return Ok(());
     }
     // NFS grants an exclusive lock only to a writer.
     let file = open(true).unwrap_or(readable);
     await_lock(&file, |seconds| on_wait(path, seconds))?;
-    await_direct_writes(&file)
+    system::await_direct_writes(&file)
 }
 
 fn await_lock(file: &File, on_wait: impl Fn(u64) -> io::Result<()>) -> io::Result<()> {
@@ -80,18 +80,6 @@ fn await_lock(file: &File, on_wait: impl Fn(u64) -> io::Result<()>) -> io::Resul
     Ok(())
 }
 
-fn await_direct_writes(file: &File) -> io::Result<()> {
-    if !file_system::fallocate_awaits_writes(file) {
-        return Ok(());
-    }
-    let modified = file.metadata()?.modified()?;
-    // Only the wait matters, which comes before a failure for lack of space.
-    if retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, 1)) != Err(Errno::BADF) {
-        // The contents are unchanged. Only the owner may set the time.
-        let _ = file.set_modified(modified);
-    }
-    Ok(())
-}
-
 #[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod tests;

@@ -5,8 +5,13 @@ mod buffer;
 mod descriptor;
 mod directory;
 mod earlier_writes;
-mod file_system;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
 mod os;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod unix;
+#[cfg(target_os = "linux")]
+#[cfg_attr(feature = "portable", expect(dead_code, reason = "only `RingWriter` is left, which is public"))]
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
 mod uring;
 mod write_all;
@@ -19,7 +24,12 @@ pub use buffer::AlignedBuffer;
 pub use directory::Directory;
 pub use earlier_writes::await_earlier_writes;
 pub use os::OsIo;
+#[cfg(target_os = "linux")]
 pub use uring::{RingSync, RingWriter};
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use {linux as system, uring as ring};
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use {unix as system, unix as ring};
 
 /// How an append is made durable, in one call of [`File::write_durable`]. The first two methods also allow asynchronous
 /// writes, with [`File::begin_durable`].
@@ -35,7 +45,8 @@ pub enum Method {
     DirectDsync,
     /// `pwritev2` with `RWF_DSYNC` through the page cache.
     Dsync,
-    /// `pwrite`, then `fdatasync`.
+    /// `pwrite`, then `fdatasync`, or `F_FULLFSYNC` on macOS. Other systems than Linux, and the feature `portable`, have
+    /// only this method.
     Fdatasync,
 }
 

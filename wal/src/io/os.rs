@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::descriptor::Descriptor;
-use super::file_system;
-use super::uring::{self, IdleRing, Ring};
-use super::write_all::{write_all, write_dsync};
+use super::ring::{self, IdleRing, Ring};
+use super::system::{self, write_dsync};
+use super::write_all::write_all;
 use super::{Access, AlignedBuffer, AsyncWrite, Directory, EffectiveMethod, File, Io, Method, Overwriting};
 
 /// A file is truncated in steps of this size before it is removed.
@@ -62,7 +62,7 @@ impl OsIo {
     /// Makes the system calls of io_uring once, to see whether the process survives them.
     #[doc(hidden)]
     pub fn try_io_uring() -> io::Result<()> {
-        uring::try_calls()
+        ring::try_calls()
     }
 
     /// Reaches the files of `directory` through its descriptor, whatever its path leads to later. A durable write to a
@@ -141,7 +141,9 @@ impl Io for OsIo {
             | OFlags::NOFOLLOW;
         let open = |flags| retry_on_intr(|| rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR));
         let direct = matches!(method, Method::Auto | Method::Ring | Method::DirectDsync);
-        let (fd, method) = match if direct { open(flags | OFlags::DIRECT) } else { Err(Errno::INVAL) } {
+        let opened =
+            system::DIRECT.filter(|_| direct).map_or(Err(Errno::INVAL), |direct| open(flags | direct));
+        let (fd, method) = match opened {
             Ok(fd) if ring.is_some() => (fd, Method::Ring),
             Ok(fd) => (fd, Method::DirectDsync),
             Err(Errno::INVAL | Errno::OPNOTSUPP) => {
@@ -154,8 +156,9 @@ impl Io for OsIo {
             }
             Err(error) => return Err(error.into()),
         };
+        let mut fd = Descriptor::new(fd);
         let needs_no_dsync = access == Access::Read || method == Method::Fdatasync;
-        let method = if needs_no_dsync || file_system::has_durable_writes(&fd) {
+        let method = if needs_no_dsync || system::has_durable_writes(&fd) {
             method
         } else {
             refused = Some("RWF_DSYNC: not known to flush on this file system".to_owned());
@@ -163,7 +166,6 @@ impl Io for OsIo {
             Method::Fdatasync
         };
         let idle_ring = allows_async.then(|| self.idle_ring.clone());
-        let mut fd = Descriptor::new(fd);
         if self.root.is_some() {
             fd.detect_deletion();
         }
@@ -232,7 +234,7 @@ impl OsFile {
                 }
                 Method::Fdatasync => {
                     let written = retry_on_intr(|| rustix::io::pwrite(&self.fd, bytes, offset))?;
-                    rustix::fs::fdatasync(&self.fd)?;
+                    self.fd.sync_data()?;
                     Ok(written)
                 }
                 Method::Auto | Method::DirectDsync | Method::Dsync => write_dsync(&self.fd, offset, bytes),
@@ -278,7 +280,9 @@ impl OsFile {
     /// log's rejects direct I/O with `EINVAL`, before it does anything.
     fn switch_to_page_cache(&self) -> bool {
         let flags = rustix::fs::fcntl_getfl(&self.fd).unwrap_or(OFlags::empty());
-        flags.contains(OFlags::DIRECT) && rustix::fs::fcntl_setfl(&self.fd, flags - OFlags::DIRECT).is_ok()
+        system::DIRECT.is_some_and(|direct| {
+            flags.contains(direct) && rustix::fs::fcntl_setfl(&self.fd, flags - direct).is_ok()
+        })
     }
 }
 
@@ -346,22 +350,26 @@ impl File for OsFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        Ok(rustix::fs::fdatasync(&self.fd)?)
+        self.fd.sync_data()
     }
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {
         if self.length()? == 0 {
             // If this fails, the file is used anyway, and `keep_space` reports it.
-            let _ = file_system::disable_copy_on_write(&self.fd);
+            let _ = system::disable_copy_on_write(&self.fd);
         }
         let have = rustix::fs::fstat(&self.fd)?.st_blocks as u64 * 512;
         let space = rustix::fs::fstatvfs(&self.fd)?;
-        if file_system::is_too_full(&space, bytes.saturating_sub(have)) {
+        if is_too_full(
+            space.f_blocks,
+            space.f_bavail.saturating_mul(space.f_frsize),
+            bytes.saturating_sub(have),
+        ) {
             // A failing `fallocate` would first consume the remaining space, which others need.
             return Err(Errno::NOSPC.into());
         }
         rustix::fs::ftruncate(&self.fd, bytes)?;
-        match retry_on_intr(|| rustix::fs::fallocate(&self.fd, FallocateFlags::empty(), 0, bytes)) {
+        match system::reserve(&self.fd, bytes) {
             Ok(()) => Ok(()),
             // Without `fallocate`, writing the zeros reserves the space.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
@@ -378,13 +386,12 @@ impl File for OsFile {
 
     fn keep_space(&mut self, from: u64) -> io::Result<Overwriting> {
         let bytes = self.length()?.saturating_sub(from);
-        let unshare = || rustix::fs::fallocate(&self.fd, FallocateFlags::UNSHARE_RANGE, from, bytes);
         // An empty range fails with `EINVAL`.
-        match retry_on_intr(unshare) {
+        match system::unshare(&self.fd, from, bytes) {
             Ok(()) => Ok(Overwriting::InPlace),
             Err(Errno::NOSPC | Errno::DQUOT) => Ok(Overwriting::Elsewhere),
             // This file system shares no blocks, so there is nothing to copy.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => file_system::overwriting(&self.fd),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => system::overwriting(&self.fd),
             Err(error) => Err(error.into()),
         }
     }
@@ -392,6 +399,11 @@ impl File for OsFile {
     fn chosen(&self) -> EffectiveMethod {
         EffectiveMethod { method: self.method, refused: self.refused.clone() }
     }
+}
+
+/// Unlimited tmpfs, ramfs and many network file systems report zero blocks.
+fn is_too_full(blocks: u64, available_bytes: u64, bytes: u64) -> bool {
+    blocks > 0 && available_bytes < bytes
 }
 
 #[cfg(test)]
@@ -411,8 +423,27 @@ mod tests {
         assert!(left > 0 && left <= REMOVE_STEP, "{left} bytes at once");
     }
 
+    #[test]
+    fn a_file_system_with_zero_blocks_is_not_full() {
+        assert!(!is_too_full(0, 0, u64::MAX));
+        assert!(is_too_full(1000, 0, 1) && is_too_full(1000, 40_960, 40_961));
+        assert!(!is_too_full(1000, 40_960, 40_960));
+    }
+
+    #[test]
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    fn every_method_is_a_write_and_a_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, method) in Method::NAMES {
+            let mut file = OsIo::new().open(&dir.path().join(name), Access::Create, method).unwrap();
+            assert_eq!(file.write_durable(0, AlignedBuffer::new(4096).as_ref()).unwrap(), 4096);
+            assert_eq!(file.chosen().method, Method::Fdatasync);
+        }
+    }
+
     /// A misaligned buffer gets the same error as a write to a device with larger blocks.
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn falls_back_to_the_page_cache_if_direct_io_fails() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("odd");

@@ -10,7 +10,8 @@ use std::time::Duration;
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
 use super::descriptor::Descriptor;
-use super::write_all::{write_all, write_dsync};
+use super::system::write_dsync;
+use super::write_all::write_all;
 use super::{AlignedBuffer, AsyncWrite};
 
 /// The kernel's `RWF_DSYNC`: the write is durable when it completes.

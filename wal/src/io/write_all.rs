@@ -1,10 +1,7 @@
 //! Continues short writes. A file system that fills up first accepts part of a write, and reports `ENOSPC` only for the
 //! rest.
 
-use std::io::{self, IoSlice};
-use std::os::fd::AsFd;
-
-use rustix::io::{ReadWriteFlags, pwritev2, retry_on_intr};
+use std::io;
 
 /// Calls `write` with the count written so far, until all `bytes` are written or it makes no progress. Returns the
 /// count.
@@ -20,12 +17,6 @@ pub(super) fn write_all(
         }
     }
     Ok(written)
-}
-
-/// One durable write, which may be short.
-pub(super) fn write_dsync(file: impl AsFd, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-    let bytes = [IoSlice::new(bytes)];
-    Ok(retry_on_intr(|| pwritev2(&file, &bytes, offset, ReadWriteFlags::DSYNC))?)
 }
 
 #[cfg(test)]

@@ -49,7 +49,11 @@ impl Wal {
     }
 
     /// Changes the length of the next segment, and gives it back to maintenance.
-    pub(super) fn resize_next_segment(&mut self, mut next: Preallocated, file_bytes: u64) -> Result<(), Error> {
+    pub(super) fn resize_next_segment(
+        &mut self,
+        mut next: Preallocated,
+        file_bytes: u64,
+    ) -> Result<(), Error> {
         let allocated = next.file.allocate(file_bytes).map_err(|source| ("allocate", source));
         let extended = allocated.and_then(|()| next.file.sync().map_err(|source| ("sync", source)));
         let Err((operation, source)) = extended else {

@@ -254,7 +254,9 @@ impl SegmentAllocator {
         // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
         let length = if spare < id { step("measure", &from, file.length())? } else { 0 };
         let file_bytes = length.min(wanted_bytes);
-        if !self.is_reusable(length, wanted_bytes) || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere {
+        if !self.is_reusable(length, wanted_bytes)
+            || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere
+        {
             self.surplus.push_back(Name::Spare(spare));
             return Ok(None);
         }
@@ -276,7 +278,9 @@ impl SegmentAllocator {
     fn is_reusable(&self, length: u64, wanted_bytes: u64) -> bool {
         let is_valid = length >= self.segment_bytes && length.is_multiple_of(BLOCK as u64);
         length == wanted_bytes
-            || (self.shared.max_bytes() > 0 && is_valid && (length > wanted_bytes || self.shared.is_out_of_space()))
+            || (self.shared.max_bytes() > 0
+                && is_valid
+                && (length > wanted_bytes || self.shared.is_out_of_space()))
     }
 
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the
@@ -284,7 +288,13 @@ impl SegmentAllocator {
     /// the space is reserved, the rest stays unwritten. It reads as zeros too, and each first write there costs about
     /// 50 us more, whereas filling it would take 0.1 s. The part that compressed frames are not expected to reach
     /// stays unwritten too. While segments still grow there is no pause, because the appends would soon wait.
-    fn fill_with_zeros(&self, path: &Path, file: &mut dyn File, file_bytes: u64, pace: u64) -> Result<(), Failure> {
+    fn fill_with_zeros(
+        &self,
+        path: &Path,
+        file: &mut dyn File,
+        file_bytes: u64,
+        pace: u64,
+    ) -> Result<(), Failure> {
         let is_short = file_bytes < self.shared.max_bytes() || file_bytes <= SMALL_SEGMENT_BYTES;
         let pace = if is_short { 0 } else { pace };
         let zeros = AlignedBuffer::new(FILL_BYTES.min(file_bytes as usize));
@@ -342,7 +352,10 @@ impl SegmentAllocator {
             let path = name.in_dir(&self.dir);
             if self.shared.unpaced.load(Ordering::Relaxed) {
                 // The removal of a long file pauses. If this fails, it is only slower.
-                let _ = self.io.open(&path, Access::Write, self.method).and_then(|mut file| file.allocate(BLOCK as u64));
+                let _ = self
+                    .io
+                    .open(&path, Access::Write, self.method)
+                    .and_then(|mut file| file.allocate(BLOCK as u64));
             }
             match self.io.remove(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

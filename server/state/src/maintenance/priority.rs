@@ -1,9 +1,5 @@
 //! The niceness of background threads, which yield to the threads that serve requests.
 
-use files::OptionalCall;
-use rustix::process::setpriority_process;
-use rustix::thread::gettid;
-
 /// The checkpoint writer: below requests, but high enough that memory does not fill up.
 pub(super) const WRITER: i32 = 5;
 
@@ -13,9 +9,18 @@ pub const SNAPSHOT: i32 = 10;
 /// The background reader: runs when the CPU is otherwise idle.
 pub(super) const BACKGROUND: i32 = 15;
 
+/// Does nothing: other systems than Linux would lower the priority of the whole process.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub fn lower(_niceness: i32) {}
+
 /// Lowers the calling thread's priority; Linux accepts a thread id in place of a process id. A failure is harmless,
 /// because these threads are paced anyway.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub fn lower(niceness: i32) {
+    use files::OptionalCall;
+    use rustix::process::setpriority_process;
+    use rustix::thread::gettid;
+
     if !OptionalCall::SetPriority.is_safe() {
         tracing::debug!(
             niceness,

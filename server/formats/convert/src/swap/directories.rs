@@ -5,7 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use files::Disk;
-use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use super::journal::{Journal, Root, RootedPath};
 use crate::Error;
@@ -109,10 +108,6 @@ impl Directories {
 
     /// Whether a file of the log may not be renamed into `member/`. `member/wal` may be a link or a mount point.
     pub(super) fn has_separate_log(&self) -> bool {
-        let mount = |dir: PathBuf| {
-            let found = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
-            Some((found.stx_mnt_id, found.stx_dev_major, found.stx_dev_minor))
-        };
         self.wal_dir.is_some() || mount(self.wal()).is_none_or(|found| Some(found) != mount(self.member()))
     }
 
@@ -164,4 +159,17 @@ fn remove_empty_dirs(dir: &Path, depth: u32) {
         }
     }
     let _ = fs::remove_dir(dir);
+}
+
+/// Identifies the mount that contains `dir`.
+#[cfg(target_os = "linux")]
+fn mount(dir: PathBuf) -> Option<(u64, u32, u32)> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    let found = statx(CWD, dir, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    Some((found.stx_mnt_id, found.stx_dev_major, found.stx_dev_minor))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn mount(dir: PathBuf) -> Option<u64> {
+    dir.metadata().ok().map(|found| std::os::unix::fs::MetadataExt::dev(&found))
 }

@@ -1,0 +1,57 @@
+//! The file operations that only Linux has. `unix.rs` has the same functions for other systems.
+
+use std::fs::File;
+use std::io;
+
+use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags};
+use rustix::io::{Errno, retry_on_intr};
+
+use super::Alignment;
+
+/// The flag for I/O that bypasses the page cache, if there is one.
+pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
+
+const BTRFS: u32 = 0x9123_683e;
+
+/// The file systems whose maps show direct writes: ext2 to ext4, XFS, btrfs, F2FS, bcachefs, ZFS, tmpfs, and overlays,
+/// which pass both to a local file system.
+const COHERENT: [u32; 8] =
+    [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010, 0xca45_1a4e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
+
+/// The magic number of the file's file system.
+fn file_system(file: &File) -> Option<u32> {
+    // The kernel's type is signed on some machines, and 32 bits wide on others.
+    rustix::fs::fstatfs(file).ok().map(|found| found.f_type as u32)
+}
+
+pub(super) fn is_coherent(file: &File) -> bool {
+    is_coherent_on(file_system(file))
+}
+
+pub(super) fn is_coherent_on(file_system: Option<u32>) -> bool {
+    file_system.is_some_and(|magic| COHERENT.contains(&magic))
+}
+
+/// Disables copy-on-write for an empty file on btrfs. With copy-on-write, even an overwrite fails on a full disk.
+pub(super) fn disable_copy_on_write(file: &File) -> io::Result<()> {
+    if file_system(file) != Some(BTRFS) {
+        return Ok(());
+    }
+    let flags = rustix::fs::ioctl_getflags(file)?;
+    Ok(rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?)
+}
+
+/// The alignment from statx. Kernels before 6.1, and some file systems, do not report it.
+pub(super) fn alignment(file: &File) -> Option<Alignment> {
+    let reported = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    let known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
+    known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
+}
+
+/// Lengthens the file from `len` to `bytes`, and reserves the space if the file system can.
+pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
+    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), len, bytes - len)) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(bytes),
+        result => Ok(result?),
+    }
+}

@@ -1,0 +1,55 @@
+//! The functions of `linux.rs` for any Unix, and for Linux with the feature `portable`. All I/O goes through the page
+//! cache, which the map must share.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use rustix::fs::OFlags;
+
+use super::Alignment;
+
+const ZEROS_BYTES: u64 = 256 << 10;
+
+pub(super) const DIRECT: Option<OFlags> = None;
+
+pub(super) fn is_coherent(_: &File) -> bool {
+    false
+}
+
+pub(super) fn disable_copy_on_write(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+pub(super) fn alignment(_: &File) -> Option<Alignment> {
+    None
+}
+
+/// Writes zeros, which reserves the space unless the file system copies on write. The length changes in one step, so
+/// that it is always a whole number of pages.
+pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
+    file.set_len(bytes)?;
+    let zeros = vec![0; ZEROS_BYTES.min(bytes - len) as usize];
+    (len..bytes)
+        .step_by(zeros.len())
+        .try_for_each(|offset| file.write_all_at(&zeros[..ZEROS_BYTES.min(bytes - offset) as usize], offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use crate::file::{File, OsFile};
+
+    #[test]
+    fn growing_takes_the_space_and_keeps_the_contents() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        let file = OsFile::open(&path).unwrap();
+        file.write_at(0, &[7; 4096]).unwrap();
+        file.set_len(600 << 10).unwrap();
+        file.sync().unwrap();
+        assert!(!file.writes_directly() && path.metadata().unwrap().blocks() * 512 >= 600 << 10);
+        assert_eq!(std::fs::read(&path).unwrap(), [vec![7; 4096], vec![0; 596 << 10]].concat());
+    }
+}
