@@ -40,6 +40,10 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "the panic poisons the library's store, so that no other thread waits forever",
+        &["server/state/src/local/queue.rs", "server/state/src/local/tasks.rs"],
+    ),
+    (
         "the panic is the behavior under test",
         &["server/src/apply/tests.rs", "server/state/src/local/tests/faults.rs"],
     ),

@@ -29,7 +29,7 @@ fn a_store_that_must_exist_is_not_created() {
     let dir = parent.path().join("store");
     let must_exist = [Options::new().create_if_missing(false), Options::new().read_only(true)];
     for options in &must_exist {
-        for path in [&dir, parent.path()] {
+        for path in [dir.as_path(), parent.path()] {
             assert!(matches!(options.open(path), Err(Error::NotFound { path: told, .. }) if told == path));
         }
         assert_eq!(fs::read_dir(&parent).unwrap().count(), 0);
